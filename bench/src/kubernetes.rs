@@ -1,15 +1,15 @@
 //! `--only kubernetes`: what three members cost, and how fast they answer, under the load of a Kubernetes cluster.
 //!
 //! `resource` says what is stored, and `schedule` what is asked when. `control_plane` sends it as API servers do, `cache`
-//! is their watches, and `ledger` checks those against the writes. `floor` measures the least that the writes could cost.
+//! is their watches, and `write_log` checks those against the writes. `floor` measures the least that the writes could cost.
 
 mod cache;
 mod control_plane;
 mod floor;
-mod ledger;
 mod resource;
 mod schedule;
 mod tail;
+mod write_log;
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;

@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use super::ledger::{Entry, Ledger};
 use super::resource::Resource;
+use super::write_log::{Entry, WriteLog};
 use crate::rounds::Result;
 use crate::values::Values;
 
@@ -112,13 +112,13 @@ impl Cache {
         Ok(timeout(PROGRESS_LIMIT, ask).await?)
     }
 
-    /// See [`Ledger::check`].
+    /// See [`WriteLog::check`].
     pub(super) fn check(
         &self,
-        ledger: &Ledger,
+        write_log: &WriteLog,
         lags: &mut Vec<Duration>,
     ) -> std::result::Result<(), String> {
-        let checked = ledger.check(&self.events.borrow(), lags);
+        let checked = write_log.check(&self.events.borrow(), lags);
         let result = self.error.take().map_or(checked, Err);
         result.map_err(|why| format!("a watch of {}: {why}", self.resource.prefix()))
     }

@@ -13,9 +13,9 @@ use tokio::time::{sleep, timeout, timeout_at};
 
 use super::SEED;
 use super::cache::Cache;
-use super::ledger::{Entry, Ledger};
 use super::resource::{Object, Resource};
 use super::schedule::{API_SERVERS, Action, Change, PERIODS, Request};
+use super::write_log::{Entry, WriteLog};
 use crate::cluster::{MeasuredCluster, PATIENCE};
 use crate::list;
 use crate::rounds::Result;
@@ -69,7 +69,7 @@ pub(super) struct ControlPlane {
     values: Rc<Values>,
     period: Duration,
     objects: RefCell<BTreeMap<Object, Rc<Known>>>,
-    ledgers: BTreeMap<Resource, RefCell<Ledger>>,
+    write_logs: BTreeMap<Resource, RefCell<WriteLog>>,
     compactions: Mutex<Compactions>,
     last_stamp: Cell<u64>,
     value_bytes: Cell<usize>,
@@ -133,7 +133,7 @@ impl ControlPlane {
             values: Rc::new(Values::new(SEED)),
             period: duration / PERIODS,
             objects: RefCell::default(),
-            ledgers: Resource::all().map(|resource| (resource, RefCell::default())).collect(),
+            write_logs: Resource::all().map(|resource| (resource, RefCell::default())).collect(),
             compactions: Mutex::default(),
             last_stamp: Cell::default(),
             value_bytes: Cell::default(),
@@ -193,7 +193,8 @@ impl ControlPlane {
         let mut write_took = None;
         if let Action::Write(object, _) = action {
             write_took = Some(if error.is_some() { PATIENCE } else { due.elapsed() });
-            self.ledgers[&object.resource].borrow_mut().uncertain += usize::from(error.is_some());
+            self.write_logs[&object.resource].borrow_mut().uncertain +=
+                usize::from(error.is_some());
         }
         // All errors but those of the client and of timers come from the checks of answers.
         let is_wrong =
@@ -258,7 +259,8 @@ impl ControlPlane {
             };
             let current = found.kvs.first().map_or(0, |found| found.mod_revision);
             // Only a failed write that took effect can have changed the object unnoticed.
-            if current != known.revision.get() && self.ledgers[&resource].borrow().uncertain == 0 {
+            if current != known.revision.get() && self.write_logs[&resource].borrow().uncertain == 0
+            {
                 return Err("the object does not have the revision of its last write".into());
             }
             known.revision.set(current);
@@ -277,7 +279,7 @@ impl ControlPlane {
         if object.resource == Resource::Events && self.expiring.get().is_none() {
             self.expiring.set(Some(object));
         }
-        Ok(self.ledgers[&object.resource].borrow_mut().acknowledge(write)?)
+        Ok(self.write_logs[&object.resource].borrow_mut().acknowledge(write)?)
     }
 
     /// Reads an object, which must be at least as new as its last acknowledged write.
@@ -314,16 +316,16 @@ impl ControlPlane {
         Ok(())
     }
 
-    fn caches(&self) -> impl Iterator<Item = (&Cache, &RefCell<Ledger>)> {
+    fn caches(&self) -> impl Iterator<Item = (&Cache, &RefCell<WriteLog>)> {
         let caches = self.servers.iter().flat_map(|server| &server.caches);
-        caches.map(|(resource, cache)| (&**cache, &self.ledgers[resource]))
+        caches.map(|(resource, cache)| (&**cache, &self.write_logs[resource]))
     }
 
     /// Gives the watches time to get the last writes. [`Self::verify`] reports those that have not.
     pub(super) async fn await_watches(&self) {
         let all = async {
-            for (cache, ledger) in self.caches() {
-                let last = ledger.borrow().last_revision();
+            for (cache, write_log) in self.caches() {
+                let last = write_log.borrow().last_revision();
                 cache.reach(last).await;
             }
         };
@@ -334,8 +336,8 @@ impl ControlPlane {
     pub(super) async fn verify(&self) -> (Vec<Duration>, std::result::Result<(), String>) {
         let mut lags = Vec::new();
         let mut verified = self.wrong.take().map_or(Ok(()), Err);
-        for (cache, ledger) in self.caches() {
-            verified = verified.and(cache.check(&ledger.borrow(), &mut lags));
+        for (cache, write_log) in self.caches() {
+            verified = verified.and(cache.check(&write_log.borrow(), &mut lags));
         }
         if verified.is_ok() {
             verified = self.check_removals().await.map_err(|err| err.to_string());

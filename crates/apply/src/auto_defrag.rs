@@ -1,5 +1,5 @@
-//! Decides when a database should be defragmented without a client's request. The member then waits for its turn
-//! ([`crate::DefragTurns`]).
+//! Decides when a database should be defragmented without a client's request. The member then waits for its slot
+//! ([`crate::DefragSlots`]).
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub enum DefragNeed {
     Running,
 }
 
-/// What a member must know about its database to take turns with the others.
+/// What a member must know about its database to agree on slots with the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DefragState {
     /// Whether the database needs a defragmentation.

@@ -5,14 +5,14 @@
 //! So the last alarm ends when all have room.
 // DIFF(etcd): etcd leaves this to the operator.
 
-mod history;
+mod revision_times;
 mod room;
 
 use std::time::Duration;
 
 use known_bugs::known_bug;
 
-use self::history::History;
+use self::revision_times::RevisionTimes;
 pub use self::room::Room;
 
 /// The shares of the quota, in percent, at which the bytes in use cause a compaction. The leader acts first, so that there is only one.
@@ -31,8 +31,8 @@ const DEFRAG_PAUSE: Duration = Duration::from_secs(60);
 const RELEASE_TIME: Duration = Duration::from_secs(30);
 /// How often a member with room names the members whose alarms stay.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(15);
-/// The least time between two surveys of the keys, unless the alarm is raised in between.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(600);
+/// The least time between two censuses of the keys, unless the alarm is raised in between.
+const CENSUS_INTERVAL: Duration = Duration::from_secs(600);
 
 /// What a member knows at a check.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,7 @@ pub enum SpaceEvent {
     /// It has room, but the alarms of these members have stayed.
     Waiting(Vec<u64>),
     /// The database is nearly full, and has these current keys.
-    Survey(Vec<mvcc::PrefixSize>),
+    Census(Vec<mvcc::PrefixSize>),
 }
 
 /// The file as the last defragmentation has left it.
@@ -75,7 +75,7 @@ struct Defragmented {
 
 #[derive(Debug, Default)]
 pub(crate) struct AutoFree {
-    history: History,
+    revision_times: RevisionTimes,
     /// The revision at the last check, and at the last one with plenty of room.
     checked_revision: Option<i64>,
     calm_revision: i64,
@@ -92,23 +92,23 @@ pub(crate) struct AutoFree {
     released_at: Duration,
     /// The size of the file plus the free space, when there was no such copy.
     disk_for_file: Option<u64>,
-    survey_paused_until: Duration,
+    census_paused_until: Duration,
     /// When to say that only other members keep the alarm raised.
     reminder_at: Option<Duration>,
 }
 
 impl AutoFree {
     pub(crate) fn set_retention(&mut self, retention: Duration) {
-        self.history.retention = retention;
+        self.revision_times.retention = retention;
     }
 
     pub(crate) fn check_interval(&self) -> Duration {
-        self.history.step().min(CHECK_INTERVAL)
+        self.revision_times.step().min(CHECK_INTERVAL)
     }
 
     /// Takes the facts of a check, and returns the revision to compact to, if any, and whether to raise or to clear the alarm.
     pub(crate) fn check(&mut self, now: Duration, facts: &Facts) -> (Option<i64>, Option<bool>) {
-        self.history.note(now, facts.revision);
+        self.revision_times.note(now, facts.revision);
         if !facts.room.is_used(CALM) {
             self.calm_revision = facts.revision;
         }
@@ -120,7 +120,7 @@ impl AutoFree {
         if facts.has_own_alarm && !self.had_own_alarm {
             // The writes that wait for the alarm must get to see it.
             self.alarm_paused_until = now + CHECK_INTERVAL;
-            self.survey_paused_until = now;
+            self.census_paused_until = now;
         }
         self.had_own_alarm = facts.has_own_alarm;
         let lasting = Facts { room: self.lasting_room(now, facts.room), ..*facts };
@@ -150,7 +150,7 @@ impl AutoFree {
         }
         let target = match facts.has_own_alarm && known_bug!("space-history") {
             true => facts.revision,
-            false => self.history.expired(now)?,
+            false => self.revision_times.expired(now)?,
         };
         let (proposed, repeat_at) = self.proposed;
         if target <= facts.compact_revision.max(1) || (target == proposed && now < repeat_at) {
@@ -207,7 +207,7 @@ impl AutoFree {
         self.handle_new_file(now);
         let compact_revision = self.compacted_before_defrag;
         self.defragmented = size.map(|size| Defragmented { size, compact_revision });
-        let pause = size.map_or(DEFRAG_PAUSE, |_| self.history.step().min(DEFRAG_PAUSE));
+        let pause = size.map_or(DEFRAG_PAUSE, |_| self.revision_times.step().min(DEFRAG_PAUSE));
         self.defrag_paused_until = now + pause;
     }
 
@@ -231,13 +231,13 @@ impl AutoFree {
         is_waiting && is_due
     }
 
-    /// Begins a survey of the keys if the database is nearly full.
-    pub(crate) fn survey(&mut self, now: Duration, facts: &Facts) -> Option<mvcc::Survey> {
-        if !facts.room.is_used(CROWDED) || now < self.survey_paused_until {
+    /// Begins a census of the keys if the database is nearly full.
+    pub(crate) fn census(&mut self, now: Duration, facts: &Facts) -> Option<mvcc::Census> {
+        if !facts.room.is_used(CROWDED) || now < self.census_paused_until {
             return None;
         }
-        self.survey_paused_until = now + SURVEY_INTERVAL;
-        Some(mvcc::Survey::new(self.calm_revision, facts.room.in_use / 20))
+        self.census_paused_until = now + CENSUS_INTERVAL;
+        Some(mvcc::Census::new(self.calm_revision, facts.room.in_use / 20))
     }
 }
 

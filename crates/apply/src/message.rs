@@ -14,7 +14,7 @@ pub enum Input {
     /// A request from the front door for this member's state. `token` is returned with the
     /// [`Answer`].
     Command {
-        /// Chosen by the sender; the high 16 bits are the number of the front-door core.
+        /// Chosen by the sender; the high 16 bits are the number of the reactor.
         token: u64,
         /// The request.
         command: Command,
@@ -58,7 +58,7 @@ pub enum Command {
     View,
     /// Rewrites the backend file without free pages. Answered by [`Answer::Defragmented`].
     Defragment,
-    /// Like [`Command::Defragment`], for the member's own turn. Does nothing unless an automatic defragmentation is still due.
+    /// Like [`Command::Defragment`], for the member's own slot. Does nothing unless an automatic defragmentation is still due.
     DefragmentIfDue,
     /// Hashes the leases, users and roles. Answered by [`Answer::Tables`].
     HashTables,

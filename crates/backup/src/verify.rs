@@ -1,6 +1,6 @@
 //! Reads everything in a store, and reports what is missing, damaged or contradictory.
 
-mod ledger;
+mod digest_file;
 mod restored;
 
 use std::path::Path;
@@ -9,7 +9,7 @@ use tracing::warn;
 
 use crate::revisions::check_segments;
 use crate::{Base, Error, Result, Store, Timeline, TimelineId, base, resident};
-use ledger::Ledger;
+use digest_file::DigestFile;
 pub use restored::{Restored, verify_restore};
 
 /// The outcome of [`verify`].
@@ -30,18 +30,18 @@ pub struct Verified {
 /// If the store or the local disk fails, so that the state of the backup is unknown.
 pub async fn verify(store: &Store, timeline: &Timeline, work_dir: &Path) -> Result<Verified> {
     let mut verified = Verified::default();
-    let mut ledger = Ledger::new(work_dir)?;
+    let mut digest_file = DigestFile::new(work_dir)?;
     let mut sealed_segments = 0;
     let checking = check_segments(store, timeline, |segment| {
         sealed_segments += u64::from(segment.is_none());
-        segment.map_or(Ok(()), |segment| ledger.append(&segment.revisions))
+        segment.map_or(Ok(()), |segment| digest_file.append(&segment.revisions))
     });
     verified.problems = Box::pin(checking).await?;
     verified.sealed_segments = sealed_segments;
     let id = timeline.id;
     for base in &timeline.bases {
         let checked = if store.encryption().can_read(&base.recipients) {
-            Box::pin(verify_base(store, id, base, &mut ledger, work_dir)).await
+            Box::pin(verify_base(store, id, base, &mut digest_file, work_dir)).await
         } else {
             verified.sealed_bases += 1;
             base::check(store, id, base).await
@@ -77,7 +77,7 @@ async fn verify_base(
     store: &Store,
     id: TimelineId,
     base: &Base,
-    ledger: &mut Ledger,
+    digest_file: &mut DigestFile,
     work_dir: &Path,
 ) -> Result {
     let file = base::scratch_file(work_dir)?;
@@ -91,7 +91,8 @@ async fn verify_base(
         },
     };
     let database = resident::open_checked(&file).map_err(invalid)?;
-    let contradiction = ledger.contradiction(&database, base.mark.revision).map_err(invalid)?;
+    let contradiction =
+        digest_file.contradiction(&database, base.mark.revision).map_err(invalid)?;
     let hash = match &base.hash {
         Some(hash) => hash.open(store).await?,
         None => None,

@@ -27,7 +27,7 @@ use crate::{Error, Reason};
 use server::Servers;
 
 /// Limits the lookups that ask servers at the same time. Each has up to two sockets.
-static TURNS: Semaphore = Semaphore::const_new(16);
+static PERMITS: Semaphore = Semaphore::const_new(16);
 /// hickory's limit for all servers together must not pass before the last one has had its own time.
 const POOL_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -76,7 +76,7 @@ async fn ask_pool(
     Ok(answer.await?.into_message().answers.into_iter().map(|record| record.data).collect())
 }
 
-/// Runs `ask` when it is its turn, and words its error as Go does.
+/// Runs `ask` when it has a permit, and words its error as Go does.
 async fn look_up<T>(
     text: &str,
     settings: &Settings,
@@ -85,7 +85,7 @@ async fn look_up<T>(
     let name = Name::from_ascii(text).ok().filter(|_| is_domain_name(text));
     let name = name.ok_or_else(|| Error::lookup(text, Reason::NotFound))?;
     let servers = Servers::new(name.clone(), settings.clone());
-    let _turn = TURNS.acquire().await;
+    let _permit = PERMITS.acquire().await;
     ask(name, servers.clone()).await.map_err(|_| match servers.last_failure() {
         Some((server, reason)) => {
             Error::Lookup { name: text.to_owned(), server: Some(server), reason }

@@ -17,7 +17,7 @@ use crate::{Error, Reason, dns, hosts, order};
 static ADDRESSES: Lookups<Question, Result<Vec<SocketAddr>, Error>> = Lookups::new();
 static POINTERS: Lookups<(IpAddr, Settings), Result<Vec<RData>, Error>> = Lookups::new();
 /// Limits the threads that wait for the C library, whose calls can't be cancelled.
-static LIBRARY_TURNS: Semaphore = Semaphore::const_new(16);
+static LIBRARY_PERMITS: Semaphore = Semaphore::const_new(16);
 
 /// What a machine offers for lookups. Its files are read for each lookup, so a change has effect at once.
 #[derive(Clone, Debug)]
@@ -137,9 +137,9 @@ impl Resolver {
     async fn in_library(&self, host: &str) -> Option<Vec<SocketAddr>> {
         let getaddrinfo = self.getaddrinfo;
         let host = host.to_owned();
-        let turn = LIBRARY_TURNS.acquire().await;
+        let permit = LIBRARY_PERMITS.acquire().await;
         let found = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             getaddrinfo(&host)
         });
         found.await.ok()?.ok().filter(|found| !found.is_empty())

@@ -5,7 +5,7 @@
 //! messages as it arrives, and [`ReceivedFrame`] takes them from a buffer. A response begins with [`head_fields`] and ends
 //! with [`StatusFields`]. [`Keepalive`] decides about the PINGs of a connection.
 //!
-//! The caller keeps the state of its calls, because it decides how much memory they may take and whose turn it is.
+//! The caller keeps the state of its calls, because it decides how much memory they may take and which is served next.
 
 mod gzip;
 mod head;

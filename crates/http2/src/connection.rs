@@ -191,7 +191,7 @@ impl<H: Half> Connection<H> {
         self.release_connection(bytes);
     }
 
-    /// Bytes of this stream's body that wait for the peer's window or for the stream's turn.
+    /// Bytes of this stream's body that wait for the peer's window or for the stream's quantum.
     pub fn unsent(&self, stream: StreamId) -> usize {
         self.streams.get(stream.0).map_or(0, |stream| stream.queue.len())
     }

@@ -98,9 +98,9 @@ mod frame;
 mod header_list;
 mod hpack;
 mod output;
+mod schedule;
 mod server;
 mod streams;
-mod turns;
 
 pub use account::Account;
 pub use client::{Client, ClientHalf, Request, Unopened};

@@ -11,7 +11,7 @@ use crate::{
     Account, Field, Indexing, Output,
     account::Unsent,
     flow::{Grant, Window},
-    turns::Turns,
+    schedule::Schedule,
 };
 
 /// Number of recently closed streams that are remembered, to distinguish late frames from errors.
@@ -45,7 +45,7 @@ pub(crate) struct Stream {
     pub(crate) account: Account,
     /// The queue has been long since it was last empty.
     is_long: bool,
-    /// Invariant: whether the stream is in [`Turns`].
+    /// Invariant: whether the stream is in [`Schedule`].
     ready: bool,
 }
 
@@ -192,7 +192,7 @@ pub(crate) struct Streams {
     slab: Vec<Option<Stream>>,
     free: Vec<Slot>,
     index: HashMap<u32, Slot, BuildHasherDefault<IdHasher>>,
-    turns: Turns,
+    schedule: Schedule,
     ended_by_us: VecDeque<u32>,
     ended_by_peer: [u32; CLOSED_MEMORY],
     ended_by_peer_next: usize,
@@ -226,7 +226,7 @@ impl Streams {
         self.slab.capacity() * size_of::<Option<Stream>>()
             + self.index.capacity() * 9
             + (self.free.capacity() + self.ended_by_us.capacity()) * 4
-            + self.turns.memory()
+            + self.schedule.memory()
             + self.unsent.up_to(Account::Bulk)
     }
 
@@ -279,7 +279,7 @@ impl Streams {
         self.unsent.subtract(stream.account, stream.queue.bytes);
         self.note_ended(id, how);
         if stream.ready {
-            self.turns.on_closed(|id| self.index.contains_key(id));
+            self.schedule.on_closed(|id| self.index.contains_key(id));
         }
         Some(stream)
     }
@@ -332,17 +332,17 @@ impl Streams {
         let Stream { account, is_long, .. } = *stream;
         self.unsent.subtract(account, count);
         if !is_long {
-            self.turns.on_short_sent(count);
+            self.schedule.on_short_sent(count);
         }
     }
 
-    /// Lets a stream wait for its turn if it has data, has a window, and does not wait yet.
+    /// Lets a stream wait for its quantum if it has data, has a window, and does not wait yet.
     pub(crate) fn wake(&mut self, slot: Slot) {
         let stream = self.at(slot);
         if stream.can_send() && !stream.ready {
             stream.ready = true;
             let Stream { id, is_long, .. } = *stream;
-            self.turns.push(id, is_long);
+            self.schedule.push(id, is_long);
         }
     }
 
@@ -354,17 +354,17 @@ impl Streams {
         }
     }
 
-    /// Whether no stream is waiting for its turn.
+    /// Whether no stream is waiting for its quantum.
     pub(crate) fn is_none_ready(&self) -> bool {
-        self.turns.is_empty()
+        self.schedule.is_empty()
     }
 
-    /// Takes the next stream whose turn it is.
+    /// Takes the next stream of the schedule.
     pub(crate) fn next_ready(&mut self) -> Option<Slot> {
         loop {
-            let id = self.turns.pop()?;
+            let id = self.schedule.pop()?;
             let Some(slot) = self.find(id) else {
-                self.turns.on_closed_taken();
+                self.schedule.on_closed_taken();
                 continue;
             };
             let stream = self.at(slot);
@@ -455,7 +455,7 @@ mod tests {
             streams.push(slot, [Bytes::from_static(b"a")]);
             streams.remove(id, Ended::ByPeer);
         }
-        assert!(streams.turns.len() <= 128);
+        assert!(streams.schedule.len() <= 128);
         assert!(streams.memory() < 8192, "{}", streams.memory());
     }
 }

@@ -1,4 +1,4 @@
-//! `grpc_server_*`: each core counts its own calls, and a scrape adds up all cores.
+//! `grpc_server_*`: each reactor counts its own calls, and a scrape adds up all reactors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,7 +44,7 @@ struct Row {
     handled: [SingleWriterCounter; CODES],
 }
 
-/// What one core counts about its calls. Only that core's thread may write.
+/// What one reactor counts about its calls. Only that reactor's thread may write.
 #[derive(Debug)]
 pub struct CallCounters {
     rows: Vec<Row>,
@@ -80,9 +80,9 @@ impl CallCounters {
     }
 }
 
-/// Adds up the counters of all cores for Prometheus.
+/// Adds up the counters of all reactors for Prometheus.
 pub(crate) struct Collector {
-    cores: Arc<Mutex<Vec<Arc<CallCounters>>>>,
+    reactors: Arc<Mutex<Vec<Arc<CallCounters>>>>,
     descs: Vec<Desc>,
 }
 
@@ -103,7 +103,7 @@ const HANDLED: About = About::counter(
 
 impl Collector {
     pub(crate) fn new(
-        cores: Arc<Mutex<Vec<Arc<CallCounters>>>>,
+        reactors: Arc<Mutex<Vec<Arc<CallCounters>>>>,
     ) -> Result<Self, prometheus::Error> {
         let plain = ["grpc_method", "grpc_service", "grpc_type"];
         let coded = ["grpc_code", "grpc_method", "grpc_service", "grpc_type"];
@@ -113,7 +113,7 @@ impl Collector {
             SENT.desc(&plain)?,
             HANDLED.desc(&coded)?,
         ];
-        Ok(Self { cores, descs: descs.into() })
+        Ok(Self { reactors, descs: descs.into() })
     }
 }
 
@@ -123,10 +123,11 @@ impl prometheus::core::Collector for Collector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let cores = self.cores.lock().clone();
+        let reactors = self.reactors.lock().clone();
         let plain = |about: About, count: fn(&Row) -> u64| {
             let metrics = METHODS.iter().filter_map(|method| {
-                let total = cores.iter().map(|core| count(&core.rows[row(method.rpc)])).sum();
+                let total =
+                    reactors.iter().map(|reactor| count(&reactor.rows[row(method.rpc)])).sum();
                 is_shown(method, total).then(|| metric(labels(method, None), total))
             });
             about.family(metrics.collect())
@@ -134,10 +135,10 @@ impl prometheus::core::Collector for Collector {
         let mut handled = Vec::with_capacity(RPC_COUNT * CODES);
         for method in &METHODS {
             for code in Code::ALL {
-                let count = |core: &Arc<CallCounters>| {
-                    core.rows[row(method.rpc)].handled[code as usize].get()
+                let count = |reactor: &Arc<CallCounters>| {
+                    reactor.rows[row(method.rpc)].handled[code as usize].get()
                 };
-                let total = cores.iter().map(count).sum();
+                let total = reactors.iter().map(count).sum();
                 if is_shown(method, total) {
                     handled.push(metric(labels(method, Some(code.name())), total));
                 }

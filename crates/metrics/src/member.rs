@@ -289,9 +289,9 @@ impl Metrics {
         text::encode(&self.registry.gather()).into_bytes()
     }
 
-    /// Creates the counters of a new core. A scrape adds up those of all cores.
+    /// Creates the counters of a new reactor. A scrape adds up those of all reactors.
     #[must_use]
-    pub fn core(&self) -> Arc<CallCounters> {
+    pub fn reactor(&self) -> Arc<CallCounters> {
         let counters = Arc::new(CallCounters::new());
         self.calls.lock().push(Arc::clone(&counters));
         counters

@@ -19,7 +19,7 @@ use known_bugs::known_bug;
 
 pub(crate) use builder::Builder;
 pub(crate) use doomed::{Doomed, Keys};
-pub(crate) use history::{Change, Found, History, Mark, Origin};
+pub(crate) use history::{Change, Found, KeyHistory, Mark, Origin};
 use leaf::Leaf;
 pub(crate) use leaf::shared_len;
 use packed::Histories;

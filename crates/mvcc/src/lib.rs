@@ -7,6 +7,7 @@
 //! unchanged; the caller splices them into a response after a tag and a length.
 
 mod bump;
+mod census;
 mod compact;
 mod deletion;
 mod event;
@@ -24,7 +25,6 @@ mod rev;
 mod shared;
 mod sort;
 mod store;
-mod survey;
 #[cfg(test)]
 mod tests;
 mod txn;
@@ -33,6 +33,7 @@ pub mod watch;
 
 pub use backend::Row;
 pub use bump::{BUMPED_REVISION_MAX, bump_revision, stored_compact_revision, stored_revision};
+pub use census::{Census, PrefixSize};
 pub use compact::CompactionProgress;
 pub use deletion::Deletion;
 pub use event::{Event, EventBatch, EventKind};
@@ -42,7 +43,6 @@ pub use range::{RangeArgs, RangeChunk, RangeResult, SortOrder, SortTarget};
 pub use reader::{Pinned, Reader};
 pub use rev::Rev;
 pub use store::{FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY, Store};
-pub use survey::{PrefixSize, Survey};
 pub use txn::{DeleteRange, KeyMeta, Put, WriteTxn};
 
 /// Why a read, a compaction or a hash was refused or failed.

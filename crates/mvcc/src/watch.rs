@@ -47,7 +47,7 @@ pub use outbox::{Commands, Outbox, Unsent};
 use crate::Event;
 
 /// A stream of watch requests and responses. The front door chooses the id and keeps the number of
-/// its core in the high bits.
+/// its reactor in the high bits.
 pub type StreamId = u64;
 
 /// The watcher id of responses that are not about one watcher.

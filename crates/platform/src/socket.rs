@@ -11,7 +11,7 @@ const TCP_NOTSENT_LOWAT: libc::c_int = 0x201;
 #[cfg(not(target_vendor = "apple"))]
 const TCP_NOTSENT_LOWAT: libc::c_int = libc::TCP_NOTSENT_LOWAT;
 
-/// Keeps the kernel from queueing megabytes on a socket whose streams take turns. Nothing can overtake what the kernel has
+/// Keeps the kernel from queueing megabytes on a socket whose streams are served round-robin. Nothing can overtake what the kernel has
 /// taken. This does not limit the bytes on their way, and so not the throughput. A system without the option ignores it.
 pub fn limit_unsent(socket: &impl AsFd) {
     let limit = UNSENT_MAX;

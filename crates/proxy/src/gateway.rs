@@ -33,7 +33,7 @@ pub(crate) async fn start(input: &Input) -> Result<SocketAddr, String> {
     }
     let endpoints = List::new(remotes.iter().map(|remote| &remote.address));
     info!(?endpoints, "ready to proxy client requests");
-    let gateway = Rc::new(Gateway { remotes, turn: Cell::new(0) });
+    let gateway = Rc::new(Gateway { remotes, number: Cell::new(0) });
     let delay = flags::duration(input, "retry-delay").unwrap_or(RETRY_DELAY_FOR_ZERO);
     spawn_local(Rc::clone(&gateway).retry_inactive(delay));
     spawn_local(async move {
@@ -114,14 +114,15 @@ impl Remote {
 struct Gateway {
     remotes: Vec<Remote>,
     /// Counts the choices, for round robin.
-    turn: Cell<usize>,
+    number: Cell<usize>,
 }
 
 impl Gateway {
     /// Tries each endpoint at most once. If none answers, the client's connection is closed.
     async fn forward(self: Rc<Self>, mut client: TcpStream) {
         let mut untried: Vec<&Remote> = self.remotes.iter().collect();
-        while let Some(remote) = pick(&untried, self.turn.replace(self.turn.get().wrapping_add(1)))
+        while let Some(remote) =
+            pick(&untried, self.number.replace(self.number.get().wrapping_add(1)))
         {
             if let Some(mut member) = remote.connect().await {
                 let result = tokio::io::copy_bidirectional(&mut client, &mut member).await;
@@ -149,13 +150,13 @@ impl Gateway {
 /// Chooses among the active endpoints of the best priority: by weight, or in turn if they have none.
 ///
 /// DIFF(etcd): if none is active, the inactive ones are tried. etcd turns clients away until `--retry-delay` is over.
-fn pick<'a>(remotes: &[&'a Remote], turn: usize) -> Option<&'a Remote> {
+fn pick<'a>(remotes: &[&'a Remote], number: usize) -> Option<&'a Remote> {
     let rank = |remote: &&Remote| (!remote.is_active.get(), remote.priority);
     let best = remotes.iter().map(rank).min()?;
     let best: Vec<&Remote> =
         remotes.iter().copied().filter(|remote| rank(remote) == best).collect();
     if best.iter().all(|remote| remote.weight == 0) {
-        return Some(best[turn % best.len()]);
+        return Some(best[number % best.len()]);
     }
     let share = |remote: &&Remote| (u64::from(remote.weight) * WEIGHT_SCALE).max(1);
     let drawn = fastrand::u64(..best.iter().map(share).sum::<u64>());
@@ -171,11 +172,11 @@ mod tests {
     use super::*;
 
     fn picks(remotes: &[&Remote], count: usize) -> String {
-        (0..count).filter_map(|turn| Some(pick(remotes, turn)?.address.as_str())).collect()
+        (0..count).filter_map(|number| Some(pick(remotes, number)?.address.as_str())).collect()
     }
 
     #[test]
-    fn active_endpoints_of_the_best_priority_take_turns() {
+    fn active_endpoints_of_the_best_priority_are_picked_round_robin() {
         let [a, b, c] = [("a", 1), ("b", 1), ("c", 2)]
             .map(|(name, priority)| Remote::new(name.into(), priority, 0));
         assert_eq!(picks(&[&a, &b, &c], 4), "abab");

@@ -38,7 +38,7 @@ const CALL_BYTES: usize = 1 << 10;
 /// The most changes of the members that wait for a leader. More are refused.
 const CHANGES_MAX: usize = 4096;
 
-/// Whose share of the member a call uses. The numbers are hashes; two clients with the same one would only share their turns.
+/// Whose share of the member a call uses. The numbers are hashes; two clients with the same one would only have one share together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Flow {
     /// Stands for the user, or without one for the client's certificate and host.
@@ -93,8 +93,8 @@ pub trait Member {
     fn reserve(&self, bytes: usize, max: usize) -> Option<Self::Memory>;
     /// How long a write waits for its result.
     fn request_timeout(&self) -> Duration;
-    /// How much of that time it waits for its turn under a leader. The rest is for being applied.
-    fn turn_timeout(&self) -> Duration;
+    /// How much of that time it waits in the queue under a leader. The rest is for being applied.
+    fn queue_timeout(&self) -> Duration;
     /// The full size of the window.
     #[inline]
     fn window(&self) -> u64 {
@@ -105,8 +105,8 @@ pub trait Member {
 /// How far a write has come that ends without a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It has waited for its turn for [`Member::turn_timeout`], and has no effect.
-    TurnMissed,
+    /// It has waited in the queue for [`Member::queue_timeout`], and has no effect.
+    QueueTimeout,
     /// It was not handed to consensus, and has no effect.
     Unsent,
     /// It was handed to consensus, and may still be applied.
@@ -209,7 +209,7 @@ impl<C: Call> Admission<C> {
         Ok(())
     }
 
-    /// Makes a write wait for its turn, and returns its memory.
+    /// Makes a write wait in the queue, and returns its memory.
     #[cold]
     fn enqueue(
         &mut self,
@@ -410,10 +410,10 @@ impl<C: Call> Admission<C> {
             self.admit_queued(member);
             let missed = self.places.values().filter(|(_, place)| {
                 let Place::Queue(_, since) = *place else { return false };
-                self.leaderless_at.map_or(since, |at| at.max(since)) + member.turn_timeout() <= now
+                self.leaderless_at.map_or(since, |at| at.max(since)) + member.queue_timeout() <= now
             });
             let missed = self.end_all(missed.map(|(id, _)| *id).collect());
-            ended.extend(missed.into_iter().map(|it| Ended { stage: Stage::TurnMissed, ..it }));
+            ended.extend(missed.into_iter().map(|it| Ended { stage: Stage::QueueTimeout, ..it }));
         }
         ended
     }

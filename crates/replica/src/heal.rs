@@ -19,7 +19,7 @@
 //!
 //! Raft cannot tell two histories apart, so its messages pass only between members that [`History::admits`].
 //!
-//! [`Precheck`] and [`Admission`] decide before the member starts, and [`Monitor`] while it runs. They record the stage in a journal
+//! [`Precheck`] and [`Clearance`] decide before the member starts, and [`Monitor`] while it runs. They record the stage in a journal
 //! ([`Files`]) before they act on it, so each step can be repeated after a crash.
 //!
 //! | term | meaning |
@@ -33,8 +33,8 @@
 //! | stamp | the checksum of a term's first request, which tells two terms of the same number apart |
 //! | vacancy | the place of a member that has removed itself, which is kept for its successor |
 
-mod admission;
 mod audit;
+mod clearance;
 mod copy;
 mod files;
 mod history;
@@ -48,8 +48,8 @@ pub(crate) mod successor;
 mod vacancy;
 mod witness;
 
-pub use admission::{Admission, Answer, Applicant, Join, Round, Start, Step};
 pub use audit::{Audit, Verdict, check_database, check_pages};
+pub use clearance::{Answer, Applicant, Clearance, Join, Round, Start, Step};
 pub use copy::revision_to_compare;
 pub use files::{Files, Loss};
 pub use history::History;

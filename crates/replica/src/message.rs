@@ -42,7 +42,7 @@ impl ConfProposal {
 pub enum Event {
     /// One heartbeat interval has passed.
     Tick,
-    /// Requests that a front-door core has collected in one wake-up.
+    /// Requests that a reactor has collected in one wake-up.
     Propose(Vec<Proposal>),
     /// Requests that only the leader of `term` may make. They enter the log in that term or not at
     /// all. Dropped requests are not reported.
@@ -54,7 +54,7 @@ pub enum Event {
     },
     /// A question about the time of leases. [`Effect::LeaseAnswers`] has the answer, unless clients have given up by then.
     Lease {
-        /// Chosen by the caller; the high 16 bits are the number of the front-door core.
+        /// Chosen by the caller; the high 16 bits are the number of the reactor.
         token: u64,
         /// The question.
         question: LeaseQuestion,
@@ -66,7 +66,7 @@ pub enum Event {
     /// A linearizable read, which may represent all reads of a wake-up. [`Effect::ReadReady`]
     /// returns `id` once the state to read is applied.
     Read {
-        /// Chosen by the caller; the high 16 bits are the number of the front-door core.
+        /// Chosen by the caller; the high 16 bits are the number of the reactor.
         id: u64,
     },
     /// The disk thread has finished a [`Persist`]; these are its responses, unchanged.

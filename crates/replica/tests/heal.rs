@@ -8,7 +8,7 @@ use mvcc::KvHash;
 use platform::{Disk, MemDisk};
 use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
 use replica::heal::{
-    Action, Admission, Answer, Applicant, Audit, Facts, Files, History, Join, Loss, Monitor,
+    Action, Answer, Applicant, Audit, Clearance, Facts, Files, History, Join, Loss, Monitor,
     MonitorOptions, Obstacle, PeerHash, Refusal, Round, Start, Step, Testimony, Verdict, Witness,
 };
 
@@ -52,11 +52,11 @@ fn stopped_files(loss: Option<Loss>) -> Files<MemDisk> {
     files
 }
 
-fn admission(files: Files<MemDisk>, id: u64) -> Admission<MemDisk> {
-    admission_with_limit(files, id, 1)
+fn clearance(files: Files<MemDisk>, id: u64) -> Clearance<MemDisk> {
+    clearance_with_limit(files, id, 1)
 }
 
-fn admission_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> Admission<MemDisk> {
+fn clearance_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> Clearance<MemDisk> {
     let applicant = Applicant {
         name: format!("m{id}"),
         peer_urls: vec![url(id)],
@@ -65,21 +65,21 @@ fn admission_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> 
         max_learners,
         patience: PATIENCE,
     };
-    Admission::new(files, applicant).expect("an admission")
+    Clearance::new(files, applicant).expect("a clearance")
 }
 
-/// The second in which an admission starts its member, if only member 3 answers, and with this list.
-fn start_time(mut admission: Admission<MemDisk>, list: Option<Cluster>) -> Option<u64> {
+/// The second in which a clearance starts its member, if only member 3 answers, and with this list.
+fn start_time(mut clearance: Clearance<MemDisk>, list: Option<Cluster>) -> Option<u64> {
     (0..60).find(|second| {
         let answers = list.iter().map(|list| (url(3), Answer::Stale(list.clone()))).collect();
         let round = Round { elapsed: Duration::from_secs(*second), answers, ..Round::default() };
-        matches!(admission.step(&round).expect("a step"), Step::Start(_))
+        matches!(clearance.step(&round).expect("a step"), Step::Start(_))
     })
 }
 
 #[test]
 fn rolled_back_members_return_one_at_a_time_and_only_beside_a_running_one() {
-    let rolled_back = |id| admission(stopped_files(Some(Loss::Entries)), id);
+    let rolled_back = |id| clearance(stopped_files(Some(Loss::Entries)), id);
     assert_eq!([1, 2].map(|id| start_time(rolled_back(id), Some(cluster()))), [Some(2), Some(3)]);
     assert_eq!(start_time(rolled_back(1), None), None);
 }
@@ -88,8 +88,8 @@ fn rolled_back_members_return_one_at_a_time_and_only_beside_a_running_one() {
 fn an_added_member_joins_for_the_quorum_but_an_emptied_one_does_not() {
     let added = Member { id: 1, peer_urls: vec![url(1)], ..Member::default() };
     let list = Cluster::from_members(7, [added, member(2), member(3)]);
-    assert_eq!(start_time(admission(empty_files(), 1), Some(list)), Some(2));
-    assert_eq!(start_time(admission(empty_files(), 1), Some(cluster())), None);
+    assert_eq!(start_time(clearance(empty_files(), 1), Some(list)), Some(2));
+    assert_eq!(start_time(clearance(empty_files(), 1), Some(cluster())), None);
 }
 
 fn witness(is_current: bool, hash: PeerHash) -> Witness {
@@ -103,16 +103,16 @@ fn a_replacement_ends_when_the_others_lose_their_data_meanwhile() {
     running.audit(1, [(true, 5), (true, 5)]);
     running.poll();
     running.monitor.record_loss(Loss::Membership, "a test").expect("a journal");
-    let mut admission = admission(files, 1);
+    let mut clearance = clearance(files, 1);
     let mut step = |hash| {
         let mut round = Round::default();
         for id in [2, 3] {
-            admission.on_call(id, 1, vec![url(id)]);
+            clearance.on_call(id, 1, vec![url(id)]);
             round.answers.insert(url(id), Answer::Current(cluster()));
-            let heard = admission.revision_to_compare().map(|_| (url(id), witness(true, hash)));
+            let heard = clearance.revision_to_compare().map(|_| (url(id), witness(true, hash)));
             round.witnesses.extend(heard);
         }
-        admission.step(&round).expect("a step")
+        clearance.step(&round).expect("a step")
     };
     assert!(matches!(step(PeerHash::Compacted), Step::Propose { .. }));
     assert!(matches!(step(PeerHash::Future), Step::Wait(Obstacle::OtherHistory)));
@@ -120,11 +120,11 @@ fn a_replacement_ends_when_the_others_lose_their_data_meanwhile() {
 
 #[test]
 fn a_member_of_another_history_stays_out_when_the_others_have_compacted() {
-    let mut admission = admission(stopped_files(Some(Loss::Entries)), 1);
+    let mut clearance = clearance(stopped_files(Some(Loss::Entries)), 1);
     for hash in [PeerHash::Future, PeerHash::Compacted] {
         let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
         let witnesses = [2, 3].map(|id| (url(id), witness(true, hash))).into();
-        let step = admission.step(&Round { answers, witnesses, ..Round::default() });
+        let step = clearance.step(&Round { answers, witnesses, ..Round::default() });
         assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))));
     }
 }
@@ -148,7 +148,7 @@ fn a_restored_backup_is_of_another_origin_although_its_log_begins_like_a_founder
     let founder = Witness { testimony: Some(founder), ..witness(true, PeerHash::Compacted) };
     let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
     let witnesses = [2, 3].map(|id| (url(id), founder.clone())).into();
-    let step = admission(files, 1).step(&Round { answers, witnesses, ..Round::default() });
+    let step = clearance(files, 1).step(&Round { answers, witnesses, ..Round::default() });
     assert!(matches!(step, Ok(Step::Wait(Obstacle::Restored))), "{step:?}");
 }
 
@@ -157,16 +157,16 @@ fn a_member_becomes_a_second_learner_only_among_members_of_quorate() {
     let learner = Member { is_learner: true, ..member(4) };
     let list = Cluster::from_members(7, [1, 2, 3].map(member).into_iter().chain([learner]));
     for (quorate, minor, has_room) in [(2..5, 6, true), (3..5, 6, false), (2..5, 5, false)] {
-        let mut admission = admission_with_limit(empty_files(), 1, 2);
-        [2, 3].into_iter().for_each(|id| admission.on_call(id, 1, vec![url(id)]));
+        let mut clearance = clearance_with_limit(empty_files(), 1, 2);
+        [2, 3].into_iter().for_each(|id| clearance.on_call(id, 1, vec![url(id)]));
         let round = Round {
             answers: [2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into(),
             quorate_urls: quorate.map(url).collect(),
             cluster_version: Some(cluster::Version::new(3, minor, 0)),
             ..Round::default()
         };
-        assert!(admission.needs_releases(&round));
-        match admission.step(&round).expect("a step") {
+        assert!(clearance.needs_releases(&round));
+        match clearance.step(&round).expect("a step") {
             Step::Propose { .. } => assert!(has_room),
             step => assert!(!has_room && matches!(step, Step::Wait(Obstacle::NoRoom)), "{step:?}"),
         }
@@ -175,7 +175,7 @@ fn a_member_becomes_a_second_learner_only_among_members_of_quorate() {
 
 #[test]
 fn an_unlisted_member_returns_only_if_it_has_removed_itself() {
-    let mut first = admission(empty_files(), 1);
+    let mut first = clearance(empty_files(), 1);
     [2, 3].into_iter().for_each(|id| first.on_call(id, 1, vec![url(id)]));
     let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
     let Ok(Step::Propose { message, .. }) = first.step(&Round { answers, ..Round::default() })
@@ -189,7 +189,7 @@ fn an_unlisted_member_returns_only_if_it_has_removed_itself() {
         let rest = Cluster::from_members(7, [2, 3].map(member));
         let answers = [2, 3].map(|id| (url(id), Answer::Current(rest.clone()))).into();
         let mut round = Round { answers, ..Round::default() };
-        let mut second = admission(empty_files(), 1);
+        let mut second = clearance(empty_files(), 1);
         assert!(matches!(second.step(&round), Ok(Step::Wait(Obstacle::Unlisted))));
         assert!(second.revision_to_compare().is_some());
         round.witnesses.insert(url(2), heard);
@@ -291,11 +291,11 @@ fn a_verdict_is_on_the_disk_before_the_member_acts_on_it() {
 
 #[test]
 fn a_damaged_member_does_not_return_to_a_majority_that_lacks_its_data() {
-    let mut admission = admission(stopped_files(Some(Loss::Damage)), 1);
+    let mut clearance = clearance(stopped_files(Some(Loss::Damage)), 1);
     let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
     let witnesses = [2, 3].map(|id| (url(id), witness(true, PeerHash::Future))).into();
     let step =
-        admission.step(&Round { elapsed: 9 * PATIENCE, answers, witnesses, ..Round::default() });
+        clearance.step(&Round { elapsed: 9 * PATIENCE, answers, witnesses, ..Round::default() });
     assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
 }
 
@@ -341,12 +341,12 @@ fn join(
         seed: at,
         token: token.map(str::to_owned),
     };
-    let mut admission =
-        Admission::new(files.clone(), applicant).expect("an admission").with_join(join);
+    let mut clearance =
+        Clearance::new(files.clone(), applicant).expect("a clearance").with_join(join);
     let answers = [1, 2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into();
     let witnesses = [1, 2, 3].map(|id| (url(id), witness(true, PeerHash::Compacted))).into();
     let round = Round { answers, witnesses, ..Round::default() };
-    let mut steps = (0..3).map(|_| admission.step(&round).expect("a step"));
+    let mut steps = (0..3).map(|_| clearance.step(&round).expect("a step"));
     steps.find(|step| !matches!(step, Step::Wait(_))).expect("a decision")
 }
 

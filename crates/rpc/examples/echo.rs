@@ -18,8 +18,8 @@ use mvcc::Store;
 use platform::{Clock, MemDisk, OsClock};
 use replica::Event;
 use rpc::{
-    ConnectionPermit, Core, CoreMessage, Inbox, Limits, Link, Metrics, Port, RequestIds, Socket,
-    State,
+    ConnectionPermit, Inbox, Limits, Link, Metrics, Port, Reactor, ReactorMessage, RequestIds,
+    Socket, State,
 };
 
 /// The capacity of each queue.
@@ -62,7 +62,7 @@ fn main() {
     let accepted = Arc::clone(&inbox);
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
-            accepted.push(CoreMessage::Socket(
+            accepted.push(ReactorMessage::Socket(
                 Socket::Tcp(stream),
                 ConnectionPermit::default(),
                 Port::Client,
@@ -70,27 +70,27 @@ fn main() {
         }
     });
     let ids = RequestIds::new(1, 0, OsClock::new().unix_time());
-    let core = Core::new(link, ids, Arc::clone(&inbox));
+    let reactor = Reactor::new(link, ids, Arc::clone(&inbox));
     if hands_over {
         std::thread::spawn(move || {
             std::iter::from_fn(|| events.blocking_recv()).for_each(|event| reply(event, &inbox))
         });
-        core.run().expect("a runtime");
+        reactor.run().expect("a runtime");
     } else {
-        run_with_replies(core, &mut events, &inbox).expect("a runtime");
+        run_with_replies(reactor, &mut events, &inbox).expect("a runtime");
     }
 }
 
-/// Runs the core, and answers the requests of each turn after it.
+/// Runs the reactor, and answers the requests of each turn after it.
 fn run_with_replies(
-    core: Core,
+    reactor: Reactor,
     events: &mut tokio::sync::mpsc::Receiver<Event>,
     inbox: &Inbox,
 ) -> std::io::Result<()> {
-    let mut core = pin!(core.serve());
+    let mut reactor = pin!(reactor.serve());
     let turns = poll_fn(|cx| {
         loop {
-            if core.as_mut().poll(cx).is_ready() {
+            if reactor.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(());
             }
             let asked = std::iter::from_fn(|| events.try_recv().ok())
@@ -116,9 +116,9 @@ fn reply(event: Event, inbox: &Inbox) {
                 Reply::new(id, Ok(Outcome::Put(outcome)))
             };
             let replies = proposals.into_iter().map(|it| put(it.id)).collect();
-            inbox.push(CoreMessage::Replies(replies));
+            inbox.push(ReactorMessage::Replies(replies));
         }
-        Event::Read { id } => inbox.push(CoreMessage::ReadReady { id, result: Ok(()) }),
+        Event::Read { id } => inbox.push(ReactorMessage::ReadReady { id, result: Ok(()) }),
         _ => {}
     }
 }

@@ -15,14 +15,14 @@ use users::CredentialsId;
 /// How a call ends whose client has cancelled it, or is gone.
 pub(crate) const CANCELED: Status = Status::fixed(Code::Canceled, "");
 
-/// Identifies a connection of this core. The generation tells it apart from later connections with the same index.
+/// Identifies a connection of this reactor. The generation tells it apart from later connections with the same index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ConnectionKey {
     pub(crate) index: u32,
     pub(crate) generation: u32,
 }
 
-/// Identifies a call of this core, which may have ended already.
+/// Identifies a call of this reactor, which may have ended already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct CallKey {
     pub(crate) connection: ConnectionKey,

@@ -1,12 +1,12 @@
 //! The front door of a member: gRPC on our own HTTP/2 engine, the JSON gateway, and the pages over HTTP/1.1.
 //!
-//! Each [`Core`] has a thread, and takes what other threads send it from its [`Inbox`]. A [`Link`] connects it with
-//! them. All cores share the [`State`], the [`Limits`] and the [`Metrics`]. The front door changes no state and takes
+//! Each [`Reactor`] has a thread, and takes what other threads send it from its [`Inbox`]. A [`Link`] connects it with
+//! them. All reactors share the [`State`], the [`Limits`] and the [`Metrics`]. The front door changes no state and takes
 //! no part in raft: it asks consensus, apply and the watch hub. Its tests replace these by threads that answer the
 //! queues.
 //!
 //! ```text
-//!            +------------------------- Core: one thread, one current-thread runtime -----------------------+
+//!            +----------------------- Reactor: one thread, one current-thread runtime ---------------------+
 //!  socket -> | connection      -> http2::Server -> call -> handler -+-> answer at once                     |
 //!            |                                                      +-> proposals of the turn -+           |
 //!            |                                                      +-> reads of the turn -----+-> turn end --> consensus
@@ -16,63 +16,62 @@
 //!            +---------------------------------------------------------------------------------------------+
 //! ```
 //!
-//! A core is one thread of the front door. It works in turns: it takes answers and requests, handles them, and writes
+//! A reactor is one thread of the front door. It works in turns: it takes answers and requests, handles them, and writes
 //! the responses. All requests of a turn that need consensus go there as one batch of proposals and one read index, and
-//! all responses of a turn leave each connection in one write. What the calls of a core share is in `CoreState`.
+//! all responses of a turn leave each connection in one write. What the calls of a reactor share is in `ReactorState`.
 //!
 //! # Modules
 //!
 //! | module | job |
 //! |---|---|
-//! | `core` | the event loop, and the owners of calls: connections and internal calls |
+//! | `reactor` | the event loop, and the owners of calls: connections and internal calls |
 //! | `http` | pages, the JSON gateway and WebSockets |
 //! | `service` | the handlers |
-//! | `core_state` | what handlers work on: the turn's requests to other threads, the calls that wait, the load |
-//! | `task` | tasks and worker threads, and their messages to the core |
+//! | `reactor_state` | what handlers work on: the turn's requests to other threads, the calls that wait, the load |
+//! | `task` | tasks and worker threads, and their messages to the reactor |
 //! | `observe` | metrics of calls, traces, slow requests, hot spots and the access log, behind one `Observer` |
 //! | `call` | the identity of a call, and its user |
-//! | `member` | what all cores share with the rest of the member |
+//! | `member` | what all reactors share with the rest of the member |
 //!
 //! # Three paths
 //!
-//! All begin and end in the turn of a core, `EventLoop::poll` in `core.rs`.
+//! All begin and end in the turn of a reactor, `EventLoop::poll` in `reactor.rs`.
 //!
-//! - **A put:** `read_connections` reads the socket. `core/connection/http2/events.rs` makes events of the bytes, and
+//! - **A put:** `read_connections` reads the socket. `reactor/connection/http2/events.rs` makes events of the bytes, and
 //!   `requests.rs` beside it passes the request to `service::dispatch`, which calls `service::kv::put`. This adds a log
-//!   entry to the turn's batch (`core_state/pending/proposals.rs`), which `CoreState::hand_over` sends to consensus at the end of
-//!   the turn. The reply arrives at `on_replies` in `core/messages.rs`; `service/outcome.rs` writes the response, and
-//!   `core/connection/http2/responses.rs` sends it.
+//!   entry to the turn's batch (`reactor_state/pending/proposals.rs`), which `ReactorState::hand_over` sends to consensus at the end of
+//!   the turn. The reply arrives at `on_replies` in `reactor/messages.rs`; `service/outcome.rs` writes the response, and
+//!   `reactor/connection/http2/responses.rs` sends it.
 //! - **A range** takes the same way to `service::kv::range`. If it is linearizable, it waits for the turn's read index
-//!   (`core_state/pending/reads.rs`), and continues at `on_read_index` in `core/messages.rs`. `service::kv::serve` reads the rows
+//!   (`reactor_state/pending/reads.rs`), and continues at `on_read_index` in `reactor/messages.rs`. `service::kv::serve` reads the rows
 //!   and writes the response.
-//! - **A watch event:** `service::watch::request` has passed the client's request to the hub (`core_state/pending/watches.rs`).
-//!   The hub's responses arrive at `on_message` in `core/messages.rs`, and `core/connection/http2/watch_streams.rs` sends them
+//! - **A watch event:** `service::watch::request` has passed the client's request to the hub (`reactor_state/pending/watches.rs`).
+//!   The hub's responses arrive at `on_message` in `reactor/messages.rs`, and `reactor/connection/http2/watch_streams.rs` sends them
 //!   as fast as the client reads.
 //!
 //! # HTTP/1.1 and internal calls
 //!
 //! hyper serves HTTP/1.1, on a task for each connection. Requests of the gateway, and the steps of locks and elections,
-//! are internal calls that tasks make (`core/internal_calls.rs`). The core takes them in its turns, and they go to the same
+//! are internal calls that tasks make (`reactor/internal_calls.rs`). The reactor takes them in its turns, and they go to the same
 //! handlers.
 
 mod call;
-mod core;
-mod core_state;
 mod http;
 mod limits;
 mod member;
 mod message;
 mod observe;
+mod reactor;
+mod reactor_state;
 mod service;
 mod settings;
 mod task;
 mod transport;
 
-pub use core::Core;
 pub use limits::Limits;
 pub use member::debug_pages::DebugPages;
-pub use member::id::{PEER_CORE, RequestIds, SERVER_CORE, Token, core_of};
-pub use member::inbox::{ConnectionPermit, CoreMessage, Handshake, Inbox, Socket};
+pub use member::id::{PEER_REACTOR, RequestIds, SERVER_REACTOR, Token, reactor_of};
+pub use member::inbox::{ConnectionPermit, Handshake, Inbox, ReactorMessage, Socket};
 pub use member::link::{AskLeader, LeaderAnswer, LeaderRequest, Link, WatchInput};
 pub use member::login::{Login, LoginError, LoginOptions};
 pub use member::peer_releases::PeerReleases;
@@ -84,6 +83,7 @@ pub use member::state::{Redundancy, State};
 pub use metrics::Metrics;
 pub use observe::activity::{AccessLog, Activity, Lines, Requester};
 pub use observe::trace::Tracer;
+pub use reactor::Reactor;
 pub use service::cluster::may_promote;
 pub use settings::{
     SettingChange, SettingValue, SettingsAction, SettingsAnswer, SettingsCall, SettingsRefusal,

@@ -34,7 +34,7 @@ pub struct Limits {
     /// even share waits gets no further responses, and is disconnected if it reads nothing for
     /// [`Limits::stall_timeout`].
     pub unwritten_bytes_max: usize,
-    /// The most bytes of changes that wait for their turn or their outcome. Further ones are refused.
+    /// The most bytes of changes that wait in the queue or for their outcome. Further ones are refused.
     pub proposal_bytes_max: usize,
     /// How long a client may read none of its responses when memory for them is short.
     pub stall_timeout: Duration,
@@ -66,7 +66,7 @@ pub struct Limits {
     pub stop_grpc_service_on_defrag: bool,
     /// Feature gate `PriorityRequest`: `LeaseRevoke` does not wait with other writes under overload.
     pub priority_request: bool,
-    /// How long a core that shuts down waits for open calls.
+    /// How long a reactor that shuts down waits for open calls.
     pub drain_timeout: Duration,
     /// The settings that have no field above. A new setting is read from here.
     pub extra: ExtraSettings,

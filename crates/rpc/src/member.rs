@@ -1,10 +1,10 @@
-//! What the cores share with each other and with the rest of the member: its state, and the queues to and from its threads.
+//! What the reactors share with each other and with the rest of the member: its state, and the queues to and from its threads.
 
 pub(crate) mod debug_pages;
 pub(crate) mod id;
 pub(crate) mod inbox;
-pub(crate) mod ledger;
 pub(crate) mod link;
+pub(crate) mod load_board;
 pub(crate) mod login;
 pub(crate) mod peer_releases;
 pub(crate) mod pool;

@@ -28,11 +28,11 @@ pub(crate) struct Frame {
     is_borrowed: bool,
     /// The result of the range, if this is the response to one.
     pub(crate) found: RangeCounts,
-    /// How long the core has read the store for this response, which the time of the turn does not show.
+    /// How long the reactor has read the store for this response, which the time of the turn does not show.
     pub(crate) took: Duration,
     /// The revision, if this is the response to a put. The access log need not decode the header for it.
     pub(crate) put_revision: Option<i64>,
-    /// The outcome of a transaction that a worker thread has run. The core writes its response.
+    /// The outcome of a transaction that a worker thread has run. The reactor writes its response.
     pub(crate) txn: Option<Box<apply::TxnOutcome>>,
 }
 
@@ -57,7 +57,7 @@ const ROW_BYTES_MAX: usize = SPLICE_MIN + 16;
 /// Giving a buffer of this size back to the system takes about a millisecond.
 const HUGE: usize = 8 << 20;
 
-/// A buffer that a worker thread frees, so that the core's other calls don't wait for that.
+/// A buffer that a worker thread frees, so that the reactor's other calls don't wait for that.
 struct HugeBuffer(Vec<u8>);
 
 impl AsRef<[u8]> for HugeBuffer {

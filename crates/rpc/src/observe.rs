@@ -1,4 +1,4 @@
-//! Records what calls do. Each core has one [`Observer`], and only that knows the recorders:
+//! Records what calls do. Each reactor has one [`Observer`], and only that knows the recorders:
 //!
 //! ```text
 //!  owner of a call: begins, keeps the request, ends  -+              +-> call counters, versions, durations
@@ -40,7 +40,7 @@ use trace::Traces;
 pub(crate) use trace::operation;
 use versions::Versions;
 
-/// Takes the reports about the calls of one core, and passes them to the recorders. It reads no clock for a call that is
+/// Takes the reports about the calls of one reactor, and passes them to the recorders. It reads no clock for a call that is
 /// neither traced nor logged.
 #[derive(Debug)]
 pub(crate) struct Observer {
@@ -49,7 +49,7 @@ pub(crate) struct Observer {
     limits: Arc<Limits>,
     metrics: Arc<Metrics>,
     counters: Arc<CallCounters>,
-    /// The bytes of this turn's messages. They are added to the metrics at once, because all cores share those.
+    /// The bytes of this turn's messages. They are added to the metrics at once, because all reactors share those.
     received_bytes: u64,
     sent_bytes: u64,
     versions: Versions,
@@ -62,20 +62,20 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    /// The observer of the core with this number.
-    pub(crate) fn new(link: &Link, core: u8, now: Instant) -> Self {
+    /// The observer of the reactor with this number.
+    pub(crate) fn new(link: &Link, reactor: u8, now: Instant) -> Self {
         Self {
             now,
             limits: Arc::clone(&link.limits),
             metrics: Arc::clone(&link.metrics),
-            counters: link.metrics.core(),
+            counters: link.metrics.reactor(),
             received_bytes: 0,
             sent_bytes: 0,
             versions: Versions::new(&link.metrics),
             durations: Durations::new(&link.metrics),
             traces: Traces::new(link.tracer.clone()),
             slow_requests: SlowRequests::new(&link.state, &link.metrics),
-            activity: Recorder::new(&link.activity, &link.state, u64::from(core)),
+            activity: Recorder::new(&link.activity, &link.state, u64::from(reactor)),
             last_place: None,
         }
     }
@@ -127,7 +127,7 @@ impl Observer {
         }
     }
 
-    /// Logs all writes whose outcome is still unknown, because this core ends.
+    /// Logs all writes whose outcome is still unknown, because this reactor ends.
     pub(crate) fn close(&mut self) {
         if let Some(logger) = &mut self.activity.logger {
             logger.close(self.now);

@@ -35,7 +35,7 @@ use api::service::Rpc;
 use api::{Code, Error, Status};
 
 use crate::call::CallInfo;
-use crate::core_state::{CoreState, PendingRead, ReadOp};
+use crate::reactor_state::{PendingRead, ReactorState, ReadOp};
 pub(crate) use ask::on_prepared;
 pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
 
@@ -43,93 +43,103 @@ pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
 pub(crate) type Result<T> = std::result::Result<T, Status>;
 
 /// Handles the request of a call that has only one, if the user may make it.
-pub(crate) fn dispatch(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    if core.users.is_enabled()
-        && let Some(next) = access::authorize(core, call, request, false)?
+pub(crate) fn dispatch(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
+    if reactor.users.is_enabled()
+        && let Some(next) = access::authorize(reactor, call, request, false)?
     {
         return Ok(next);
     }
-    handle(core, call, request)
+    handle(reactor, call, request)
 }
 
 /// Handles a request whose user was checked.
-fn handle(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+fn handle(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     match call.rpc {
-        Rpc::KvRange => kv::range(core, call, request),
-        Rpc::KvRangeStream => range_stream::begin(core, call, request),
-        Rpc::KvPut => kv::put(core, call, request),
-        Rpc::KvDeleteRange => kv::delete_range(core, call, request),
-        Rpc::KvTxn => txn::txn(core, call, request),
-        Rpc::KvCompact => kv::compact(core, call, request),
-        Rpc::LeaseGrant => lease::grant(core, call, request),
-        Rpc::LeaseRevoke => lease::revoke(core, call, request),
-        Rpc::LeaseTimeToLive => lease::time_to_live(core, call, request),
-        Rpc::LeaseLeases => lease::leases(core, call, request),
-        Rpc::ClusterMemberAdd => cluster::member_add(core, call, request),
-        Rpc::ClusterMemberRemove => cluster::member_remove(core, call, request),
-        Rpc::ClusterMemberUpdate => cluster::member_update(core, call, request),
-        Rpc::ClusterMemberPromote => cluster::member_promote(core, call, request),
-        Rpc::ClusterMemberList => cluster::member_list(core, call, request),
-        Rpc::MaintenanceAlarm => maintenance::alarm(core, call, request),
-        Rpc::MaintenanceStatus => maintenance::status(core, request),
-        Rpc::MaintenanceDefragment => maintenance::defragment(core, call, request),
-        Rpc::MaintenanceMoveLeader => maintenance::move_leader(core, call, request),
-        Rpc::MaintenanceHash => maintenance::hash(core, call, request),
-        Rpc::MaintenanceHashKv => maintenance::hash_kv(core, call, request),
-        Rpc::MaintenanceSnapshot => maintenance::snapshot(core, call, request),
-        Rpc::MaintenanceDowngrade => downgrade::downgrade(core, call, request),
-        Rpc::Authenticate => auth::authenticate(core, call, request),
-        Rpc::AuthUserAdd => auth::user_add(core, call, request),
-        Rpc::AuthUserChangePassword => auth::change_password(core, call, request),
-        Rpc::AuthRoleGrantPermission => auth::grant::begin(core, call, request),
-        rpc if auth::is_of_service(rpc) => auth::propose(core, call, request),
-        Rpc::Lock => lock::lock(core, call, request),
-        Rpc::LockUnlock => lock::unlock(core, call, request),
-        Rpc::ElectionCampaign => election::campaign(core, call, request),
-        Rpc::ElectionProclaim => election::proclaim(core, call, request),
-        Rpc::ElectionLeader => election::leader(core, call, request),
-        Rpc::ElectionObserve => election::observe(core, call, request),
-        Rpc::ElectionResign => election::resign(core, call, request),
-        Rpc::HealthCheck => health::check(core, request),
-        Rpc::HealthWatch => health::watch(core, request),
-        Rpc::HealthList => health::list(core, request),
+        Rpc::KvRange => kv::range(reactor, call, request),
+        Rpc::KvRangeStream => range_stream::begin(reactor, call, request),
+        Rpc::KvPut => kv::put(reactor, call, request),
+        Rpc::KvDeleteRange => kv::delete_range(reactor, call, request),
+        Rpc::KvTxn => txn::txn(reactor, call, request),
+        Rpc::KvCompact => kv::compact(reactor, call, request),
+        Rpc::LeaseGrant => lease::grant(reactor, call, request),
+        Rpc::LeaseRevoke => lease::revoke(reactor, call, request),
+        Rpc::LeaseTimeToLive => lease::time_to_live(reactor, call, request),
+        Rpc::LeaseLeases => lease::leases(reactor, call, request),
+        Rpc::ClusterMemberAdd => cluster::member_add(reactor, call, request),
+        Rpc::ClusterMemberRemove => cluster::member_remove(reactor, call, request),
+        Rpc::ClusterMemberUpdate => cluster::member_update(reactor, call, request),
+        Rpc::ClusterMemberPromote => cluster::member_promote(reactor, call, request),
+        Rpc::ClusterMemberList => cluster::member_list(reactor, call, request),
+        Rpc::MaintenanceAlarm => maintenance::alarm(reactor, call, request),
+        Rpc::MaintenanceStatus => maintenance::status(reactor, request),
+        Rpc::MaintenanceDefragment => maintenance::defragment(reactor, call, request),
+        Rpc::MaintenanceMoveLeader => maintenance::move_leader(reactor, call, request),
+        Rpc::MaintenanceHash => maintenance::hash(reactor, call, request),
+        Rpc::MaintenanceHashKv => maintenance::hash_kv(reactor, call, request),
+        Rpc::MaintenanceSnapshot => maintenance::snapshot(reactor, call, request),
+        Rpc::MaintenanceDowngrade => downgrade::downgrade(reactor, call, request),
+        Rpc::Authenticate => auth::authenticate(reactor, call, request),
+        Rpc::AuthUserAdd => auth::user_add(reactor, call, request),
+        Rpc::AuthUserChangePassword => auth::change_password(reactor, call, request),
+        Rpc::AuthRoleGrantPermission => auth::grant::begin(reactor, call, request),
+        rpc if auth::is_of_service(rpc) => auth::propose(reactor, call, request),
+        Rpc::Lock => lock::lock(reactor, call, request),
+        Rpc::LockUnlock => lock::unlock(reactor, call, request),
+        Rpc::ElectionCampaign => election::campaign(reactor, call, request),
+        Rpc::ElectionProclaim => election::proclaim(reactor, call, request),
+        Rpc::ElectionLeader => election::leader(reactor, call, request),
+        Rpc::ElectionObserve => election::observe(reactor, call, request),
+        Rpc::ElectionResign => election::resign(reactor, call, request),
+        Rpc::HealthCheck => health::check(reactor, request),
+        Rpc::HealthWatch => health::watch(reactor, request),
+        Rpc::HealthList => health::list(reactor, request),
         #[cfg(feature = "interop")]
-        Rpc::TestServiceEmptyCall => interop::empty_call(core, request),
+        Rpc::TestServiceEmptyCall => interop::empty_call(reactor, request),
         #[cfg(feature = "interop")]
-        Rpc::TestServiceUnaryCall => interop::unary_call(core, request),
+        Rpc::TestServiceUnaryCall => interop::unary_call(reactor, request),
         #[cfg(feature = "interop")]
-        Rpc::TestServiceStreamingOutputCall => interop::streaming_output_call(core, call, request),
+        Rpc::TestServiceStreamingOutputCall => {
+            interop::streaming_output_call(reactor, call, request)
+        }
         rpc => Err(unimplemented(rpc)),
     }
 }
 
 /// Continues a call whose linearizable read may be served.
-pub(crate) fn read_ready(core: &mut CoreState, waiter: PendingRead, arena: &[u8]) -> Result<Next> {
+pub(crate) fn read_ready(
+    reactor: &mut ReactorState,
+    waiter: PendingRead,
+    arena: &[u8],
+) -> Result<Next> {
     let PendingRead { call, op } = waiter;
     let request = |part| arena.get(part).unwrap_or_default();
     match op {
-        ReadOp::Range(part) => kv::serve_range(core, &call, request(part)),
-        ReadOp::RangeStream(part) => range_stream::serve(core, &call, request(part)),
-        ReadOp::Txn(request) => txn::serve_read_only(core, &call, &request),
-        ReadOp::MemberList => cluster::serve_member_list(core),
+        ReadOp::Range(part) => kv::serve_range(reactor, &call, request(part)),
+        ReadOp::RangeStream(part) => range_stream::serve(reactor, &call, request(part)),
+        ReadOp::Txn(request) => txn::serve_read_only(reactor, &call, &request),
+        ReadOp::MemberList => cluster::serve_member_list(reactor),
         ReadOp::MemberChange(change, attachment) => {
-            cluster::propose_if_safe(core, &call, *change, attachment)
+            cluster::propose_if_safe(reactor, &call, *change, attachment)
         }
-        ReadOp::Prepare(draft, attachment) => ask::prepare_now(core, &call, draft, attachment),
-        ReadOp::Downgrade(action) => downgrade::serve(core, &call, action),
-        ReadOp::LeaseRenew(id, position) => keep_alive::check_again(core, &call, id, position),
-        ReadOp::LeaseKeys(id) => lease::time_to_live_if_permitted(core, &call, id),
-        ReadOp::Authenticate(login) => auth::check_password(core, &call, login),
+        ReadOp::Prepare(draft, attachment) => ask::prepare_now(reactor, &call, draft, attachment),
+        ReadOp::Downgrade(action) => downgrade::serve(reactor, &call, action),
+        ReadOp::LeaseRenew(id, position) => keep_alive::check_again(reactor, &call, id, position),
+        ReadOp::LeaseKeys(id) => lease::time_to_live_if_permitted(reactor, &call, id),
+        ReadOp::Authenticate(login) => auth::check_password(reactor, &call, login),
         ReadOp::Again(part) => {
             let request = request(part);
-            access::authorize(core, &call, request, true)?;
+            access::authorize(reactor, &call, request, true)?;
             match call.rpc {
-                Rpc::AuthRoleGrantPermission => auth::grant::propose(core, &call, request),
-                _ => handle(core, &call, request),
+                Rpc::AuthRoleGrantPermission => auth::grant::propose(reactor, &call, request),
+                _ => handle(reactor, &call, request),
             }
         }
         ReadOp::WatchAgain(stream, part) => {
-            watch::request_again(core, &call, stream, request(part))
+            watch::request_again(reactor, &call, stream, request(part))
         }
     }
 }
@@ -140,8 +150,8 @@ fn unimplemented(rpc: Rpc) -> Status {
 }
 
 /// Refuses a request if this member is a learner, and not a standby. Learners serve only a few kinds of requests.
-pub(crate) fn refuse_learner(core: &CoreState) -> Result<()> {
-    if core.link.state.is_plain_learner() {
+pub(crate) fn refuse_learner(reactor: &ReactorState) -> Result<()> {
+    if reactor.link.state.is_plain_learner() {
         return Err(Error::NotSupportedForLearner.into());
     }
     Ok(())
@@ -153,15 +163,18 @@ fn decode<M: prost::Message + Default>(request: &[u8]) -> Result<M> {
 }
 
 /// Decodes a request that a learner refuses.
-fn decode_for_voter<M: prost::Message + Default>(core: &CoreState, request: &[u8]) -> Result<M> {
+fn decode_for_voter<M: prost::Message + Default>(
+    reactor: &ReactorState,
+    request: &[u8],
+) -> Result<M> {
     let request = decode(request)?;
-    refuse_learner(core)?;
+    refuse_learner(reactor)?;
     Ok(request)
 }
 
-/// Writes `message` into the core's frame as the response.
-fn answer(core: &mut CoreState, message: &impl prost::Message) -> Result<Next> {
-    core.frame.set_message(message).map_err(unary_too_large)?;
+/// Writes `message` into the reactor's frame as the response.
+fn answer(reactor: &mut ReactorState, message: &impl prost::Message) -> Result<Next> {
+    reactor.frame.set_message(message).map_err(unary_too_large)?;
     Ok(Next::Answer)
 }
 
@@ -181,7 +194,12 @@ pub(crate) enum Direction {
 }
 
 /// Counts and logs that a message of a stream could not be read or sent. Not for streams that the client has cancelled.
-pub(crate) fn stream_failed(core: &CoreState, rpc: Rpc, direction: Direction, error: &Status) {
+pub(crate) fn stream_failed(
+    reactor: &ReactorState,
+    rpc: Rpc,
+    direction: Direction,
+    error: &Status,
+) {
     let (api, name) = match rpc {
         Rpc::Watch => ("watch", "watch"),
         Rpc::LeaseKeepAlive => ("lease-keepalive", "lease keepalive"),
@@ -198,7 +216,7 @@ pub(crate) fn stream_failed(core: &CoreState, rpc: Rpc, direction: Direction, er
             "send"
         }
     };
-    let failures = &core.link.metrics.network_server_stream_failures_total;
+    let failures = &reactor.link.metrics.network_server_stream_failures_total;
     failures.with_label_values(&[label, api]).inc();
 }
 

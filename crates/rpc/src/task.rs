@@ -1,4 +1,4 @@
-//! Work beside the turns of a core, on its tasks and worker threads, and the messages with which it reports back.
+//! Work beside the turns of a reactor, on its tasks and worker threads, and the messages with which it reports back.
 
 pub(crate) mod claim;
 pub(crate) mod internal_client;
@@ -27,23 +27,23 @@ use page_part::PagePart;
 use password::PasswordResult;
 use snapshot::SnapshotCursor;
 
-/// How the tasks and worker threads of a core reach it.
+/// How the tasks and worker threads of a reactor reach it.
 #[derive(Debug)]
 pub(crate) struct Tasks {
-    pub(crate) to_core: mpsc::UnboundedSender<TaskMessage>,
+    pub(crate) to_reactor: mpsc::UnboundedSender<TaskMessage>,
     pub(crate) client: InternalClient,
 }
 
 impl Tasks {
-    /// Returns also the core's end of the queue.
+    /// Returns also the reactor's end of the queue.
     pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<TaskMessage>) {
-        let (to_core, messages) = mpsc::unbounded_channel();
-        let client = InternalClient::new(to_core.clone());
-        (Self { to_core, client }, messages)
+        let (to_reactor, messages) = mpsc::unbounded_channel();
+        let client = InternalClient::new(to_reactor.clone());
+        (Self { to_reactor, client }, messages)
     }
 }
 
-/// What tasks and worker threads of this core's runtime send to it.
+/// What tasks and worker threads of this reactor's runtime send to it.
 #[derive(Debug)]
 pub(crate) enum TaskMessage {
     /// An HTTP page needs a linearizable read.

@@ -193,8 +193,8 @@ impl Default for Config {
 
 impl Config {
     /// The most front-door threads that a member starts.
-    // Higher core numbers are reserved for the server's own requests.
-    pub const FRONT_DOOR_THREADS_MAX: usize = rpc::PEER_CORE as usize;
+    // Higher reactor numbers are reserved for the server's own requests.
+    pub const FRONT_DOOR_THREADS_MAX: usize = rpc::PEER_REACTOR as usize;
 
     /// Replaces 0 by the default where 0 means the default.
     #[must_use]

@@ -1,14 +1,14 @@
 //! `--self-heal`: carries out the decisions of [`replica::heal`] with sockets, threads and the system's disk.
 //!
-//! [`admission`] runs before the member starts, and [`monitor`] while it runs. A member that finds damage cannot stop in an
+//! [`clearance`] runs before the member starts, and [`monitor`] while it runs. A member that finds damage cannot stop in an
 //! orderly way, because that would write to the damaged database. It records the damage and ends ([`DamageExit`]), and the next
 //! start repairs or replaces it. In a dry run only the monitor runs.
 
-mod admission;
 mod audit;
+mod clearance;
+mod inquiry;
 mod metrics;
 pub(crate) mod monitor;
-mod survey;
 
 use std::fmt::Display;
 use std::io;
@@ -33,7 +33,7 @@ use crate::{Config, LaunchError};
 #[non_exhaustive]
 pub struct RestartToHeal;
 
-/// Calls `start` once the member is admitted. If that finds the data damaged, goes back to the admission.
+/// Calls `start` once the member is admitted. If that finds the data damaged, goes back to the clearance.
 pub(crate) fn launch<T>(
     config: &Config,
     extra: &ExtraSettings,
@@ -44,7 +44,7 @@ pub(crate) fn launch<T>(
     let files = files(config);
     let failed = |err| disk_error(&files, err);
     loop {
-        let admitted = admission::admit(config, extra, tls, &files, report)?;
+        let admitted = clearance::admit(config, extra, tls, &files, report)?;
         let record = HealRecord::new(files.history().map_err(failed)?, false);
         match start(&admitted, Some(Arc::new(record))) {
             // The operator has declared the data of a forced start to be the right one, so there is no other.
@@ -72,7 +72,7 @@ pub(crate) fn launch_dry<T>(
     })
 }
 
-/// How a member starts without an admission.
+/// How a member starts without a clearance.
 pub(crate) fn plain_start(config: &Config) -> Start {
     if config.force_new_cluster { Start::Forced } else { Start::Ordinary }
 }

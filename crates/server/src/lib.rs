@@ -20,9 +20,9 @@
 //! | `member` | starts and stops everything |
 //! | `threads` | the threads, and the order in which they stop |
 //! | `standby` | `--standby`: the lag, and takeovers |
-//! | `heal` | `--self-heal`: the admission before a start, and the audits afterwards |
+//! | `heal` | `--self-heal`: the clearance before a start, and the audits afterwards |
 //! | `start` | discovery, joining, opening the data directory, restoring the state |
-//! | `monitors` | comparisons with the other members: hashes, versions, turns to defragment |
+//! | `monitors` | comparisons with the other members: hashes, versions, slots to defragment |
 //! | `peers` | questions to other members, and answers to theirs |
 //! | `ports` | listeners, acceptors, and the limits on connections |
 //! | `storage` | disks that measure or fail, locked memory, defragmentation |

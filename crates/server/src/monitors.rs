@@ -2,6 +2,6 @@
 
 pub(crate) mod cluster_version;
 pub(crate) mod corruption;
-pub(crate) mod defrag_turns;
+pub(crate) mod defrag_slots;
 pub(crate) mod peer_releases;
 pub(crate) mod redundancy;

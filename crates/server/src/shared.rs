@@ -65,7 +65,7 @@ impl<'a> Shared<'a> {
     ) -> (Self, tokio::sync::mpsc::Receiver<Event>, Receiver<apply::Input>) {
         let (consensus, events) = tokio::sync::mpsc::channel(CONSENSUS_EVENTS_MAX);
         let (apply, inputs) = mpsc::sync_channel(APPLY_INPUTS_MAX);
-        let cores = 0..config.front_door_threads;
+        let reactors = 0..config.front_door_threads;
         let shared = Self {
             config,
             extra,
@@ -78,7 +78,7 @@ impl<'a> Shared<'a> {
             consensus,
             consensus_task: SharedTask::default(),
             apply,
-            inboxes: cores.map(|_| Arc::new(Inbox::new())).collect(),
+            inboxes: reactors.map(|_| Arc::new(Inbox::new())).collect(),
             applied: Arc::default(),
             defrag_state: tokio::sync::watch::Sender::default(),
         };

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::thread::JoinHandle;
 
-use rpc::{AccessLog, CoreMessage, Inbox};
+use rpc::{AccessLog, Inbox, ReactorMessage};
 use transport::Transport;
 
 use self::access_log::AccessLogWriter;
@@ -78,7 +78,7 @@ impl Threads {
             monitor.stop();
         }
         for inbox in self.inboxes.iter() {
-            inbox.push(CoreMessage::Shutdown);
+            inbox.push(ReactorMessage::Shutdown);
         }
         self.front_door.into_iter().for_each(join);
         self.consensus.stop();

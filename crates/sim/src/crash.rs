@@ -19,7 +19,7 @@ use std::str::FromStr;
 use platform::{MemDisk, Moment};
 
 use self::check::{LeaderLog, Reference};
-use self::history::{HISTORIES, History, Target, settings};
+use self::history::{CrashHistory, HISTORIES, Target, settings};
 use self::image::Kept;
 use self::scene::{Life, Promise, Scene, TARGET};
 use crate::rng::Rng;
@@ -33,7 +33,7 @@ const RECOVERY_EVERY: u64 = 150;
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
     /// The history.
-    pub history: &'static History,
+    pub history: &'static CrashHistory,
     /// The seed.
     pub seed: u64,
 }

@@ -14,8 +14,8 @@ use crate::world::{Action, World};
 
 /// The ticks after which a request times out, as with the default flags.
 pub(crate) const REQUEST_TICKS: u32 = 70;
-/// The ticks for which it waits for its turn.
-const TURN_TICKS: u32 = 50;
+/// The ticks for which it waits in the queue.
+const QUEUE_TICKS: u32 = 50;
 /// The memory for writes, as a multiple of the window.
 const MEMORY_WINDOWS: usize = 32;
 
@@ -108,8 +108,8 @@ impl Member for View<'_> {
         self.plan.settings.tick * REQUEST_TICKS
     }
 
-    fn turn_timeout(&self) -> Duration {
-        self.plan.settings.tick * TURN_TICKS
+    fn queue_timeout(&self) -> Duration {
+        self.plan.settings.tick * QUEUE_TICKS
     }
 
     fn window(&self) -> u64 {
@@ -126,7 +126,7 @@ pub struct FrontDoor {
 }
 
 impl FrontDoor {
-    /// Whether no write waits for its turn or its result.
+    /// Whether no write waits in the queue or for its result.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.admission.is_empty()
@@ -207,17 +207,17 @@ impl World {
         let ended = self.at_door(site, |door, view, now| door.expire(view, now, |_| false));
         self.end_door_turn(site);
         for ended in ended.into_iter().flatten() {
-            if ended.stage == Stage::TurnMissed {
+            if ended.stage == Stage::QueueTimeout {
                 self.count_fault("write without a turn");
             }
             match ended.stage {
                 Stage::Sent => self.handle_timeout(ended.id),
-                Stage::Unsent | Stage::TurnMissed => self.fail(site, ended.id),
+                Stage::Unsent | Stage::QueueTimeout => self.fail(site, ended.id),
             }
         }
     }
 
-    /// Hands over the writes whose turn has come.
+    /// Hands over the writes that may leave the queue.
     fn end_door_turn(&mut self, site: usize) {
         let batch = self.at_door(site, |door, view, now| {
             if door.has_waiting() {

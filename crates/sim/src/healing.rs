@@ -3,9 +3,9 @@
 
 mod checks;
 mod damage;
+mod inquiry;
 mod plan;
 mod repair;
-mod survey;
 
 use std::io;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use bytes::Bytes;
 use cluster::Member;
 use platform::MemDisk;
 use replica::heal::{
-    self, Admission, Applicant, Facts, Files, Loss, Monitor, MonitorOptions, Start, Step,
+    self, Applicant, Clearance, Facts, Files, Loss, Monitor, MonitorOptions, Start, Step,
 };
 use replica::{ConfProposal, Event, Promoter};
 
 pub(crate) use self::checks::CEILINGS;
 pub(crate) use self::damage::has_stray_row;
-use self::survey::Round;
+use self::inquiry::Round;
 use crate::plan::MS;
 use crate::process::{Death, Process};
 use crate::world::{Action, Site, World};
@@ -74,20 +74,20 @@ pub struct Healer {
     has_refused: bool,
     /// Whether the other founders have stored that it has run.
     is_established: bool,
-    /// Whether its last admission was refused.
+    /// Whether its last clearance was refused.
     is_refused: bool,
     /// Whether an operator has removed its member.
     is_removed: bool,
-    /// What its admission has last waited for.
+    /// What its clearance has last waited for.
     obstacle: Option<heal::Obstacle>,
-    /// When it has last made a step towards serving: a pause or a proposal of its admission, a start, or a snapshot.
+    /// When it has last made a step towards serving: a pause or a proposal of its clearance, a start, or a snapshot.
     pub(crate) busy_until: u64,
 }
 
 /// What a site's process is doing.
 #[derive(Debug)]
 pub(crate) enum Task {
-    Admission { admission: Box<Admission<MemDisk>>, since: u64 },
+    Clearance { clearance: Box<Clearance<MemDisk>>, since: u64 },
     Running { monitor: Box<Monitor<MemDisk>>, promoter: Promoter, since: u64 },
 }
 
@@ -114,12 +114,12 @@ impl Site {
         Some(self.process.as_ref()?.reader.compact_revision()).filter(|revision| *revision > 0)
     }
 
-    /// Whether its admission is running.
+    /// Whether its clearance is running.
     pub(crate) fn is_applying(&self) -> bool {
-        matches!(self.healer.task, Some(Task::Admission { .. }))
+        matches!(self.healer.task, Some(Task::Clearance { .. }))
     }
 
-    /// Whether its admission waits because of this obstacle.
+    /// Whether its clearance waits because of this obstacle.
     pub(crate) fn waits_for(&self, obstacle: heal::Obstacle) -> bool {
         self.is_applying() && self.healer.obstacle == Some(obstacle)
     }
@@ -135,7 +135,7 @@ impl Site {
 }
 
 impl World {
-    /// Starts a member that has usable data, or else its admission.
+    /// Starts a member that has usable data, or else its clearance.
     pub(crate) fn boot_healing(&mut self, site: usize, forces: bool) {
         let result = self.resume_or_apply(site, forces);
         self.end_on_error(site, result);
@@ -143,7 +143,7 @@ impl World {
 
     fn resume_or_apply(&mut self, site: usize, forces: bool) -> io::Result<()> {
         let files = self.sites[site].files();
-        match Admission::resume(&files, forces)? {
+        match Clearance::resume(&files, forces)? {
             Some(Start::Ordinary) if !self.precheck(site, &files)? => {}
             Some(start) => return self.start_admitted(site, &start),
             None => {}
@@ -157,7 +157,7 @@ impl World {
             // After a loss, the flags may say either.
             false => !self.sites[site].healer.is_hit || self.rng.chance(500_000),
         };
-        self.note_admission(site);
+        self.note_clearance(site);
         let applicant = Applicant {
             name: self.sites[site].identity.name.clone(),
             peer_urls: vec![url(home)],
@@ -168,8 +168,8 @@ impl World {
             max_learners: 1,
             patience: PATIENCE,
         };
-        let admission = Box::new(Admission::new(files, applicant)?);
-        self.begin_task(site, Task::Admission { admission, since: self.now });
+        let clearance = Box::new(Clearance::new(files, applicant)?);
+        self.begin_task(site, Task::Clearance { clearance, since: self.now });
         Ok(())
     }
 
@@ -243,7 +243,7 @@ impl World {
         }
     }
 
-    /// Lets the admission or the monitor of a site take a step.
+    /// Lets the clearance or the monitor of a site take a step.
     pub(crate) fn heal_turn(&mut self, site: usize, life: u64) {
         if self.sites[site].life != life {
             return;
@@ -266,8 +266,8 @@ impl World {
             return;
         }
         let result = match (&healer.task, finished_round) {
-            (Some(Task::Admission { .. }), Some(round)) => self.step_admission(site, &round),
-            (Some(Task::Admission { .. }), None) => return self.begin_survey(site),
+            (Some(Task::Clearance { .. }), Some(round)) => self.step_clearance(site, &round),
+            (Some(Task::Clearance { .. }), None) => return self.begin_inquiry(site),
             (Some(Task::Running { .. }), Some(round)) if !round.has_asked_others() => {
                 return self.continue_audit(site, round);
             }
@@ -284,17 +284,17 @@ impl World {
         self.schedule(site);
     }
 
-    fn step_admission(&mut self, site: usize, round: &Round) -> io::Result<()> {
+    fn step_clearance(&mut self, site: usize, round: &Round) -> io::Result<()> {
         self.mend_waiting(site)?;
         let calls = self.calls_to(site);
         let answers = self.answers(site, round, None);
         let witnesses = self.still_current(round);
         let operations = self.sites[site].disk.operations();
-        let Some(Task::Admission { admission, .. }) = &mut self.sites[site].healer.task else {
+        let Some(Task::Clearance { clearance, .. }) = &mut self.sites[site].healer.task else {
             return Ok(());
         };
-        calls.into_iter().for_each(|(from, to, urls)| admission.on_call(from, to, urls));
-        let step = admission.step(&answers).and_then(|step| match step {
+        calls.into_iter().for_each(|(from, to, urls)| clearance.on_call(from, to, urls));
+        let step = clearance.step(&answers).and_then(|step| match step {
             Step::Copy(url) => self.copy_database(site, &url, round),
             step => Ok(step),
         });
@@ -302,7 +302,7 @@ impl World {
             self.judge_files(site, &witnesses);
         }
         let step = step?;
-        self.trace.say(self.now, || format!("m{site} is told by its admission: {step:x?}"));
+        self.trace.say(self.now, || format!("m{site} is told by its clearance: {step:x?}"));
         match step {
             Step::Start(start) => {
                 self.sites[site].healer.busy_until = self.now;
@@ -328,7 +328,7 @@ impl World {
             }
             Step::Refuse(refusal) => self.handle_refusal(site, &refusal),
         }
-        self.maybe_interrupt_admission(site);
+        self.maybe_interrupt_clearance(site);
         Ok(())
     }
 

@@ -219,7 +219,7 @@ impl World {
 
     pub(crate) fn change_id(&mut self, site: usize) -> u64 {
         let member = self.sites[site].identity.metadata.node_id & 0xffff;
-        // The core number differs from those in the ids of clients' calls.
+        // The reactor number differs from those in the ids of clients' calls.
         (member << 48) | (1 << 44) | self.rng.below(1 << 40)
     }
 

@@ -170,7 +170,7 @@ impl Trial<'_> {
         let rng = Rng::new(self.rng.clone().draw() ^ luck).fork();
         let mut world = World::new(Plan { heals, ..self.plan.clone() }, rng, trace);
         world.mask = self.options.mask.clone();
-        // An admission makes a start slower, so it must not count against self-healing that a twin is quick.
+        // A clearance makes a start slower, so it must not count against self-healing that a twin is quick.
         world.operator.start_delay = luck % 2 * 3 * SECOND;
         let outcome = catch_unwind(AssertUnwindSafe(|| world.follow_schedule()));
         let outcome = outcome.unwrap_or_else(|panic| {

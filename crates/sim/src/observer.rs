@@ -390,7 +390,7 @@ impl Observer {
 
     fn note_request(&mut self, entry: &Entry, is_permitted: bool) {
         let Ok(request) = InternalRequestRef::decode(&entry.data) else { return };
-        // A client's id has nothing in the bits of the core, and names one call.
+        // A client's id has nothing in the bits of the reactor, and names one call.
         let is_of_client = request.id >> 48 != 0 && (request.id >> 44) & 0xf == 0;
         if is_of_client && !self.requests.insert(request.id) {
             self.violation(format!("request {:x} is committed twice", request.id));

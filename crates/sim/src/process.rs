@@ -28,8 +28,8 @@ use replica::{Event, LeaseAnswer, LogWriter, Persist, Replica};
 pub use self::boot::{Identity, Manner, Settings};
 use crate::observer::Observer;
 
-/// The core number in the ids of the server's own requests, as in `rpc`.
-const SERVER_CORE: u64 = 15;
+/// The reactor number in the ids of the server's own requests, as in `rpc`.
+const SERVER_REACTOR: u64 = 15;
 
 /// A part of the member that has its own thread in production.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

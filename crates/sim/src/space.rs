@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apply::{
-    Applier, Command, DefragNeed, DefragTurns, Input, Settings, SpaceEvent, TurnAnswer, TurnStep,
+    Applier, Command, DefragNeed, DefragSlots, Input, Settings, SlotAnswer, SlotStep, SpaceEvent,
 };
 
 use self::tenants::Tenants;
@@ -75,7 +75,7 @@ impl Plan {
     }
 }
 
-/// What the operator has given a machine, and the part of its process that takes turns.
+/// What the operator has given a machine, and the part of its process that takes slots.
 #[derive(Debug)]
 struct Machine {
     settings: Settings,
@@ -83,8 +83,8 @@ struct Machine {
     /// The life of the process that has the settings.
     configured: Option<u64>,
     /// With the life of its process.
-    turns: Option<(u64, DefragTurns)>,
-    has_turn: bool,
+    slots: Option<(u64, DefragSlots)>,
+    has_slot: bool,
 }
 
 struct Run<'a> {
@@ -128,12 +128,12 @@ impl Run<'_> {
             settings: self.usual.clone(),
             is_disk_full: false,
             configured: None,
-            turns: None,
-            has_turn: false,
+            slots: None,
+            has_slot: false,
         });
         for site in self.world.running() {
             self.inform(site);
-            self.take_turn(site);
+            self.take_slot(site);
             self.world.schedule(site);
         }
         self.world.run_until(self.world.now + STEP);
@@ -152,43 +152,43 @@ impl Run<'_> {
             let free = if machine.is_disk_full { 100 << 20 } else { 1 << 30 };
             process.tell_apply(Input::DiskFree(Some(free)));
         }
-        if machine.turns.as_ref().is_none_or(|(life, _)| *life != place.life) {
-            machine.turns = Some((place.life, DefragTurns::new(process.id, place.life << 32)));
-            machine.has_turn = false;
+        if machine.slots.as_ref().is_none_or(|(life, _)| *life != place.life) {
+            machine.slots = Some((place.life, DefragSlots::new(process.id, place.life << 32)));
+            machine.has_slot = false;
         }
     }
 
-    /// Does one round of the server's task that takes turns.
-    fn take_turn(&mut self, site: usize) {
+    /// Does one round of the server's task that takes slots.
+    fn take_slot(&mut self, site: usize) {
         let now = self.world.clock(site);
         let others = (0..self.machines.len()).filter(|other| *other != site);
         let mut answers: BTreeMap<_, _> =
-            others.map(|other| self.ask_for_turn(site, other)).collect();
-        let Machine { turns: Some((_, turns)), has_turn, .. } = &mut self.machines[site] else {
+            others.map(|other| self.ask_for_slot(site, other)).collect();
+        let Machine { slots: Some((_, slots)), has_slot, .. } = &mut self.machines[site] else {
             return;
         };
         let Some(process) = &mut self.world.sites[site].process else { return };
         answers.retain(|id, _| process.applier.cluster().member(*id).is_some());
         let state = process.applier.defrag_state(now);
-        if *has_turn && process.unapplied().0 == 0 && state.need != DefragNeed::Running {
-            *has_turn = false;
-            turns.handle_finished();
+        if *has_slot && process.unapplied().0 == 0 && state.need != DefragNeed::Running {
+            *has_slot = false;
+            slots.handle_finished();
         }
-        turns.update(now, state, process.leadership.leader == process.id);
-        if turns.handle_answers(now, &answers) == TurnStep::Begin {
-            *has_turn = true;
+        slots.update(now, state, process.leadership.leader == process.id);
+        if slots.handle_answers(now, &answers) == SlotStep::Begin {
+            *has_slot = true;
             process.command(0, Command::DefragmentIfDue);
             self.world.count_fault("turn to defragment");
         }
     }
 
-    fn ask_for_turn(&self, site: usize, other: usize) -> (u64, TurnAnswer) {
+    fn ask_for_slot(&self, site: usize, other: usize) -> (u64, SlotAnswer) {
         let place = &self.world.sites[other];
-        let turns = self.machines[other].turns.as_ref().filter(|(life, _)| *life == place.life);
-        let report = turns.and_then(|(_, turns)| turns.report(self.world.clock(other)));
+        let slots = self.machines[other].slots.as_ref().filter(|(life, _)| *life == place.life);
+        let report = slots.and_then(|(_, slots)| slots.report(self.world.clock(other)));
         let answer = match self.world.net.is_blocked(site, other) {
-            true => TurnAnswer::Silent,
-            false => report.map_or(TurnAnswer::Absent, TurnAnswer::Report),
+            true => SlotAnswer::Silent,
+            false => report.map_or(SlotAnswer::Absent, SlotAnswer::Report),
         };
         (place.identity.metadata.node_id, answer)
     }
@@ -297,7 +297,7 @@ impl Observer {
                 ("alarm ended by itself", id == cluster.local_id() && has_room)
             }
             SpaceEvent::Waiting(_) => ("alarm of another member", true),
-            SpaceEvent::Survey(_) => ("survey of keys", true),
+            SpaceEvent::Census(_) => ("survey of keys", true),
         };
         *self.space_events.entry(name).or_default() += 1;
         if !is_right {

@@ -2,9 +2,9 @@
 
 mod hello;
 mod origin;
+mod permit;
 mod socket;
 mod transcript;
-mod turns;
 
 use std::io;
 use std::net::IpAddr;
@@ -241,7 +241,7 @@ impl Acceptor {
         let shared = self.shared();
         let mut server_name = String::new();
         let handshake = Box::pin(Self::shake_hands(&shared, socket, &mut server_name));
-        let result = match tokio::time::timeout_at(deadline, turns::run(handshake)).await {
+        let result = match tokio::time::timeout_at(deadline, permit::run(handshake)).await {
             Ok(result) => result.map_err(translate),
             Err(_) => Err(timed_out()),
         };

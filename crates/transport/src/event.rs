@@ -74,7 +74,7 @@ pub trait Owner: Send + Sync + 'static {
         None
     }
 
-    /// The text of `/members/defrag`, with which members take turns at automatic defragmentation. With `None` the page does not
+    /// The text of `/members/defrag`, with which members agree on slots for automatic defragmentation. With `None` the page does not
     /// exist.
     fn defrag_turn(&self) -> Option<String> {
         None

@@ -160,7 +160,7 @@ pub(crate) fn check(
         return Ok(());
     }
     let mismatch = Mismatch::Request { sender: parse_id(text(headers, &SERVER_FROM)) };
-    if mismatches.take_turn(mismatch, Instant::now()) {
+    if mismatches.claim_log_line(mismatch, Instant::now()) {
         warn!(
             "local-member-id" = hex(config.id),
             "local-member-cluster-id" = hex(config.cluster_id),

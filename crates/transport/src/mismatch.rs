@@ -34,7 +34,7 @@ pub(crate) struct Mismatches(Mutex<BTreeMap<Mismatch, Instant>>);
 
 impl Mismatches {
     /// Whether the caller is to log this mismatch. If so, it counts as logged from now on.
-    pub(crate) fn take_turn(&self, mismatch: Mismatch, now: Instant) -> bool {
+    pub(crate) fn claim_log_line(&self, mismatch: Mismatch, now: Instant) -> bool {
         let mut logged = self.0.lock();
         logged.retain(|_, at| now.duration_since(*at) < REPEAT_INTERVAL);
         let is_due = logged.len() < LOGGED_MAX && !logged.contains_key(&mismatch);
@@ -94,7 +94,7 @@ mod tests {
         let begun = Instant::now();
         let logged = |now| {
             let senders = (0..1000).map(|id| Mismatch::Request { sender: Some(id / 2) });
-            senders.filter(|mismatch| mismatches.take_turn(*mismatch, now)).count()
+            senders.filter(|mismatch| mismatches.claim_log_line(*mismatch, now)).count()
         };
         assert_eq!(logged(begun), LOGGED_MAX);
         assert_eq!(logged(begun + REPEAT_INTERVAL / 2), 0);

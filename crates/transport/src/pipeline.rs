@@ -197,7 +197,7 @@ pub(crate) fn check_answer(
                     error!("remote-peer-id" = hex(to), "request sent was ignored by peer");
                 }
                 RefusedByPeer::ClusterIdMismatch
-                    if shared.mismatches.take_turn(mismatch, Instant::now()) =>
+                    if shared.mismatches.claim_log_line(mismatch, Instant::now()) =>
                 {
                     error!(
                         "remote-peer-id" = hex(to),

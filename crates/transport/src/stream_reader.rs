@@ -185,7 +185,7 @@ impl Reader {
                 "request sent was ignored by remote peer due to server version incompatibility"
             ),
             RefusedByPeer::ClusterIdMismatch
-                if mismatches.take_turn(mismatch, Instant::now().into_std()) =>
+                if mismatches.claim_log_line(mismatch, Instant::now().into_std()) =>
             {
                 let advice = mismatch::advice(config, url).await;
                 warn!(

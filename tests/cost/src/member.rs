@@ -17,8 +17,8 @@ use mvcc::quota::Rules;
 use platform::MemDisk;
 use replica::{Boot, Effect, Event, LogWriter, Persist, Replica};
 use rpc::{
-    Activity, ConnectionPermit, Core, CoreMessage, Inbox, Limits, Link, Metrics, Port, RequestIds,
-    SERVER_CORE, Socket, State,
+    Activity, ConnectionPermit, Inbox, Limits, Link, Metrics, Port, Reactor, ReactorMessage,
+    RequestIds, SERVER_REACTOR, Socket, State,
 };
 use tokio::sync::mpsc::{Receiver, channel};
 use wal::Wal;
@@ -87,10 +87,10 @@ impl Member {
             settings: None,
         };
         let permit = ConnectionPermit::default();
-        inbox.push(CoreMessage::Socket(Socket::Unix(socket), permit, Port::Client));
-        let core =
-            Core::new(link, RequestIds::new(machine.id, 0, Duration::ZERO), Arc::clone(&inbox));
-        Self { front_door: Box::pin(core.serve()), inbox, requests, machine }
+        inbox.push(ReactorMessage::Socket(Socket::Unix(socket), permit, Port::Client));
+        let reactor =
+            Reactor::new(link, RequestIds::new(machine.id, 0, Duration::ZERO), Arc::clone(&inbox));
+        Self { front_door: Box::pin(reactor.serve()), inbox, requests, machine }
     }
 
     /// Runs one turn of the front door, and then the other stages until they have nothing to do.
@@ -136,7 +136,7 @@ impl Machine {
         committer.seal(&mut backend, |_| ()).expect(MEMORY);
         let mut cluster = Cluster::from_members(cluster_id, []);
         cluster.set_ids(id, cluster_id);
-        let first_request_id = RequestIds::new(0, SERVER_CORE, Duration::ZERO).next_id();
+        let first_request_id = RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id();
         let settings = apply::Settings { prefix_quotas, ..Default::default() };
         let options =
             apply::Options { member_id: id, settings, first_request_id, ..Default::default() };
@@ -198,8 +198,9 @@ impl Machine {
                 Effect::Persist(persist) => self.writes.push(persist),
                 Effect::Apply(entries) => self.inputs.push(Input::Entries(entries)),
                 Effect::ReadReady(ids) => {
-                    ids.into_iter()
-                        .for_each(|id| inbox.push(CoreMessage::ReadReady { id, result: Ok(()) }));
+                    ids.into_iter().for_each(|id| {
+                        inbox.push(ReactorMessage::ReadReady { id, result: Ok(()) })
+                    });
                 }
                 Effect::LeaderChanged { .. } => {}
                 other => unreachable!("a single member has no use for {other:?}"),
@@ -229,7 +230,7 @@ impl Machine {
             applier.handle(Input::Committed(done), *now, output);
         }
         output.events.clear();
-        inbox.push(CoreMessage::Replies(std::mem::take(&mut output.replies)));
+        inbox.push(ReactorMessage::Replies(std::mem::take(&mut output.replies)));
         let conf_changes = std::mem::take(&mut output.conf_changes);
         let index = applier.applied_index();
         self.events.push(Event::Applied { index, conf_changes, snapshot: None });

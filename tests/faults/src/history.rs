@@ -117,7 +117,7 @@ pub(crate) struct Watched {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct History {
+pub(crate) struct CallHistory {
     pub(crate) changes: Vec<Change>,
     pub(crate) calls: Vec<Call>,
     pub(crate) watchers: Vec<Watched>,
@@ -204,8 +204,8 @@ impl fmt::Display for Heard {
     }
 }
 
-impl History {
-    /// Writes the history as text, which [`History::parse`] reads.
+impl CallHistory {
+    /// Writes the history as text, which [`CallHistory::parse`] reads.
     pub(crate) fn write(&self) -> String {
         let mut text = String::new();
         for change in &self.changes {
@@ -228,7 +228,7 @@ impl History {
         text
     }
 
-    /// Parses the text that [`History::write`] writes. Empty lines and those that begin with `#` are ignored.
+    /// Parses the text that [`CallHistory::write`] writes. Empty lines and those that begin with `#` are ignored.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut history = Self::default();
         for (number, line) in (1..).zip(text.lines()) {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sim::check::linear::{self, Did};
 
 use super::history::leases::{LeaseOperation, OTHER_KEYS};
-use super::history::{Answer, Call, Change, History, Operation, Watched};
+use super::history::{Answer, Call, CallHistory, Change, Operation, Watched};
 
 /// The result of judging a history.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) struct Verdict {
 }
 
 /// Judges a whole history, which begins with an empty store at revision 1.
-pub(crate) fn judge(history: &History) -> Verdict {
+pub(crate) fn judge(history: &CallHistory) -> Verdict {
     let is_known = |call: &&Call| call.answer.is_some();
     let mut judge = Judge { history, rows: BTreeMap::new(), breaches: Vec::new() };
     judge.follow_changes();
@@ -55,7 +55,7 @@ pub(crate) fn judge(history: &History) -> Verdict {
 }
 
 struct Judge<'a> {
-    history: &'a History,
+    history: &'a CallHistory,
     /// The changes of each key, by revision.
     rows: BTreeMap<&'a str, Vec<&'a Change>>,
     breaches: Vec<String>,

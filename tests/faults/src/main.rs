@@ -160,7 +160,7 @@ fn measure_gap(options: &Options, ours: &Path, folder: &Path, outcome: &mut Outc
 
 fn judge_file(path: &Path) -> Result<(), String> {
     let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
-    let verdict = judge::judge(&history::History::parse(&text)?);
+    let verdict = judge::judge(&history::CallHistory::parse(&text)?);
     let report = Report { verdict, revisions: 0 };
     println!("{}", line(&report));
     if report.verdict.breaches.is_empty() { Ok(()) } else { Err(breaches(&report)) }

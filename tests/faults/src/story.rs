@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::calls;
 use super::cluster::{FaultyCluster, PATIENCE, PAUSE, WAIT};
 use super::disk::SmallDisk;
-use super::history::{Call, Change, Heard, History, Keys, Operation, Watched};
+use super::history::{Call, CallHistory, Change, Heard, Keys, Operation, Watched};
 use super::holders::Holders;
 use super::judge::{self, Verdict};
 use super::load::Load;
@@ -164,7 +164,7 @@ impl Story {
         }
         let changes = changes(heard.last(), revision);
         let mut history =
-            History { changes, calls, watchers: heard, lease_calls, is_steady: self.is_steady };
+            CallHistory { changes, calls, watchers: heard, lease_calls, is_steady: self.is_steady };
         for member in self.cluster.members() {
             history.calls.push(last_read(&self.cluster, member).await?);
         }

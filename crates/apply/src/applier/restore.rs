@@ -121,7 +121,7 @@ impl Applier {
         self.configure_space(now);
         self.begin_catching_up();
         if let Some(space) = &mut self.space {
-            space.survey = None;
+            space.census = None;
             space.auto_free.handle_installed(now);
         }
         out.is_removed |= self.cluster.is_removed(self.options.member_id);

@@ -16,14 +16,14 @@ use crate::{Output, Room, SpaceEvent};
 #[derive(Debug, Default)]
 pub(super) struct Space {
     pub(super) auto_free: AutoFree,
-    pub(super) survey: Option<mvcc::Survey>,
+    pub(super) census: Option<mvcc::Census>,
     pub(super) disk_free: Option<u64>,
     check_at: Duration,
 }
 
 impl Space {
     pub(super) fn next_tick(&self) -> Duration {
-        if self.survey.is_some() { Duration::ZERO } else { self.check_at }
+        if self.census.is_some() { Duration::ZERO } else { self.check_at }
     }
 }
 
@@ -60,11 +60,11 @@ impl Applier {
             self.check_space(now, out);
         }
         let Some(space) = &mut self.space else { return };
-        let step = space.survey.as_mut().and_then(|survey| survey.step(&self.store).transpose());
+        let step = space.census.as_mut().and_then(|census| census.step(&self.store).transpose());
         if let Some(result) = step {
-            space.survey = None;
+            space.census = None;
             // Reads and the scrub report damage.
-            out.space_events.extend(result.map(SpaceEvent::Survey));
+            out.space_events.extend(result.map(SpaceEvent::Census));
         }
     }
 
@@ -74,8 +74,8 @@ impl Applier {
         let Some(space) = &mut self.space else { return };
         space.check_at = now + space.auto_free.check_interval();
         let (compaction, alarm) = space.auto_free.check(now, &facts);
-        if space.survey.is_none() {
-            space.survey = space.auto_free.survey(now, &facts);
+        if space.census.is_none() {
+            space.census = space.auto_free.census(now, &facts);
         }
         if space.auto_free.take_reminder(now, &facts) {
             out.space_events.push(SpaceEvent::Waiting(alarmed.clone()));

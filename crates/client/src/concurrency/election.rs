@@ -10,7 +10,7 @@ use futures_core::Stream;
 
 use super::Session;
 use super::attempt::Entered;
-use super::key::{lease_name, revision, wait_event, wait_turn};
+use super::key::{lease_name, revision, wait_event, wait_for_predecessors};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison, Put, TxnResponse};
@@ -87,7 +87,7 @@ impl Election {
             self.lead = None;
         }
         if !is_first {
-            wait_turn(&self.session, &self.prefix, &attempt, created).await?;
+            wait_for_predecessors(&self.session, &self.prefix, &attempt, created).await?;
         }
         self.lead = Some((attempt.key().clone(), created));
         attempt.hold(created);

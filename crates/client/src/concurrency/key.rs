@@ -91,18 +91,18 @@ async fn wait_deletes(client: &Client, prefix: &str, create_revision: i64) -> Re
 }
 
 /// Waits until all keys of the queue that are older than this attempt's are deleted. Fails if the session ends.
-pub(super) async fn wait_turn(
+pub(super) async fn wait_for_predecessors(
     session: &Session,
     prefix: &str,
     attempt: &Attempt,
     created: i64,
 ) -> Result<GetResponse> {
-    let turn = async {
+    let waiting = async {
         wait_deletes(session.client(), prefix, created.saturating_sub(1)).await?;
         // The older keys are gone, but the key of this attempt may be gone, too.
         attempt.confirm(created).await
     };
-    session.while_alive(turn).await
+    session.while_alive(waiting).await
 }
 
 /// Returns a key below the prefix that is named after the current time, in nanoseconds. Each call in this process

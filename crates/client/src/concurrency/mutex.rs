@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Session;
 use super::attempt::{Attempt, Entered};
-use super::key::{lease_name, wait_turn};
+use super::key::{lease_name, wait_for_predecessors};
 use crate::ResponseHeader;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison};
@@ -61,7 +61,8 @@ impl Mutex {
         let attempt = self.session.attempt(self.key.clone());
         let Entered { mut header, created, is_first, .. } = self.enter(&attempt).await?;
         if !is_first {
-            let answer = wait_turn(&self.session, &self.prefix, &attempt, created).await?;
+            let answer =
+                wait_for_predecessors(&self.session, &self.prefix, &attempt, created).await?;
             header = answer.header.unwrap_or_default();
         }
         attempt.hold(created);

@@ -68,7 +68,7 @@ impl RwMutex {
         let (attempt, created) = self.session.enter_alone(&own).await?;
         let client = self.session.client();
         let others = format!("{}{others}", self.prefix);
-        let turn = async {
+        let waiting = async {
             loop {
                 let last = || {
                     let last = client.get(others.as_str()).last_by(SortTarget::Mod);
@@ -82,7 +82,7 @@ impl RwMutex {
             // The older keys are gone, but the key of this attempt may be gone, too.
             attempt.confirm(created).await
         };
-        self.session.while_alive(turn).await?;
+        self.session.while_alive(waiting).await?;
         self.held = Some(Held { key: attempt.key().clone(), created, may_write });
         attempt.hold(created);
         Ok(())

@@ -34,14 +34,14 @@ struct Lookup {
     settings: Settings,
     sockets: Sockets,
     /// Held during an exchange, if the settings allow only one at a time.
-    turn: tokio::sync::Mutex<()>,
+    sequence: tokio::sync::Mutex<()>,
     last_failure: Mutex<Option<(SocketAddr, Reason)>>,
 }
 
 impl Servers {
     pub(super) fn new(name: Name, settings: Settings) -> Self {
-        let (sockets, turn, last_failure) = Default::default();
-        Self(Arc::new(Lookup { name, settings, sockets, turn, last_failure }))
+        let (sockets, sequence, last_failure) = Default::default();
+        Self(Arc::new(Lookup { name, settings, sockets, sequence, last_failure }))
     }
 
     /// The last server that had no records for the name, and why.
@@ -91,8 +91,8 @@ impl DnsHandle for Server {
 
 impl Server {
     async fn ask(self, request: DnsRequest) -> Result<DnsResponse, NetError> {
-        let Lookup { name, settings, turn, last_failure, .. } = &*self.lookup;
-        let _turn = if settings.is_sequential { Some(turn.lock().await) } else { None };
+        let Lookup { name, settings, sequence, last_failure, .. } = &*self.lookup;
+        let _guard = if settings.is_sequential { Some(sequence.lock().await) } else { None };
         let question = request.queries.first().cloned().unwrap_or_default();
         let answer = self.exchange(request).await.and_then(|answer| judge(answer, &question));
         if question.name.eq_ignore_root(name) {

@@ -19,9 +19,9 @@ const PAGE: u64 = 4096;
 type Rows = BTreeMap<Bytes, (Bytes, i64)>;
 
 /// Writes in the order of their revisions. The first one makes revision 2.
-struct History(Vec<(Bytes, Option<Bytes>)>);
+struct WriteHistory(Vec<(Bytes, Option<Bytes>)>);
 
-impl History {
+impl WriteHistory {
     /// Makes this many writes: puts, some of them to the same keys, and a few deletions.
     fn write(client: &Client, writes: usize) -> Self {
         let mut history = Self(Vec::new());
@@ -65,9 +65,9 @@ impl History {
 }
 
 /// Makes a data directory with some writes, and stops or kills the server.
-fn fixture(scratch: &Scratch, flags: &[&str], writes: usize, is_killed: bool) -> History {
+fn fixture(scratch: &Scratch, flags: &[&str], writes: usize, is_killed: bool) -> WriteHistory {
     let server = Launch::new(&scratch.data()).flags(flags).start();
-    let history = History::write(&server.client(), writes);
+    let history = WriteHistory::write(&server.client(), writes);
     if is_killed {
         server.kill()
     } else {
@@ -89,7 +89,7 @@ enum Verdict {
 }
 
 /// Damages a copy of the directory, and starts a server on it.
-fn verdict(scratch: &Scratch, history: &History, damage: impl FnOnce(&Path)) -> Verdict {
+fn verdict(scratch: &Scratch, history: &WriteHistory, damage: impl FnOnce(&Path)) -> Verdict {
     let dir = scratch.join("damaged");
     let _ = fs::remove_dir_all(&dir);
     copy_dir(&scratch.data(), &dir);
@@ -369,11 +369,11 @@ fn a_damaged_page_of_the_database_never_crashes_the_member() {
 }
 
 /// Makes a data directory with several snapshot files.
-fn with_snapshots(scratch: &Scratch) -> (History, Vec<String>) {
+fn with_snapshots(scratch: &Scratch) -> (WriteHistory, Vec<String>) {
     let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=2", "--backend-batch-limit=5"];
     let server = Launch::new(&scratch.data()).flags(&flags).start();
     let client = server.client();
-    let mut history = History(Vec::new());
+    let mut history = WriteHistory(Vec::new());
     // The speed of the disk decides how many writes there are between two snapshots.
     while snapshots(scratch).len() < 3 {
         let writes = history.0.len() + 15;

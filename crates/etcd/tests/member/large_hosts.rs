@@ -84,7 +84,7 @@ fn under_a_memory_limit_a_burst_is_refused_in_part() {
 }
 
 #[test]
-fn under_a_memory_limit_lists_take_turns_and_have_a_largest_size() {
+fn under_a_memory_limit_lists_wait_for_each_other_and_have_a_largest_size() {
     let scratch = Scratch::new("large-lists");
     let server = launch(&scratch, "4").env("QUORATE_MEMORY_LIMIT", "32MiB").start();
     let client = server.client();

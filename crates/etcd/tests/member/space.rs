@@ -75,7 +75,7 @@ fn a_member_defragments_itself_after_a_compaction() {
 
 /// All members append to one log, so the order of its lines is the order of the events.
 #[test]
-fn members_take_turns_with_the_leader_last() {
+fn members_take_slots_with_the_leader_last() {
     let scratch = Scratch::new("turns-log");
     let log = scratch.join("log");
     let outputs = format!("--log-outputs=stderr,{}", log.display()).leak();
@@ -97,15 +97,15 @@ fn members_take_turns_with_the_leader_last() {
         })
         .collect();
     assert_eq!(events.len(), 6, "{events:?}");
-    for turn in events.chunks(2) {
-        assert_eq!(turn, [(turn[0].0, false), (turn[0].0, true)], "{events:?}");
+    for slot in events.chunks(2) {
+        assert_eq!(slot, [(slot[0].0, false), (slot[0].0, true)], "{events:?}");
     }
     let has_same_leader = cluster.server(0).client().status().raft_term == term;
     assert!(events[5].0 == leader || !has_same_leader, "{leader} leads: {events:?}");
 }
 
 #[test]
-fn members_without_turns_do_not_hold_up_the_others() {
+fn members_without_slots_do_not_hold_up_the_others() {
     let mut cluster = Cluster::start("no-turns", 3, &["--unsafe-no-fsync"]);
     let page = |cluster: &Cluster, method: &str, path: &str| {
         http(cluster.peer_url(0).trim_start_matches("http://"), &format!("{method} {path}"))

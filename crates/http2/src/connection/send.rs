@@ -10,7 +10,7 @@ use crate::{
     streams::{End, OwnedField, Slot},
 };
 
-/// Largest DATA frame that is sent, whatever the peer allows. Streams take turns after each frame.
+/// Largest DATA frame that is sent, whatever the peer allows. The next stream is served after each frame.
 pub(super) const DATA_FRAME_MAX: usize = 16_384;
 /// Tokens that each sent DATA frame returns to the budget for frames that move no data: the peer may answer it with two
 /// WINDOW_UPDATEs and a PING that measures the round trip.

@@ -1,4 +1,4 @@
-//! Responses: order, flow control, turns, back-pressure, returned windows, and the end of a connection.
+//! Responses: order, flow control, fairness, back-pressure, returned windows, and the end of a connection.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -197,7 +197,7 @@ fn the_initial_window_changes_open_streams_and_may_go_negative() {
 }
 
 #[test]
-fn streams_take_turns() {
+fn streams_are_served_round_robin() {
     let mut peer = Peer::new(&Config::default(), &[(4, 1 << 20)]);
     peer.feed(&window_update(0, 2 << 20));
     for id in [1, 3, 5] {
@@ -211,7 +211,7 @@ fn streams_take_turns() {
     // The first stream was alone until the mark was reached; after that, all three have data for 24 frames.
     let shared = order.get(17..40).unwrap_or_default();
     assert!(
-        shared.windows(3).all(|turn| [1, 3, 5].iter().all(|id| turn.contains(id))),
+        shared.windows(3).all(|round| [1, 3, 5].iter().all(|id| round.contains(id))),
         "{order:?}"
     );
     assert_eq!(order.len(), 75, "25 frames each");

@@ -2,7 +2,7 @@
 
 use super::leaf::Leaf;
 use super::tree::Tally;
-use super::{History, Index};
+use super::{Index, KeyHistory};
 
 /// An index that is being built.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(crate) struct Builder {
 
 impl Builder {
     /// Adds a key that is above all others. `fill` gets its history, which is empty.
-    pub(crate) fn push(&mut self, key: &[u8], fill: impl FnOnce(&mut History)) {
+    pub(crate) fn push(&mut self, key: &[u8], fill: impl FnOnce(&mut KeyHistory)) {
         let Index { histories, packed, .. } = &mut self.index;
         let tally = histories.change(b"", packed, |history| {
             fill(history);

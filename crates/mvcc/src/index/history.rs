@@ -36,7 +36,7 @@ pub(crate) struct Found {
     pub(crate) leased: bool,
 }
 
-/// The outcome of [`History::compact`].
+/// The outcome of [`KeyHistory::compact`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Compacted {
     /// Whether a revision up to the compact revision remains.
@@ -57,7 +57,7 @@ pub(crate) struct Origin {
 /// All revisions of one key. They form generations: each begins with the put that creates the key
 /// and ends with a tombstone.
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub(crate) struct KeyHistory {
     /// Invariant: ascending.
     changes: Vec<Change>,
     /// The origin of the first change, if earlier changes of its generation may have been compacted.
@@ -126,7 +126,7 @@ impl Origin {
     }
 }
 
-impl History {
+impl KeyHistory {
     /// Replaces the history by `changes`. `origin` is that of the first one; `None` if it creates the key.
     pub(crate) fn refill(&mut self, origin: Option<Origin>, changes: impl Iterator<Item = Change>) {
         self.changes.clear();

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use super::history::{Change, Compacted, Found, History, Mark, Origin};
+use super::history::{Change, Compacted, Found, KeyHistory, Mark, Origin};
 use super::varint;
 use crate::Rev;
 
@@ -24,10 +24,10 @@ const CHANGES_MAX: usize = 12;
 /// Reads and changes packed histories, and holds those that are too long to be packed.
 #[derive(Debug, Default)]
 pub(super) struct Histories {
-    long: BTreeMap<u64, History>,
+    long: BTreeMap<u64, KeyHistory>,
     next_id: u64,
     /// The history that is being changed. It is a field so that its memory is reused.
-    unpacked: History,
+    unpacked: KeyHistory,
 }
 
 /// What the bytes of a history say.
@@ -99,7 +99,7 @@ impl Histories {
         }
     }
 
-    /// Does [`History::compact`] to `packed`, and writes the result to `out`.
+    /// Does [`KeyHistory::compact`] to `packed`, and writes the result to `out`.
     pub(super) fn compact(
         &mut self,
         packed: &[u8],
@@ -115,7 +115,7 @@ impl Histories {
         &mut self,
         packed: &[u8],
         out: &mut Vec<u8>,
-        change: impl FnOnce(&mut History) -> T,
+        change: impl FnOnce(&mut KeyHistory) -> T,
     ) -> T {
         out.clear();
         match Packed::parse(packed) {
@@ -151,7 +151,7 @@ impl Histories {
 }
 
 /// Writes `history` to `out` unless it is too long; returns whether it did.
-fn pack(history: &History, out: &mut Vec<u8>) -> bool {
+fn pack(history: &KeyHistory, out: &mut Vec<u8>) -> bool {
     if history.changes().len() > CHANGES_MAX {
         return false;
     }

@@ -44,7 +44,7 @@ fn count(
 #[derive(Default)]
 struct Both {
     index: Index,
-    model: BTreeMap<Vec<u8>, History>,
+    model: BTreeMap<Vec<u8>, KeyHistory>,
 }
 
 impl Both {
@@ -177,10 +177,10 @@ fn a_walk_skips_deleted_keys_only_at_revisions_after_their_deletion() {
     }
 }
 
-/// The plain map shares [`History`] with the index, so this test has expectations of its own.
+/// The plain map shares [`KeyHistory`] with the index, so this test has expectations of its own.
 #[test]
 fn a_long_history_knows_the_generation_of_each_put() {
-    let mut history = History::default();
+    let mut history = KeyHistory::default();
     let mut expected = Vec::new();
     let mut state = None;
     for main in 0..300 {

@@ -16,10 +16,10 @@ use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
 use crate::{Error, Event};
 
-/// The lanes take turns with the near end of the queue and with the whole queue.
-const NEAR_TURN: usize = LANES;
-const QUEUE_TURN: usize = LANES + 1;
-const TURNS: usize = LANES + 2;
+/// The lanes, the near end of the queue and the whole queue are the groups that are served round-robin, one pass each.
+const NEAR_GROUP: usize = LANES;
+const QUEUE_GROUP: usize = LANES + 1;
+const GROUPS: usize = LANES + 2;
 
 impl Hub {
     /// Lets some of the watchers that are behind catch up. Call it as long as [`Hub::has_work`]
@@ -32,26 +32,26 @@ impl Hub {
         if self.needs_users() {
             return Ok(());
         }
-        let result = if self.has_work() { self.take_turn(now, out) } else { Ok(()) };
+        let result = if self.has_work() { self.serve_next_group(now, out) } else { Ok(()) };
         self.answer_progress(out);
         result
     }
 
     /// Makes one pass, for the next lane or part of the queue that has watchers.
-    fn take_turn(&mut self, now: Duration, out: &mut Vec<Response>) -> Result<(), Error> {
+    fn serve_next_group(&mut self, now: Duration, out: &mut Vec<Response>) -> Result<(), Error> {
         let reader = self.reader.clone();
         let _guard = reader.shared.enter();
         let compact = reader.compact_revision();
         self.resume_next_stream();
         self.cancel_all_compacted(compact, out);
         let near = (self.revision - NEAR_REVISIONS, 0);
-        for _ in 0..TURNS {
-            self.turn = (self.turn + 1) % TURNS;
-            match self.turn {
-                NEAR_TURN if self.queue.last().is_some_and(|last| *last >= near) => {
+        for _ in 0..GROUPS {
+            self.group = (self.group + 1) % GROUPS;
+            match self.group {
+                NEAR_GROUP if self.queue.last().is_some_and(|last| *last >= near) => {
                     return self.serve_queue(Bound::Included(near), compact, out).map(drop);
                 }
-                QUEUE_TURN if !self.queue.is_empty() => return self.continue_round(compact, out),
+                QUEUE_GROUP if !self.queue.is_empty() => return self.continue_round(compact, out),
                 lane if self.lanes.is_ready(lane) => return self.sweep(lane, now, compact, out),
                 _ => {}
             }
@@ -79,7 +79,7 @@ impl Hub {
     }
 
     /// A round goes through the queue from the lowest awaited revision to the one that the hub had when the round began. So
-    /// every watcher gets its turn, however many join.
+    /// every watcher is served, however many join.
     fn continue_round(&mut self, compact: i64, out: &mut Vec<Response>) -> Result<(), Error> {
         let next = self.queue.range((Bound::Excluded(self.cursor), Bound::Unbounded)).next();
         if next.is_none_or(|(min_revision, _)| *min_revision > self.round_end) {

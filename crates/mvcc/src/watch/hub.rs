@@ -39,7 +39,7 @@ pub struct Hub {
     pub(super) cursor: (i64, WatcherKey),
     pub(super) round_end: i64,
     /// The lane or the part of the queue that has had the last pass.
-    pub(super) turn: usize,
+    pub(super) group: usize,
     /// The streams that have drained and still have stalled watchers, and the last one whose watchers have resumed.
     pub(super) resuming: BTreeSet<StreamKey>,
     pub(super) last_resumed: StreamKey,
@@ -76,7 +76,7 @@ impl Hub {
             queue: BTreeSet::new(),
             cursor: (0, 0),
             round_end: 0,
-            turn: 0,
+            group: 0,
             resuming: BTreeSet::new(),
             last_resumed: 0,
             stalled: 0,

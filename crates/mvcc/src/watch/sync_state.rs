@@ -118,7 +118,7 @@ impl Hub {
         self.stalled += 1;
     }
 
-    /// Lets more stalled watchers of one stream resume. The streams that have drained take turns.
+    /// Lets more stalled watchers of one stream resume. The streams that have drained are served round-robin.
     pub(super) fn resume_next_stream(&mut self) {
         let next = self.resuming.range(self.last_resumed + 1..).next();
         if let Some(&stream) = next.or(self.resuming.first()) {

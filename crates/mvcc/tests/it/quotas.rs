@@ -1,10 +1,10 @@
-//! Quotas by prefix, and the survey of what fills the store.
+//! Quotas by prefix, and the census of what fills the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::range::{prefix_end, show_prefix};
-use mvcc::Survey;
+use mvcc::Census;
 use mvcc::quota::{CHILDREN_MAX, Rules, RulesError};
 use platform::MemDisk;
 use proptest::collection::{btree_set, vec};
@@ -195,14 +195,14 @@ fn mistakes_in_rules_are_named() {
 }
 
 #[test]
-fn a_survey_names_the_folder_that_grew_before_the_largest() {
+fn a_census_names_the_folder_that_grew_before_the_largest() {
     let mut member = with_rules("");
     (0..300).for_each(|number| put(&mut member, &format!("/r/old/{number}"), 1000));
-    let mut survey = Survey::new(member.store.revision(), 50_000);
+    let mut census = Census::new(member.store.revision(), 50_000);
     (0..100).for_each(|number| put(&mut member, &format!("/r/events/{number}/e"), 1000));
     put(&mut member, "/r/old/1", 1000);
     put(&mut member, "small", 10);
-    let found = (0..100).find_map(|_| survey.step(&member.store).expect("a step")).expect("an end");
+    let found = (0..100).find_map(|_| census.step(&member.store).expect("a step")).expect("an end");
     let found: Vec<_> =
         found.iter().map(|it| (&it.prefix[..], it.keys, it.new_bytes > 0)).collect();
     assert_eq!(found, [(&b"/r/events/"[..], 100, true), (b"", 1, true), (b"/r/old/", 300, false)]);

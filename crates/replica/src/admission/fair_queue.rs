@@ -1,4 +1,5 @@
-//! A queue in which clients take turns, and within each client its connections.
+//! A queue that shares the service evenly among clients, and within each client among its connections. Each is served one
+//! *quantum*, which is one item, at a time.
 //!
 //! This is self-clocked fair queueing on two levels. Each side gets the same sum of costs while it has something queued, and a
 //! cheap request of a side that had nothing queued comes before the expensive ones of the others. Idle sides cost no memory.
@@ -30,7 +31,7 @@ pub(super) struct Ticket {
 /// The queued items of all flows. Those of one flow keep their order.
 #[derive(Debug, Default)]
 pub(super) struct FairQueue {
-    turns: Turns,
+    schedule: Schedule,
     /// Invariant: each has a connection, and each connection an item.
     clients: FxHashMap<u32, Client>,
     tickets: u64,
@@ -40,7 +41,7 @@ pub(super) struct FairQueue {
 
 #[derive(Debug, Default)]
 struct Client {
-    turns: Turns,
+    schedule: Schedule,
     connections: FxHashMap<u32, Connection>,
     bytes: usize,
 }
@@ -50,18 +51,18 @@ struct Connection {
     /// By the numbers of their tickets.
     items: BTreeMap<u64, Queued>,
     bytes: usize,
-    /// Whether it takes no turns.
+    /// Whether it is passed over.
     is_paused: bool,
 }
 
 /// The order of the sides on one level. Its clock counts cost.
 #[derive(Debug, Default)]
-struct Turns {
-    /// When the last turn has ended.
+struct Schedule {
+    /// When the last quantum has ended.
     now: u64,
-    /// When the next turn of each side begins and ends.
+    /// When the next quantum of each side begins and ends.
     times: FxHashMap<u32, (u64, u64)>,
-    /// The sides by the end of their next turn.
+    /// The sides by the end of their next quantum.
     order: BTreeSet<(u64, u32)>,
 }
 
@@ -82,15 +83,15 @@ impl FairQueue {
         Ticket { flow, number: self.tickets }
     }
 
-    /// The item whose turn it is.
+    /// The item that is served next.
     pub(super) fn first(&self) -> Option<Queued> {
-        Some(self.clients.get(&self.turns.first()?)?.first()?.2)
+        Some(self.clients.get(&self.schedule.first()?)?.first()?.2)
     }
 
-    /// Gives the flow whose turn it is no turns until [`FairQueue::resume_all`].
+    /// Passes over the flow that is next until [`FairQueue::resume_all`].
     pub(super) fn pause_first(&mut self) {
-        let Some(client) = self.turns.first() else { return };
-        let Some(connection) = self.clients[&client].turns.first() else { return };
+        let Some(client) = self.schedule.first() else { return };
+        let Some(connection) = self.clients[&client].schedule.first() else { return };
         self.set_paused(Flow { client, connection }, true);
         self.paused.push(Flow { client, connection });
     }
@@ -109,16 +110,16 @@ impl FairQueue {
         }
     }
 
-    /// Removes the item whose turn it is, if it `fits`.
+    /// Removes the item that is next, if it `fits`.
     pub(super) fn pop_if(&mut self, fits: impl FnOnce(&Queued) -> bool) -> Option<Queued> {
-        let id = self.turns.first()?;
+        let id = self.schedule.first()?;
         let client = self.clients.get_mut(&id)?;
         let (connection, number, item) = client.first()?;
         if !fits(&item) {
             return None;
         }
-        client.turns.serve_first();
-        self.turns.serve_first();
+        client.schedule.serve_first();
+        self.schedule.serve_first();
         self.remove(Ticket { flow: Flow { client: id, connection }, number })
     }
 
@@ -141,16 +142,16 @@ impl FairQueue {
         client.bytes > share && connection.bytes > share / client.connections.len()
     }
 
-    /// Brings the turns up to date after the items of a flow have changed.
+    /// Brings the schedules up to date after the items of a flow have changed.
     fn reschedule(&mut self, flow: Flow) {
         let Some(client) = self.clients.get_mut(&flow.client) else { return };
         let Some(connection) = client.connections.get(&flow.connection) else { return };
         let next = connection.items.values().next().filter(|_| !connection.is_paused);
-        client.turns.schedule(flow.connection, next.map(|item| item.cost));
+        client.schedule.set_cost(flow.connection, next.map(|item| item.cost));
         if connection.items.is_empty() {
             client.connections.remove(&flow.connection);
         }
-        self.turns.schedule(flow.client, client.first().map(|(.., item)| item.cost));
+        self.schedule.set_cost(flow.client, client.first().map(|(.., item)| item.cost));
         if client.connections.is_empty() {
             self.clients.remove(&flow.client);
         }
@@ -158,21 +159,21 @@ impl FairQueue {
 }
 
 impl Client {
-    /// The connection whose turn it is, and the ticket's number and the content of its oldest item.
+    /// The connection that is next, and the ticket's number and the content of its oldest item.
     fn first(&self) -> Option<(u32, u64, Queued)> {
-        let id = self.turns.first()?;
+        let id = self.schedule.first()?;
         let (number, item) = self.connections.get(&id)?.items.first_key_value()?;
         Some((id, *number, *item))
     }
 }
 
-impl Turns {
+impl Schedule {
     fn first(&self) -> Option<u32> {
         self.order.first().map(|(_, side)| *side)
     }
 
-    /// Sets the cost of a side's next turn; `None` if it needs no more.
-    fn schedule(&mut self, side: u32, cost: Option<u64>) {
+    /// Sets the cost of a side's next quantum; `None` if it needs no more.
+    fn set_cost(&mut self, side: u32, cost: Option<u64>) {
         let begin = self.times.remove(&side).map_or(self.now, |(begin, end)| {
             self.order.remove(&(end, side));
             begin
@@ -183,7 +184,7 @@ impl Turns {
         }
     }
 
-    /// Charges the first side for its turn. [`Turns::schedule`] must follow.
+    /// Charges the first side for its quantum. [`Schedule::set_cost`] must follow.
     fn serve_first(&mut self) {
         if let Some(&(end, side)) = self.order.first() {
             self.now = self.now.max(end);

@@ -84,7 +84,7 @@ impl Member for State {
         20 * SECOND
     }
 
-    fn turn_timeout(&self) -> Duration {
+    fn queue_timeout(&self) -> Duration {
         5 * SECOND
     }
 }
@@ -191,7 +191,7 @@ fn a_lost_write_is_repeated_only_while_its_client_waits() {
 }
 
 #[test]
-fn the_time_without_a_leader_does_not_count_as_waiting_for_a_turn() {
+fn the_time_without_a_leader_does_not_count_as_waiting_in_the_queue() {
     let mut door = Door::default();
     door.put(1..=4, 1, LARGE);
     door.state.is_leaderless = true;
@@ -200,7 +200,7 @@ fn the_time_without_a_leader_does_not_count_as_waiting_for_a_turn() {
     assert!(door.admission.waits_for_leader());
     door.state.is_leaderless = false;
     assert_eq!(door.expire_at(14), []);
-    assert_eq!(door.expire_at(15), [(4, Stage::TurnMissed)]);
+    assert_eq!(door.expire_at(15), [(4, Stage::QueueTimeout)]);
 }
 
 #[test]

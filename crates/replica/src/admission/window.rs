@@ -47,7 +47,7 @@ pub(super) struct Window<T> {
     urgent: usize,
     pub(super) queue: FairQueue,
     /// The weight of each connection's writes in doubt. They may be waiting in an overloaded leader, so a connection with more
-    /// than a whole window of them gets no further turn. One broken connection to the leader loses at most that much.
+    /// than a whole window of them gets no further quantum. One broken connection to the leader loses at most that much.
     doubted: FxHashMap<Flow, u64>,
     /// How long the ranges of each connection take to apply, and when one was last applied.
     apply_times: FxHashMap<Flow, (Duration, T)>,

@@ -456,7 +456,7 @@ impl<D: Disk> Monitor<D> {
     }
 
     /// Whether voters of another history have all of this member's data, so that it can give way to them: a majority, or any
-    /// voter if the data is only a restored backup. The admission may decide otherwise after the stop, so each such stop doubles
+    /// voter if the data is only a restored backup. The clearance may decide otherwise after the stop, so each such stop doubles
     /// the time for which the member must have run.
     fn can_yield_to_other_history(&self, facts: Facts<'_>, audit: &Audit) -> bool {
         let hash = audit.hashes.first().copied();

@@ -31,7 +31,7 @@ impl<'a, D: Disk> Precheck<'a, D> {
         voters.flat_map(|voter| voter.peer_urls.clone()).collect()
     }
 
-    /// Takes the testimonies by URL, and returns whether the member may start. Otherwise it needs an admission. Only a
+    /// Takes the testimonies by URL, and returns whether the member may start. Otherwise it needs a clearance. Only a
     /// majority of another history keeps it out. If those voters are fewer, the others may need it for their quorum.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! The users on whose behalf the calls of a core are made, and their permissions.
+//! The users on whose behalf the calls of a reactor are made, and their permissions.
 //!
 //! A call has a [`CredentialsId`], which refers to the credentials that its client has sent. The user is looked up when
 //! it is needed, as in etcd: a watch that is created an hour after its stream was opened is made for the user whom the
@@ -61,7 +61,7 @@ struct CachedIdentity {
     version: u64,
 }
 
-/// The credentials of all calls of a core, with the current users and roles.
+/// The credentials of all calls of a reactor, with the current users and roles.
 #[derive(Debug)]
 pub(crate) struct Users {
     state: Arc<State>,
@@ -285,7 +285,7 @@ impl Users {
     #[inline]
     pub(crate) fn check_unchanged(&mut self, id: CredentialsId) -> Result<(), Error> {
         if !self.reader.is_latest() {
-            // This core has not taken over the latest change yet.
+            // This reactor has not taken over the latest change yet.
             return self.check_changed();
         }
         if !self.is_enabled() {

@@ -2,8 +2,8 @@
 
 mod body;
 mod head;
+mod permits;
 mod reader;
-mod turns;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ use crate::task::internal_client::{InternalClient, Origin, Requests, Responses};
 use crate::transport::Remote;
 use body::Lines;
 pub(crate) use body::{AbortOnDrop, Body, error_line};
+pub(crate) use permits::Permits;
 use reader::Reader;
 pub(crate) use reader::Source;
-pub(crate) use turns::Turns;
 
 /// The prefix of all paths of the gateway.
 pub(crate) const PREFIX: &str = "/v3/";
@@ -96,11 +96,13 @@ impl Gateway {
         body: Reader<impl Source>,
     ) -> Result<Response<Body>, Status> {
         let (request, body) = body.only().await?;
-        let response = match (route.rpc, body.turns()) {
-            (Rpc::KvRange, Some(turns)) => {
-                self.range_in_turn(origin, request, &body, turns).await?
+        let response = match (route.rpc, body.permits()) {
+            (Rpc::KvRange, Some(permits)) => {
+                self.range_with_permit(origin, request, &body, permits).await?
             }
-            (Rpc::KvTxn, Some(turns)) => self.txn_in_turn(origin, request, &body, turns).await?,
+            (Rpc::KvTxn, Some(permits)) => {
+                self.txn_with_permit(origin, request, &body, permits).await?
+            }
             (rpc, _) => {
                 // The request is complete, and must not count as incomplete while a lock is waited for.
                 drop(body);
@@ -124,47 +126,48 @@ impl Gateway {
         Ok(answer)
     }
 
-    /// Makes a `Range` when it is its turn.
-    async fn range_in_turn(
+    /// Makes a `Range` when it has a permit.
+    async fn range_with_permit(
         &self,
         origin: Origin,
         request: Bytes,
         body: &impl Source,
-        turns: &Turns,
+        permits: &Permits,
     ) -> Result<VecDeque<Bytes>, Status> {
-        let lanes = turns.lanes(RangeRequestRef::decode(&request).is_ok_and(|it| it.serializable));
-        let mut turn = lanes.try_large();
-        let response = if turn.is_some() {
+        let lanes =
+            permits.lanes(RangeRequestRef::decode(&request).is_ok_and(|it| it.serializable));
+        let mut permit = lanes.try_large();
+        let response = if permit.is_some() {
             body.claim().update(|_| 0);
             self.client.range(origin, request).await
         } else {
-            turn = Some(wait_queued(body, lanes.ordinary()).await?);
+            permit = Some(wait_queued(body, lanes.ordinary()).await?);
             let request_bytes = request.len();
             let room = async {
-                turn = None;
+                permit = None;
                 body.claim().add(request_bytes);
-                turn = Some(wait_queued(body, lanes.large()).await?);
+                permit = Some(wait_queued(body, lanes.large()).await?);
                 Ok(())
             };
             self.client.try_range(origin, request, room).await
         };
-        if let Some(turn) = turn {
-            body.hand_over(turn);
+        if let Some(permit) = permit {
+            body.hand_over(permit);
         }
         response
     }
 
-    /// Makes a `Txn` when it is its turn.
-    async fn txn_in_turn(
+    /// Makes a `Txn` when it has a permit.
+    async fn txn_with_permit(
         &self,
         origin: Origin,
         request: Bytes,
         body: &impl Source,
-        turns: &Turns,
+        permits: &Permits,
     ) -> Result<VecDeque<Bytes>, Status> {
         let is_serializable = decode_txn_request(&request, self.limits.max_txn_ops)
             .is_ok_and(|txn| apply::is_serializable(&txn));
-        body.hand_over(wait_queued(body, turns.lanes(is_serializable).ordinary()).await?);
+        body.hand_over(wait_queued(body, permits.lanes(is_serializable).ordinary()).await?);
         Ok([self.client.unary(origin, request).await?].into())
     }
 
@@ -199,11 +202,11 @@ impl Gateway {
     }
 }
 
-/// Waits for a turn. Until then the request counts as incomplete, and is ended if such requests hold too much memory.
-async fn wait_queued<T>(body: &impl Source, turn: impl Future<Output = T>) -> Result<T, Status> {
-    let turn = body.claim().unless_ended(turn).await.ok_or(TOO_MANY_INCOMPLETE)?;
+/// Waits for a permit. Until then the request counts as incomplete, and is ended if such requests hold too much memory.
+async fn wait_queued<T>(body: &impl Source, permit: impl Future<Output = T>) -> Result<T, Status> {
+    let permit = body.claim().unless_ended(permit).await.ok_or(TOO_MANY_INCOMPLETE)?;
     body.claim().update(|_| 0);
-    Ok(turn)
+    Ok(permit)
 }
 
 /// Sends each JSON value of a body as a request. A malformed value ends the requests, but not the call, unless

@@ -1,10 +1,10 @@
 //! Pages and the gateway over HTTP/2: each stream is a request, which a task answers.
 //!
 //! The task receives the body in pieces, and the client gets flow-control window back as the task takes them. The task
-//! sends the response to the core in parts. It produces the next part when the client has read enough of the earlier
+//! sends the response to the reactor in parts. It produces the next part when the client has read enough of the earlier
 //! ones.
 //!
-//! What a task holds of a request or a response counts in the core's load (`claim`).
+//! What a task holds of a request or a response counts in the reactor's load (`claim`).
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::Port;
 use crate::call::ConnectionKey;
-use crate::http::gateway::{AbortOnDrop, Body, Turns};
+use crate::http::gateway::{AbortOnDrop, Body, Permits};
 use crate::http::pages::{Pages, RequestBody, ResponseBody};
 use crate::task::TaskMessage;
 use crate::task::claim::{Claim, Purpose};
@@ -33,7 +33,7 @@ use crate::transport::Remote;
 const UNSENT_MAX: usize = 64 << 10;
 /// The largest piece of a response that goes to the connection at once.
 const PIECE_BYTES_MAX: usize = 256 << 10;
-/// Parts of an answer that may be on their way to the core.
+/// Parts of an answer that may be on their way to the reactor.
 const PARTS_MAX: usize = 2;
 /// The part of a head that does not count as an incomplete request. The limit on calls bounds it.
 const HEAD_FREE_BYTES: usize = 4 << 10;
@@ -48,11 +48,11 @@ pub(crate) struct PageStreams {
     key: ConnectionKey,
     remote: Remote,
     open: FxHashMap<StreamId, PageStream>,
-    turns: Turns,
+    permits: Permits,
     /// The sum of `held_bytes` of the open streams.
     held_bytes: usize,
-    /// The turns of requests that are answered. They are returned when there is room for more responses.
-    used_turns: Vec<OwnedSemaphorePermit>,
+    /// The permits of requests that are answered. They are returned when there is room for more responses.
+    used_permits: Vec<OwnedSemaphorePermit>,
 }
 
 #[derive(Debug)]
@@ -61,11 +61,12 @@ struct PageStream {
     body: Option<mpsc::UnboundedSender<Bytes>>,
     /// Counts the request's body.
     claim: Claim,
-    turn: Option<OwnedSemaphorePermit>,
-    /// The size of the response, if its turn was returned before its end.
+    /// The request's share of the connection's [`Permits`].
+    permit: Option<OwnedSemaphorePermit>,
+    /// The size of the response, if its permit was returned before its end.
     held_bytes: usize,
     /// The task needs one permit for each part of the response's body.
-    permits: Arc<Semaphore>,
+    part_permits: Arc<Semaphore>,
     /// Permits that the task gets back when there is room for more output.
     withheld_permits: usize,
     #[expect(dead_code, reason = "dropping it cancels the task")]
@@ -77,21 +78,21 @@ struct PageStream {
 pub(crate) struct Pieces {
     pieces: mpsc::UnboundedReceiver<Bytes>,
     sender: PartSender,
-    pub(crate) turns: Turns,
+    pub(crate) permits: Permits,
 }
 
 #[derive(Clone, Debug)]
 struct PartSender {
-    to_core: mpsc::UnboundedSender<TaskMessage>,
+    to_reactor: mpsc::UnboundedSender<TaskMessage>,
     key: ConnectionKey,
     stream: StreamId,
 }
 
 impl PartSender {
     fn send(&self, content: PartContent) {
-        // If the core is gone, so is the connection.
+        // If the reactor is gone, so is the connection.
         let _ = self
-            .to_core
+            .to_reactor
             .send(TaskMessage::PagePart(self.key, PagePart { stream: self.stream, content }));
     }
 }
@@ -104,17 +105,17 @@ impl Pieces {
         Some(piece)
     }
 
-    /// Leaves a turn with the connection, which returns it when it has room for the response.
-    pub(crate) fn hand_over(&self, turn: OwnedSemaphorePermit) {
-        self.sender.send(PartContent::Turn(turn));
+    /// Leaves a permit with the connection, which returns it when it has room for the response.
+    pub(crate) fn hand_over(&self, permit: OwnedSemaphorePermit) {
+        self.sender.send(PartContent::Permit(permit));
     }
 }
 
 impl PageStreams {
     pub(crate) fn new(pages: Pages, port: Port, key: ConnectionKey, remote: Remote) -> Self {
         let open = FxHashMap::default();
-        let turns = Turns::default();
-        Self { pages, port, key, remote, open, turns, held_bytes: 0, used_turns: Vec::new() }
+        let permits = Permits::default();
+        Self { pages, port, key, remote, open, permits, held_bytes: 0, used_permits: Vec::new() }
     }
 
     /// Whether a request is for a page or the gateway. etcd decides it in the same way.
@@ -134,24 +135,24 @@ impl PageStreams {
         engine: &mut Server,
         stream: StreamId,
         head: &HeaderList,
-        to_core: &mpsc::UnboundedSender<TaskMessage>,
+        to_reactor: &mpsc::UnboundedSender<TaskMessage>,
     ) -> bool {
         let Some(mut request) = request(head) else { return false };
         request.extensions_mut().insert(self.remote.clone());
-        let sender = PartSender { to_core: to_core.clone(), key: self.key, stream };
+        let sender = PartSender { to_reactor: to_reactor.clone(), key: self.key, stream };
         let (body, pieces) = mpsc::unbounded_channel();
-        let pieces = Pieces { pieces, sender: sender.clone(), turns: self.turns.clone() };
-        let claim = Claim::new(Purpose::Request, 0, to_core);
+        let pieces = Pieces { pieces, sender: sender.clone(), permits: self.permits.clone() };
+        let claim = Claim::new(Purpose::Request, 0, to_reactor);
         claim.add(head_bytes(head).saturating_sub(HEAD_FREE_BYTES));
         let request = request.map(|()| RequestBody::http2(pieces, claim.clone()));
-        let permits = Arc::new(Semaphore::new(PARTS_MAX));
+        let part_permits = Arc::new(Semaphore::new(PARTS_MAX));
         let pages = self.pages.clone();
         let port = self.port;
-        let granted = Arc::clone(&permits);
+        let granted = Arc::clone(&part_permits);
         let task = AbortOnDrop(tokio::spawn(async move {
             let is_head = request.method() == Method::HEAD;
             let answer = pages.answer(request, port).await;
-            let claim = Claim::new(Purpose::Response, UNSENT_MAX, &sender.to_core);
+            let claim = Claim::new(Purpose::Response, UNSENT_MAX, &sender.to_reactor);
             let responding = respond(answer, is_head, &sender, &granted, &claim);
             if claim.unless_ended(responding).await.is_none() {
                 sender.send(PartContent::Reset);
@@ -161,9 +162,9 @@ impl PageStreams {
         let opened = PageStream {
             body: Some(body),
             claim,
-            turn: None,
+            permit: None,
             held_bytes: 0,
-            permits,
+            part_permits,
             withheld_permits: 0,
             task,
         };
@@ -188,8 +189,8 @@ impl PageStreams {
 
     /// Sends what a task has produced. Returns whether its stream has ended.
     ///
-    /// A response returns its turn with its head if the connection's unread responses stay within `unread_max`, because
-    /// a client may wait for all heads before it reads a body. Otherwise it keeps the turn until its end.
+    /// A response returns its permit with its head if the connection's unread responses stay within `unread_max`, because
+    /// a client may wait for all heads before it reads a body. Otherwise it keeps the permit until its end.
     pub(crate) fn on_part(
         &mut self,
         engine: &mut Server,
@@ -203,8 +204,8 @@ impl PageStreams {
                 engine.release(stream, bytes);
                 false
             }
-            PartContent::Turn(turn) => {
-                page.turn = Some(turn);
+            PartContent::Permit(permit) => {
+                page.permit = Some(permit);
                 false
             }
             PartContent::Reset => {
@@ -213,7 +214,7 @@ impl PageStreams {
             }
             PartContent::Head { head, end, held_bytes } => {
                 let has_room = engine.unsent_total() + self.held_bytes + held_bytes <= unread_max;
-                if page.turn.take_if(|_| has_room).is_some() {
+                if page.permit.take_if(|_| has_room).is_some() {
                     page.held_bytes = held_bytes;
                     self.held_bytes += held_bytes;
                 }
@@ -231,7 +232,7 @@ impl PageStreams {
             }
         };
         if is_over {
-            self.used_turns.extend(page.turn.take());
+            self.used_permits.extend(page.permit.take());
             self.forget(stream);
         } else {
             self.on_writable(engine, stream);
@@ -244,17 +245,17 @@ impl PageStreams {
         if let Some(page) = self.open.get_mut(&stream)
             && engine.unsent(stream) <= UNSENT_MAX
         {
-            page.permits.add_permits(std::mem::take(&mut page.withheld_permits));
+            page.part_permits.add_permits(std::mem::take(&mut page.withheld_permits));
         }
     }
 
-    pub(crate) fn has_used_turns(&self) -> bool {
-        !self.used_turns.is_empty()
+    pub(crate) fn has_used_permits(&self) -> bool {
+        !self.used_permits.is_empty()
     }
 
-    /// Gives the turns of answered requests to those that wait.
-    pub(crate) fn return_turns(&mut self) {
-        self.used_turns.clear();
+    /// Gives the permits of answered requests to those that wait.
+    pub(crate) fn return_permits(&mut self) {
+        self.used_permits.clear();
     }
 
     /// Drops a request that has ended, or that the client has cancelled. Returns whether there was one.

@@ -69,14 +69,14 @@ struct Shared {
     /// The reader of the current state. It is replaced after a snapshot, so that the old state is not kept.
     reader: RwLock<mvcc::Reader>,
     leases: lease::Reader,
-    to_core: mpsc::UnboundedSender<TaskMessage>,
+    to_reactor: mpsc::UnboundedSender<TaskMessage>,
     limits: Arc<Limits>,
     gateway: Gateway,
     activity: Arc<Activity>,
     watch: SyncSender<WatchInput>,
     settings: Option<SyncSender<SettingsRequest>>,
     /// Held while the report of `/debug/busy` is made.
-    busy_turn: tokio::sync::Mutex<()>,
+    busy_lock: tokio::sync::Mutex<()>,
 }
 
 impl Pages {
@@ -87,13 +87,13 @@ impl Pages {
             metrics: Arc::clone(&link.metrics),
             reader: RwLock::new(link.reader.clone()),
             leases: link.leases.clone(),
-            to_core: tasks.to_core.clone(),
+            to_reactor: tasks.to_reactor.clone(),
             gateway: Gateway { client: tasks.client.clone(), limits: Arc::clone(&limits) },
             limits,
             activity: Arc::clone(&link.activity),
             watch: link.watch.clone(),
             settings: link.settings.clone(),
-            busy_turn: tokio::sync::Mutex::default(),
+            busy_lock: tokio::sync::Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -110,7 +110,7 @@ impl Pages {
         let remote = transport.remote();
         let is_secure = IsSecure(transport.is_secure());
         tokio::spawn(async move {
-            let buffers = &io::Buffers::new(&shared.to_core);
+            let buffers = &io::Buffers::new(&shared.to_reactor);
             let service = service_fn(move |request: Request<hyper::body::Incoming>| {
                 let shared = Arc::clone(&shared);
                 let mut request = request.map(|body| RequestBody::http1(body, buffers));
@@ -265,7 +265,7 @@ impl Shared {
     /// Waits until a linearizable read can be served.
     async fn linearizable_read(&self) -> Result<(), api::Error> {
         let (sender, receiver) = oneshot::channel();
-        if self.to_core.send(TaskMessage::PageRead(sender)).is_err() {
+        if self.to_reactor.send(TaskMessage::PageRead(sender)).is_err() {
             return Err(api::Error::Stopped);
         }
         receiver.await.unwrap_or(Err(api::Error::Stopped))

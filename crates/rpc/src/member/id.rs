@@ -1,20 +1,20 @@
-//! Request ids, read ids and command tokens. Each names the core that waits for it.
+//! Request ids, read ids and command tokens. Each names the reactor that waits for it.
 
 use std::time::Duration;
 
-/// The core number of the server's own proposals; no front-door core has it.
-pub const SERVER_CORE: u8 = 63;
+/// The reactor number of the server's own proposals; no reactor has it.
+pub const SERVER_REACTOR: u8 = 63;
 
-/// The core number of requests that the server makes for other members; no front-door core has it.
-pub const PEER_CORE: u8 = 62;
+/// The reactor number of requests that the server makes for other members; no reactor has it.
+pub const PEER_REACTOR: u8 = 62;
 
 const MEMBER_SHIFT: u32 = 48;
-const CORE_SHIFT: u32 = 42;
+const REACTOR_SHIFT: u32 = 42;
 const COUNTER_BITS: u32 = 42;
 
-/// Generates request ids that are unique across members, cores and restarts.
+/// Generates request ids that are unique across members, reactors and restarts.
 ///
-/// The bits from the top: 16 of the member id, 6 of the core, 34 of the start time in milliseconds since the Unix
+/// The bits from the top: 16 of the member id, 6 of the reactor, 34 of the start time in milliseconds since the Unix
 /// epoch, and 8 of a counter. The lower 42 bits simply count up from the start, so ids stay unique as long as fewer
 /// than 256 per millisecond are taken on average. The time repeats after 198 days, long after any request has ended.
 #[derive(Clone, Debug)]
@@ -24,16 +24,16 @@ pub struct RequestIds {
 }
 
 impl RequestIds {
-    /// Creates the ids of `core` (0 to 63) of a member. `wall` is the time since the Unix epoch.
+    /// Creates the ids of `reactor` (0 to 63) of a member. `wall` is the time since the Unix epoch.
     ///
     /// # Panics
-    /// If `core` does not fit into six bits.
+    /// If `reactor` does not fit into six bits.
     #[must_use]
-    pub fn new(member_id: u64, core: u8, wall: Duration) -> Self {
-        assert!(core <= SERVER_CORE, "a core number has six bits");
+    pub fn new(member_id: u64, reactor: u8, wall: Duration) -> Self {
+        assert!(reactor <= SERVER_REACTOR, "a reactor number has six bits");
         let millis = u64::try_from(wall.as_millis()).unwrap_or(u64::MAX);
         Self {
-            high: (member_id << MEMBER_SHIFT) | (u64::from(core) << CORE_SHIFT),
+            high: (member_id << MEMBER_SHIFT) | (u64::from(reactor) << REACTOR_SHIFT),
             low: (millis << 8) & low_mask(),
         }
     }
@@ -45,31 +45,31 @@ impl RequestIds {
         if id == 0 { self.next_id() } else { id }
     }
 
-    /// The core these ids belong to.
+    /// The reactor these ids belong to.
     #[must_use]
-    pub fn core(&self) -> u8 {
-        core_of(self.high)
+    pub fn reactor(&self) -> u8 {
+        reactor_of(self.high)
     }
 }
 
-/// The core that waits for this request id.
+/// The reactor that waits for this request id.
 #[must_use]
-pub fn core_of(id: u64) -> u8 {
-    u8::try_from((id >> CORE_SHIFT) & 0x3f).unwrap_or(SERVER_CORE)
+pub fn reactor_of(id: u64) -> u8 {
+    u8::try_from((id >> REACTOR_SHIFT) & 0x3f).unwrap_or(SERVER_REACTOR)
 }
 
-/// Identifies what a core waits for: a read index, the answer to a command or to a question for the leader, or the
-/// responses of a watch stream. The high 16 bits name the core, and the others count up.
+/// Identifies what a reactor waits for: a read index, the answer to a command or to a question for the leader, or the
+/// responses of a watch stream. The high 16 bits name the reactor, and the others count up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token(pub u64);
 
 impl Token {
-    const CORE_SHIFT: u32 = 48;
+    const REACTOR_SHIFT: u32 = 48;
 
-    /// The token before the first one of this core.
+    /// The token before the first one of this reactor.
     #[must_use]
-    pub const fn start(core: u8) -> Self {
-        Self((core as u64) << Self::CORE_SHIFT)
+    pub const fn start(reactor: u8) -> Self {
+        Self((reactor as u64) << Self::REACTOR_SHIFT)
     }
 
     /// The token after this one.
@@ -84,10 +84,10 @@ impl Token {
         self.0
     }
 
-    /// The core that waits.
+    /// The reactor that waits.
     #[must_use]
-    pub fn core(self) -> u8 {
-        u8::try_from(self.0 >> Self::CORE_SHIFT).unwrap_or(u8::MAX)
+    pub fn reactor(self) -> u8 {
+        u8::try_from(self.0 >> Self::REACTOR_SHIFT).unwrap_or(u8::MAX)
     }
 }
 
@@ -100,18 +100,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_names_member_core_and_time() {
+    fn an_id_names_member_reactor_and_time() {
         let mut ids = RequestIds::new(0xabc_1234, 5, Duration::from_millis(0x12_3456_789a));
         assert_eq!(ids.next_id(), 0x1234_1634_5678_9a01, "34 bits of milliseconds");
         assert_eq!(ids.next_id(), 0x1234_1634_5678_9a02);
-        assert_eq!((ids.core(), core_of(0x1234_1634_5678_9a01)), (5, 5));
+        assert_eq!((ids.reactor(), reactor_of(0x1234_1634_5678_9a01)), (5, 5));
     }
 
     #[test]
-    fn the_counter_does_not_run_into_the_core() {
-        let mut ids = RequestIds::new(1, SERVER_CORE, Duration::from_millis((1 << 34) - 1));
+    fn the_counter_does_not_run_into_the_reactor() {
+        let mut ids = RequestIds::new(1, SERVER_REACTOR, Duration::from_millis((1 << 34) - 1));
         let last: Vec<u64> = (0..300).map(|_| ids.next_id()).collect();
-        assert!(last.iter().all(|id| core_of(*id) == SERVER_CORE && id >> 48 == 1));
+        assert!(last.iter().all(|id| reactor_of(*id) == SERVER_REACTOR && id >> 48 == 1));
         let mut unique = last.clone();
         unique.sort_unstable();
         unique.dedup();
@@ -119,9 +119,9 @@ mod tests {
     }
 
     #[test]
-    fn a_token_names_its_core() {
-        let token = Token::start(PEER_CORE).next();
-        assert_eq!((token.0, token.core()), (0x003e_0000_0000_0001, PEER_CORE));
+    fn a_token_names_its_reactor() {
+        let token = Token::start(PEER_REACTOR).next();
+        assert_eq!((token.0, token.reactor()), (0x003e_0000_0000_0001, PEER_REACTOR));
     }
 
     #[test]

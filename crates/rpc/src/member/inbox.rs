@@ -1,4 +1,4 @@
-//! The queue of messages to a core: any thread adds to it, and the core takes everything at once.
+//! The queue of messages to a reactor: any thread adds to it, and the reactor takes everything at once.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 
 use crate::{SharedTask, Visit};
 
-/// A message to a core.
+/// A message to a reactor.
 #[derive(Debug)]
-pub enum CoreMessage {
-    /// Outcomes of proposals whose ids name this core.
+pub enum ReactorMessage {
+    /// Outcomes of proposals whose ids name this reactor.
     Replies(Vec<apply::Reply>),
     /// Proposals that did not enter the log, and why.
     Refused(Vec<u64>, api::Error),
@@ -18,16 +18,16 @@ pub enum CoreMessage {
     Lost(Vec<u64>),
     /// Proposals that will most likely get no reply, but may have an effect.
     InDoubt(Vec<u64>),
-    /// The result of a linearizable read index that this core has asked for.
+    /// The result of a linearizable read index that this reactor has asked for.
     ReadReady {
         /// The id in [`replica::Event::Read`].
         id: u64,
         /// `Ok` if the state is now fresh enough for the reads.
         result: Result<(), api::Error>,
     },
-    /// Responses of the watch hub for streams of this core.
+    /// Responses of the watch hub for streams of this reactor.
     Watch(Vec<mvcc::watch::Response>),
-    /// The answer to an [`apply::Command`] of this core.
+    /// The answer to an [`apply::Command`] of this reactor.
     Answer {
         /// The token in [`apply::Input::Command`].
         token: u64,
@@ -38,7 +38,7 @@ pub enum CoreMessage {
     Restored(mvcc::Reader),
     /// The member's settings have changed: calls get these limits from now on.
     Limits(Arc<crate::Limits>),
-    /// The leader's answer to an [`crate::AskLeader`] of this core, or why the leader gave no answer.
+    /// The leader's answer to an [`crate::AskLeader`] of this reactor, or why the leader gave no answer.
     Leader {
         /// The token in the question.
         token: u64,
@@ -49,7 +49,7 @@ pub enum CoreMessage {
     Socket(Socket, ConnectionPermit, crate::Port),
     /// The same for a port with TLS. The client must complete the handshake first.
     SecureSocket(Socket, ConnectionPermit, crate::Port, Handshake),
-    /// Accept no more connections or calls. [`crate::Core::run`] returns when the open calls are done, or after
+    /// Accept no more connections or calls. [`crate::Reactor::run`] returns when the open calls are done, or after
     /// [`crate::Limits::drain_timeout`].
     Shutdown,
 }
@@ -84,22 +84,22 @@ pub enum Socket {
     Unix(std::os::unix::net::UnixStream),
 }
 
-/// A core's queue. The lock is held only while a message is added or the vector is swapped.
+/// A reactor's queue. The lock is held only while a message is added or the vector is swapped.
 ///
-/// The queue itself has no limit. Everything in it answers something that the core has asked for, and the core limits
+/// The queue itself has no limit. Everything in it answers something that the reactor has asked for, and the reactor limits
 /// that; the number of sockets is limited by the file descriptors of the process.
 #[derive(Debug, Default)]
 pub struct Inbox {
     queue: Mutex<Queue>,
-    /// The core, if [`crate::Core::run`] runs it.
-    pub(crate) core: SharedTask,
+    /// The reactor, if [`crate::Reactor::run`] runs it.
+    pub(crate) reactor: SharedTask,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
-    messages: Vec<CoreMessage>,
-    /// The core's waker, from when the core has emptied the queue until the next message arrives.
-    core: Option<Waker>,
+    messages: Vec<ReactorMessage>,
+    /// The reactor's waker, from when the reactor has emptied the queue until the next message arrives.
+    reactor: Option<Waker>,
 }
 
 impl Inbox {
@@ -109,36 +109,36 @@ impl Inbox {
         Self::default()
     }
 
-    /// Adds a message. Wakes the core if this is the first one since the core has emptied the queue.
-    pub fn push(&self, message: CoreMessage) {
-        let core = {
+    /// Adds a message. Wakes the reactor if this is the first one since the reactor has emptied the queue.
+    pub fn push(&self, message: ReactorMessage) {
+        let reactor = {
             let mut queue = self.queue.lock();
             queue.messages.push(message);
-            queue.core.take()
+            queue.reactor.take()
         };
-        if let Some(core) = core {
-            core.wake();
+        if let Some(reactor) = reactor {
+            reactor.wake();
         }
     }
 
-    /// Takes the core if it waits. The caller's thread then handles the messages that it pushes, when the visit ends.
+    /// Takes the reactor if it waits. The caller's thread then handles the messages that it pushes, when the visit ends.
     #[must_use]
     pub fn visit(&self) -> Option<Visit> {
-        self.core.visit()
+        self.reactor.visit()
     }
 
-    /// Makes the core take a turn.
+    /// Makes the reactor take a turn.
     pub fn wake(&self) {
-        let core = self.queue.lock().core.take();
-        if let Some(core) = core {
-            core.wake();
+        let reactor = self.queue.lock().reactor.take();
+        if let Some(reactor) = reactor {
+            reactor.wake();
         }
     }
 
-    /// Swaps all messages into `into`, which must be empty. The next push wakes `core`.
-    pub(crate) fn take(&self, into: &mut Vec<CoreMessage>, core: &Waker) {
+    /// Swaps all messages into `into`, which must be empty. The next push wakes `reactor`.
+    pub(crate) fn take(&self, into: &mut Vec<ReactorMessage>, reactor: &Waker) {
         let mut queue = self.queue.lock();
         std::mem::swap(&mut queue.messages, into);
-        queue.core = Some(core.clone());
+        queue.reactor = Some(reactor.clone());
     }
 }

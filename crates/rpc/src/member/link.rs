@@ -1,4 +1,4 @@
-//! What connects a core to the rest of the member.
+//! What connects a reactor to the rest of the member.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -10,16 +10,16 @@ use tokio::time::Instant;
 
 use crate::{Activity, Limits, Metrics, SettingsRequest, SharedTask, State, Tracer};
 
-/// The queues and the shared state that a core uses. Each core has its own clone.
+/// The queues and the shared state that a reactor uses. Each reactor has its own clone.
 #[derive(Clone, Debug)]
 pub struct Link {
     /// To consensus. If this queue is full, requests are refused with "too many requests".
     pub consensus: tokio::sync::mpsc::Sender<replica::Event>,
-    /// The task behind that queue. A core with few requests runs its next turn.
+    /// The task behind that queue. A reactor with few requests runs its next turn.
     pub consensus_task: SharedTask,
-    /// To the apply thread. If this queue is full, a limited number of commands waits in the core.
+    /// To the apply thread. If this queue is full, a limited number of commands waits in the reactor.
     pub apply: SyncSender<apply::Input>,
-    /// To the watch hub. If this queue is full, watch requests wait in the core.
+    /// To the watch hub. If this queue is full, watch requests wait in the reactor.
     pub watch: SyncSender<WatchInput>,
     /// To the task that asks the leader, which may be this member. If this queue is full, requests are refused with "too
     /// many requests".
@@ -59,7 +59,7 @@ pub enum WatchInput {
     Events(Vec<Arc<mvcc::EventBatch>>),
     /// The state was replaced by a snapshot. Watchers continue with this reader.
     Restored(mvcc::Reader),
-    /// Requests of one turn of a core, in order. A stream's id is a [`crate::Token`], which names the core.
+    /// Requests of one turn of a reactor, in order. A stream's id is a [`crate::Token`], which names the reactor.
     Commands(Vec<mvcc::watch::Command>),
     /// A question for the keys of some watchers; see [`mvcc::watch::Hub::watched_keys`].
     WatchedKeys {
@@ -72,10 +72,10 @@ pub enum WatchInput {
     },
 }
 
-/// A question for the leader. The answer always comes back as [`crate::CoreMessage::Leader`].
+/// A question for the leader. The answer always comes back as [`crate::ReactorMessage::Leader`].
 #[derive(Debug)]
 pub struct AskLeader {
-    /// Identifies the question; a [`crate::Token`], which names the core.
+    /// Identifies the question; a [`crate::Token`], which names the reactor.
     pub token: u64,
     /// When the call that needs the answer times out.
     pub deadline: Instant,

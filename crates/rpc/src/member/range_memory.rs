@@ -31,7 +31,7 @@ const NO_MEMORY: Status = Status::fixed(
      try again, or read the range in pages",
 );
 
-/// The memory that all cores share for the responses of large ranges.
+/// The memory that all reactors share for the responses of large ranges.
 #[derive(Clone, Debug)]
 pub struct RangeMemory {
     /// Has a permit for each free byte. Ranges get them in the order in which they have begun to wait.

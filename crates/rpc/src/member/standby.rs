@@ -27,7 +27,7 @@ pub struct Standby {
     started: Instant,
     pub(crate) calls: mpsc::Sender<StandbyCall>,
     /// The page compares one password at a time, so that guesses cannot take all processors.
-    pub(crate) password_turn: Arc<Semaphore>,
+    pub(crate) password_permit: Arc<Semaphore>,
 }
 
 impl Standby {
@@ -35,8 +35,8 @@ impl Standby {
     #[must_use]
     pub fn new(lag: Lag) -> (Self, mpsc::Receiver<StandbyCall>) {
         let (calls, queue) = mpsc::channel(CALLS_MAX);
-        let password_turn = Semaphore::new(1).into();
-        (Self { lag: Mutex::new(lag), started: Instant::now(), calls, password_turn }, queue)
+        let password_permit = Semaphore::new(1).into();
+        (Self { lag: Mutex::new(lag), started: Instant::now(), calls, password_permit }, queue)
     }
 
     /// Locks the lag.

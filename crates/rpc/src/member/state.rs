@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use replica::heal;
 use tokio::sync::watch;
 
-use crate::member::ledger::Ledger;
+use crate::member::load_board::LoadBoard;
 use crate::member::login::TokenOwner;
 use crate::member::pool::Pool;
 use crate::{DebugPages, Login, PeerReleases, RangeMemory, Standby};
@@ -80,8 +80,8 @@ pub struct State {
     pub(crate) unwritten_bytes: AtomicUsize,
     self_heal: RwLock<Option<heal::Status>>,
     repairs: RwLock<heal::Repairs>,
-    /// What the clients of each core use.
-    pub(crate) ledger: Arc<Ledger>,
+    /// What the clients of each reactor use.
+    pub(crate) load_board: Arc<LoadBoard>,
     /// The memory of the credentials of open calls.
     pub(crate) credentials_memory: Pool,
     /// The memory of proposals whose calls wait.
@@ -120,7 +120,7 @@ impl State {
             unwritten_bytes: AtomicUsize::new(0),
             self_heal: RwLock::default(),
             repairs: RwLock::default(),
-            ledger: Arc::default(),
+            load_board: Arc::default(),
             credentials_memory: Pool::default(),
             proposals_memory: Pool::default(),
         }

@@ -1,7 +1,7 @@
 //! Records who makes which requests: all of them for the hot spots, and those that the access log wants.
 //!
-//! The observer of a core tells its [`Recorder`] when a request has arrived and when its call ends. The recorder adds
-//! to that core's part of the [`Activity`], from which `/debug/busy` is made, and its logger to the queue of the [`AccessLog`].
+//! The observer of a reactor tells its [`Recorder`] when a request has arrived and when its call ends. The recorder adds
+//! to that reactor's part of the [`Activity`], from which `/debug/busy` is made, and its logger to the queue of the [`AccessLog`].
 
 mod access_log;
 mod budget;
@@ -28,16 +28,16 @@ pub(crate) use recorder::KeptMessage;
 pub(super) use recorder::{KeptRequest, Recorder};
 pub(crate) use text::name_text;
 
-/// What the clients of a member do. All cores share it.
+/// What the clients of a member do. All reactors share it.
 #[derive(Debug)]
 pub struct Activity {
     origin: Instant,
-    /// Each core has a lock of its own, for which only a request for `/debug/busy` competes.
-    cores: Mutex<Vec<Arc<Mutex<HotSpots>>>>,
+    /// Each reactor has a lock of its own, for which only a request for `/debug/busy` competes.
+    reactors: Mutex<Vec<Arc<Mutex<HotSpots>>>>,
     access_log: Option<Arc<AccessLog>>,
 }
 
-/// What one core has counted.
+/// What one reactor has counted.
 #[derive(Clone, Debug, Default)]
 struct HotSpots {
     window: Window,
@@ -60,7 +60,7 @@ impl Activity {
     /// Begins to count. Without an `access_log`, no lines are made.
     #[must_use]
     pub fn new(access_log: Option<Arc<AccessLog>>) -> Self {
-        Self { origin: Instant::now(), cores: Mutex::default(), access_log }
+        Self { origin: Instant::now(), reactors: Mutex::default(), access_log }
     }
 
     pub(crate) fn access_log(&self) -> Option<&AccessLog> {
@@ -72,15 +72,19 @@ impl Activity {
         now.saturating_duration_since(self.origin)
     }
 
-    /// Copies of what each core has counted.
+    /// Copies of what each reactor has counted.
     pub(crate) fn hot_spots(&self) -> (Vec<Window>, Vec<Slowest<Arc<SlowRequest>>>) {
-        let cores = self.cores.lock();
-        cores.iter().map(|core| core.lock().clone()).map(|it| (it.window, it.slowest)).unzip()
+        let reactors = self.reactors.lock();
+        reactors
+            .iter()
+            .map(|reactor| reactor.lock().clone())
+            .map(|it| (it.window, it.slowest))
+            .unzip()
     }
 
-    fn add_core(&self) -> Arc<Mutex<HotSpots>> {
-        let core = Arc::default();
-        self.cores.lock().push(Arc::clone(&core));
-        core
+    fn add_reactor(&self) -> Arc<Mutex<HotSpots>> {
+        let reactor = Arc::default();
+        self.reactors.lock().push(Arc::clone(&reactor));
+        reactor
     }
 }

@@ -15,11 +15,11 @@ use crate::transport::Remote;
 #[derive(Debug)]
 pub(crate) enum Kept {
     Request(KeptRequest),
-    /// Its place in the core, and its size.
+    /// Its place in the reactor, and its size.
     Place(RequestPlace, usize),
 }
 
-/// Where the core has a request while it waits for consensus. The hot spots look at few requests, so a copy of each would
+/// Where the reactor has a request while it waits for consensus. The hot spots look at few requests, so a copy of each would
 /// be most of their cost. The owner of the call keeps the place instead, and gets the request together with the outcome.
 #[derive(Debug)]
 pub(crate) enum RequestPlace {

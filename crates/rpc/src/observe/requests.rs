@@ -19,7 +19,7 @@ use crate::message::Frame;
 /// How a range or a read-only transaction has come to its end.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadEnd {
-    /// The core has read the store in this turn, which took so long.
+    /// The reactor has read the store in this turn, which took so long.
     InTurn(Duration),
     /// A worker thread has read the store. The request may have failed after that.
     OnWorker { took: Duration, is_success: bool },
@@ -50,11 +50,11 @@ pub(crate) struct Reply {
 /// Why a proposal ends without a reply from apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProposalFailure {
-    /// Its turn has not come in time, the queue to consensus had no room, or the member stops.
+    /// It has waited too long in the queue of writes, the queue to consensus had no room, or the member stops.
     NotSent,
     /// Consensus has refused it.
     Refused,
-    /// Its call has ended while it waited for a leader or for its turn.
+    /// Its call has ended while it waited for a leader or in the queue of writes.
     Withdrawn,
     /// It has timed out while it waited for one of these.
     ExpiredUnsent,

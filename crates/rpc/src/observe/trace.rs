@@ -32,7 +32,7 @@ pub struct Tracer {
     pub spans: mpsc::Sender<Span>,
 }
 
-/// The open spans of one core. Methods do nothing for a call that is not sampled.
+/// The open spans of one reactor. Methods do nothing for a call that is not sampled.
 #[derive(Debug)]
 pub(super) struct Traces {
     tracer: Option<Tracer>,

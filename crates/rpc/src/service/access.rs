@@ -5,7 +5,7 @@ use api::service::Rpc;
 use super::{Next, Result, ask, refuse_learner};
 use crate::call::CallInfo;
 use crate::call::users::UnknownUser;
-use crate::core_state::{CoreState, ReadOp};
+use crate::reactor_state::{ReactorState, ReadOp};
 
 /// What a method requires of its caller before its handler begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub(crate) const fn required_access(rpc: Rpc) -> RequiredAccess {
 /// handled again when this member has caught up. This happens only once, so that no client can make it wait for an
 /// entry that does not come.
 pub(crate) fn authorize(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
     is_fresh: bool,
@@ -108,15 +108,15 @@ pub(crate) fn authorize(
             | Rpc::MaintenanceDefragment
     );
     if !may_ask_learner {
-        refuse_learner(core)?;
+        refuse_learner(reactor)?;
     }
-    if core.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) && !is_fresh {
-        return Ok(Some(ask::read_request(core, call, request, ReadOp::Again)));
+    if reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) && !is_fresh {
+        return Ok(Some(ask::read_request(reactor, call, request, ReadOp::Again)));
     }
     match required {
         RequiredAccess::Nothing | RequiredAccess::Rights => {}
-        RequiredAccess::User => core.users.check_identified(call.credentials)?,
-        RequiredAccess::Root => core.users.check_admin(call.credentials)?,
+        RequiredAccess::User => reactor.users.check_identified(call.credentials)?,
+        RequiredAccess::Root => reactor.users.check_admin(call.credentials)?,
     }
     Ok(None)
 }

@@ -23,8 +23,8 @@ use zeroize::Zeroizing;
 pub(crate) use self::password_check::PasswordCheck;
 use super::{Next, Result, answer, ask, decode, decode_for_voter, refuse_learner};
 use crate::call::CallInfo;
-use crate::core_state::{Attachment, CoreState, PendingProposal, ReadOp};
 use crate::member::login::{PasswordClient, random};
+use crate::reactor_state::{Attachment, PendingProposal, ReactorState, ReadOp};
 use crate::task::password::{CheckedPassword, LoginAttempt, PasswordResult};
 use crate::task::{CancelFlag, TaskMessage};
 
@@ -34,7 +34,7 @@ const PASSWORD_BYTES_MAX: usize = 72;
 const ROOT: &str = "root";
 
 /// Proposes a change of users and roles, or a question about them. Permissions are checked when the entry is applied.
-pub(crate) fn propose(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     /// Refuses a request that is not a message of this type.
     fn op<'r, M: Message + Default>(
         request: &'r [u8],
@@ -67,8 +67,8 @@ pub(crate) fn propose(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
         }
         rpc => Err(super::unimplemented(rpc)),
     }?;
-    refuse_learner(core)?;
-    ask::propose(core, call, op)
+    refuse_learner(reactor)?;
+    ask::propose(reactor, call, op)
 }
 
 /// Refuses a name that is too long for a new user or role.
@@ -84,15 +84,19 @@ fn check_length(name: &str) -> Result<()> {
 }
 
 /// `UserAdd`: the log gets the hash of the password. A hash that the client sends is ignored, as in etcd.
-pub(crate) fn user_add(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let mut add: pb::AuthUserAddRequest = decode_for_voter(core, request)?;
+pub(crate) fn user_add(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
+    let mut add: pb::AuthUserAddRequest = decode_for_voter(reactor, request)?;
     let password = Zeroizing::new(std::mem::take(&mut add.password));
     check_length(&add.name)?;
     if add.options.is_some_and(|options| options.no_password) {
         add.hashed_password.clear();
-        return ask::propose(core, call, OpRef::AuthUserAdd(&add.encode_to_vec()));
+        return ask::propose(reactor, call, OpRef::AuthUserAdd(&add.encode_to_vec()));
     }
-    hash(core, call, password, move |hash| {
+    hash(reactor, call, password, move |hash| {
         add.hashed_password = hash;
         add.encode_to_vec()
     })
@@ -101,17 +105,17 @@ pub(crate) fn user_add(core: &mut CoreState, call: &CallInfo, request: &[u8]) ->
 /// `UserChangePassword`: the log gets the hash of the password. A hash that the client sends is used if there is no
 /// password.
 pub(crate) fn change_password(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
-    let mut change: pb::AuthUserChangePasswordRequest = decode_for_voter(core, request)?;
+    let mut change: pb::AuthUserChangePasswordRequest = decode_for_voter(reactor, request)?;
     let password = Zeroizing::new(std::mem::take(&mut change.password));
     if password.is_empty() {
         change.hashed_password = unambiguous(&change.hashed_password);
-        return ask::propose(core, call, OpRef::AuthUserChangePassword(&change.encode_to_vec()));
+        return ask::propose(reactor, call, OpRef::AuthUserChangePassword(&change.encode_to_vec()));
     }
-    hash(core, call, password, move |hash| {
+    hash(reactor, call, password, move |hash| {
         change.hashed_password = hash;
         change.encode_to_vec()
     })
@@ -128,7 +132,7 @@ fn unambiguous(hashed: &str) -> String {
 
 /// Hashes a password on another thread. `finish` makes the request for the log from the hash.
 fn hash(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     password: Zeroizing<String>,
     finish: impl FnOnce(String) -> Vec<u8> + Send + 'static,
@@ -138,11 +142,11 @@ fn hash(
         return Err(Status::fixed(Code::Unknown, text));
     }
     // The entry of any other user is refused when it is applied, but then the password was hashed in vain.
-    core.users.check_admin(call.credentials)?;
-    let cost = core.link.state.login.bcrypt_cost;
+    reactor.users.check_admin(call.credentials)?;
+    let cost = reactor.link.state.login.bcrypt_cost;
     let mut salt = [0; 16];
     random(&mut salt)?;
-    let next = work(core, call, move || {
+    let next = work(reactor, call, move || {
         let hash = bcrypt::hash_with_salt(password.as_bytes(), cost, salt)
             .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
         let mut text = String::new();
@@ -150,38 +154,45 @@ fn hash(
         Ok(CheckedPassword::Hashed(Zeroizing::new(finish(text))))
     })?;
     // A hash that is under way is proposed even if the call ends.
-    core.observer.on_change_requested(call, &mut core.users);
+    reactor.observer.on_change_requested(call, &mut reactor.users);
     Ok(next)
 }
 
 /// `Authenticate`: the password is checked when this member knows the current users.
 // DIFF(etcd): etcd's learners refuse it, so a client with a password cannot make even the calls that they serve.
-pub(crate) fn authenticate(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn authenticate(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
     let pb::AuthenticateRequest { name, password } = decode(request)?;
     let login = LoginAttempt { name, password: Zeroizing::new(password), checked: 0 };
-    if !core.link.state.has_leader() {
+    if !reactor.link.state.has_leader() {
         // A learner that is cut off sends the client to its other endpoints at once.
-        super::standby::refuse_any_learner(core)?;
+        super::standby::refuse_any_learner(reactor)?;
     }
-    Ok(ask::read(core, call, ReadOp::Authenticate(Box::new(login))))
+    Ok(ask::read(reactor, call, ReadOp::Authenticate(Box::new(login))))
 }
 
 /// Compares a password with that of the user, on another thread. This takes the same time if the user does not exist.
 pub(crate) fn check_password(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     mut login: Box<LoginAttempt>,
 ) -> Result<Next> {
-    let known = match core.users.password_hash(&login.name) {
+    let known = match reactor.users.password_hash(&login.name) {
         Ok(hash) => Some(hash),
         Err(Error::AuthFailed) => None,
         Err(Error::AuthNotEnabled) => return Err(Error::AuthNotEnabled.into()),
         Err(error) => return Err(refuse(&login.name, error)),
     };
-    login.checked = core.users.revision();
-    let check =
-        PasswordCheck::new(known, core.users.password_hash(ROOT).ok(), &core.link.state.login);
-    work(core, call, move || {
+    login.checked = reactor.users.revision();
+    let check = PasswordCheck::new(
+        known,
+        reactor.users.password_hash(ROOT).ok(),
+        &reactor.link.state.login,
+    );
+    work(reactor, call, move || {
         if check.accepts(&login.password) {
             return Ok(CheckedPassword::Correct(login));
         }
@@ -197,19 +208,23 @@ fn refuse(user: &str, error: Error) -> Status {
 
 /// Runs a job on one of the threads for passwords.
 fn work(
-    core: &CoreState,
+    reactor: &ReactorState,
     call: &CallInfo,
     job: impl FnOnce() -> Result<CheckedPassword> + Send + 'static,
 ) -> Result<Next> {
     let (flag, cancellation) = CancelFlag::new();
-    let to_core = core.tasks.to_core.clone();
+    let to_reactor = reactor.tasks.to_reactor.clone();
     let call = *call;
-    core.link.state.login.passwords().work(PasswordClient::of(core.number, &call), move || {
-        if !cancellation.is_set() {
-            let result = job();
-            let _ = to_core.send(TaskMessage::Password(Box::new(PasswordResult { call, result })));
-        }
-    })?;
+    reactor.link.state.login.passwords().work(
+        PasswordClient::of(reactor.number, &call),
+        move || {
+            if !cancellation.is_set() {
+                let result = job();
+                let _ = to_reactor
+                    .send(TaskMessage::Password(Box::new(PasswordResult { call, result })));
+            }
+        },
+    )?;
     Ok(Next::Work(flag))
 }
 
@@ -219,23 +234,28 @@ pub(crate) fn is_of_service(rpc: Rpc) -> bool {
 }
 
 /// Continues a call whose password was hashed or compared.
-pub(crate) fn on_password(core: &mut CoreState, password: PasswordResult) -> Result<Next> {
+pub(crate) fn on_password(reactor: &mut ReactorState, password: PasswordResult) -> Result<Next> {
     let PasswordResult { call, result } = password;
     match result? {
         CheckedPassword::Hashed(request) if call.rpc == Rpc::AuthUserAdd => {
-            ask::propose(core, &call, OpRef::AuthUserAdd(&request))
+            ask::propose(reactor, &call, OpRef::AuthUserAdd(&request))
         }
         CheckedPassword::Hashed(request) => {
-            ask::propose(core, &call, OpRef::AuthUserChangePassword(&request))
+            ask::propose(reactor, &call, OpRef::AuthUserChangePassword(&request))
         }
         CheckedPassword::Correct(login) => {
             let request = pb::InternalAuthenticateRequest {
                 name: login.name.clone(),
                 password: String::new(),
-                simple_token: core.link.state.login.token_prefix()?,
+                simple_token: reactor.link.state.login.token_prefix()?,
             };
             let request = Zeroizing::new(request.encode_to_vec());
-            ask::propose_with(core, &call, OpRef::Authenticate(&request), Attachment::Login(login))
+            ask::propose_with(
+                reactor,
+                &call,
+                OpRef::Authenticate(&request),
+                Attachment::Login(login),
+            )
         }
     }
 }
@@ -243,7 +263,7 @@ pub(crate) fn on_password(core: &mut CoreState, password: PasswordResult) -> Res
 /// Completes a login whose log entry was applied. If users or roles have changed since the password was checked, it
 /// is checked again; else the user gets a token.
 pub(crate) fn on_authenticated(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     proposed: &mut PendingProposal,
     revision: i64,
     user: &str,
@@ -254,13 +274,13 @@ pub(crate) fn on_authenticated(
         && login.checked != auth_revision
     {
         info!("revision when password checked became stale; retrying");
-        return check_password(core, &proposed.call, login);
+        return check_password(reactor, &proposed.call, login);
     }
-    let token = core.link.state.login.token(user, auth_revision, token)?;
+    let token = reactor.link.state.login.token(user, auth_revision, token)?;
     let fingerprint = auth::Token::fingerprint(&token);
     tracing::debug!("user-name" = user, "token-fingerprint" = fingerprint, "authenticated a user");
-    let header = Some(core.header(revision));
-    answer(core, &pb::AuthenticateResponse { header, token })
+    let header = Some(reactor.header(revision));
+    answer(reactor, &pb::AuthenticateResponse { header, token })
 }
 
 #[cfg(test)]

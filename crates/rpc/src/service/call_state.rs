@@ -9,16 +9,16 @@ use super::keep_alive::{KeepAlive, Renewed};
 use super::spawn::TaskStream;
 use super::{health, maintenance, range_stream, reflection, watch};
 use crate::call::{CallInfo, CallKey};
-use crate::core_state::CoreState;
 use crate::observe::Stage;
+use crate::reactor_state::ReactorState;
 use crate::task::{CancelFlag, CancelOnDrop, Job};
 
 /// What happens next with a call whose request a handler has taken.
 #[derive(Debug)]
 pub(crate) enum Next {
-    /// The response is in [`CoreState::frame`].
+    /// The response is in [`ReactorState::frame`].
     Answer,
-    /// The response comes later, through the core.
+    /// The response comes later, through the reactor.
     Wait,
     /// The renewal at this position of a LeaseKeepAlive stream has its result.
     Renewed(u64, Renewed),
@@ -37,7 +37,7 @@ pub(crate) enum Next {
 pub(crate) enum CallState {
     /// The one request has not arrived in full.
     Request,
-    /// Another part of the member works on the request, and its answer comes through the core.
+    /// Another part of the member works on the request, and its answer comes through the reactor.
     Waiting,
     /// A task computes the response.
     Task(#[expect(dead_code, reason = "dropping it cancels the task")] CancelOnDrop),
@@ -49,16 +49,16 @@ pub(crate) enum CallState {
 
 impl CallState {
     /// The state in which a call begins. Calls with many requests are streams from the start.
-    pub(crate) fn new(core: &mut CoreState, call: CallKey, rpc: Rpc) -> Self {
+    pub(crate) fn new(reactor: &mut ReactorState, call: CallKey, rpc: Rpc) -> Self {
         Self::Stream(match rpc {
             Rpc::Watch => {
-                CallStream::Watch(watch::WatchStream::new(core.pending.watches.open(call)))
+                CallStream::Watch(watch::WatchStream::new(reactor.pending.watches.open(call)))
             }
             Rpc::LeaseKeepAlive => CallStream::LeaseKeepAlive(KeepAlive::default()),
             Rpc::ServerReflectionInfo => CallStream::Reflection(reflection::Reflection::default()),
             #[cfg(feature = "interop")]
             Rpc::TestServiceStreamingInputCall | Rpc::TestServiceFullDuplexCall => {
-                CallStream::Interop(interop::Duplex::open(core, rpc, call))
+                CallStream::Interop(interop::Duplex::open(reactor, rpc, call))
             }
             _ => return Self::Request,
         })
@@ -93,14 +93,16 @@ impl CallStream {
     /// Handles a request on a stream that has many. `None` means that this one has no more.
     pub(crate) fn on_request(
         &mut self,
-        core: &mut CoreState,
+        reactor: &mut ReactorState,
         call: &CallInfo,
         request: &[u8],
     ) -> Option<Result<Next, Status>> {
         match self {
-            Self::Watch(watch) => Some(watch::request(core, call, watch.outbox.stream(), request)),
-            Self::LeaseKeepAlive(keep_alive) => Some(keep_alive.request(core, call, request)),
-            Self::Reflection(reflection) => Some(reflection.request(core, request)),
+            Self::Watch(watch) => {
+                Some(watch::request(reactor, call, watch.outbox.stream(), request))
+            }
+            Self::LeaseKeepAlive(keep_alive) => Some(keep_alive.request(reactor, call, request)),
+            Self::Reflection(reflection) => Some(reflection.request(reactor, request)),
             #[cfg(feature = "interop")]
             Self::Interop(duplex) => {
                 duplex.request(request);
@@ -125,29 +127,29 @@ impl CallStream {
         }
     }
 
-    /// Writes the next response into the core's frame, for streams that produce responses by themselves.
+    /// Writes the next response into the reactor's frame, for streams that produce responses by themselves.
     pub(crate) fn advance(
         &mut self,
-        core: &mut CoreState,
+        reactor: &mut ReactorState,
         call: CallKey,
     ) -> Result<StreamProgress, Status> {
         Ok(match self {
             Self::Watch(_) | Self::LeaseKeepAlive(_) | Self::Reflection(_) => StreamProgress::Idle,
             Self::Snapshot(snapshot) => {
-                snapshot.read_on(core, call);
+                snapshot.read_on(reactor, call);
                 StreamProgress::Idle
             }
-            Self::Range(range) => range.advance(core, call)?,
+            Self::Range(range) => range.advance(reactor, call)?,
             Self::HealthWatch(health) => {
-                if health.advance(core)? {
+                if health.advance(reactor)? {
                     StreamProgress::Message
                 } else {
                     StreamProgress::Idle
                 }
             }
-            Self::Task(task) => task.advance(core)?,
+            Self::Task(task) => task.advance(reactor)?,
             #[cfg(feature = "interop")]
-            Self::Interop(duplex) => duplex.advance(core)?,
+            Self::Interop(duplex) => duplex.advance(reactor)?,
         })
     }
 }
@@ -155,9 +157,9 @@ impl CallStream {
 /// The result of [`CallStream::advance`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamProgress {
-    /// The core's frame contains a response.
+    /// The reactor's frame contains a response.
     Message,
-    /// The core's frame contains the last response.
+    /// The reactor's frame contains the last response.
     LastMessage,
     /// The stream has ended.
     End,

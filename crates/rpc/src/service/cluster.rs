@@ -15,36 +15,44 @@ use tracing::{info, warn};
 
 use super::{Next, Result, answer, ask, decode_for_voter};
 use crate::call::CallInfo;
-use crate::core_state::{Attachment, CoreState, PendingCommand, PendingProposal, ReadOp};
+use crate::reactor_state::{Attachment, PendingCommand, PendingProposal, ReactorState, ReadOp};
 use crate::{LeaderRequest, State};
 
 /// How long a member must have been connected to count as healthy, as in etcd.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(crate) fn member_list(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: pb::MemberListRequest = decode_for_voter(core, request)?;
+pub(crate) fn member_list(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
+    let request: pb::MemberListRequest = decode_for_voter(reactor, request)?;
     if request.linearizable {
         // Clients sync their endpoints with this call and keep only the voters, so they would leave a standby for the first site.
-        super::standby::refuse_any_learner(core)?;
-        return Ok(ask::read(core, call, ReadOp::MemberList));
+        super::standby::refuse_any_learner(reactor)?;
+        return Ok(ask::read(reactor, call, ReadOp::MemberList));
     }
-    serve_member_list(core)
+    serve_member_list(reactor)
 }
 
 /// Serves `MemberList`, once the state is fresh enough. The response's header has no revision, as in etcd.
-pub(crate) fn serve_member_list(core: &mut CoreState) -> Result<Next> {
-    let header = Some(core.header(0));
-    let members = members(core);
-    answer(core, &pb::MemberListResponse { header, members })
+pub(crate) fn serve_member_list(reactor: &mut ReactorState) -> Result<Next> {
+    let header = Some(reactor.header(0));
+    let members = members(reactor);
+    answer(reactor, &pb::MemberListResponse { header, members })
 }
 
 /// `MemberAdd`: the new member's id is made from its URLs and the time.
-pub(crate) fn member_add(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: pb::MemberAddRequest = decode_for_voter(core, request)?;
+pub(crate) fn member_add(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
+    let request: pb::MemberAddRequest = decode_for_voter(reactor, request)?;
     let Ok(peer_urls) = cluster::parse_urls(&request.peer_urls) else {
         return Err(Error::MemberBadUrls.into());
     };
-    core.users.check_admin(call.credentials)?;
+    reactor.users.check_admin(call.credentials)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let member = Member {
         id: cluster::member_id(&peer_urls, &now.to_string()),
@@ -60,10 +68,10 @@ pub(crate) fn member_add(core: &mut CoreState, call: &CallInfo, request: &[u8]) 
         context: Bytes::from(member.to_json()),
         ..ConfChange::default()
     };
-    if core.link.limits.strict_reconfig_check {
-        check(&core.link.state, &change).inspect_err(|error| {
+    if reactor.link.limits.strict_reconfig_check {
+        check(&reactor.link.state, &change).inspect_err(|error| {
             warn!(
-                "local-member-id" = format!("{:x}", core.link.state.member_id),
+                "local-member-id" = format!("{:x}", reactor.link.state.member_id),
                 "requested-member-add" = member.to_json(),
                 %error,
                 "rejecting member add request; {}",
@@ -71,20 +79,24 @@ pub(crate) fn member_add(core: &mut CoreState, call: &CallInfo, request: &[u8]) 
             );
         })?;
     }
-    propose(core, call, change, Attachment::Member(Box::new(member)))
+    propose(reactor, call, change, Attachment::Member(Box::new(member)))
 }
 
-pub(crate) fn member_remove(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let pb::MemberRemoveRequest { id } = decode_for_voter(core, request)?;
+pub(crate) fn member_remove(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
+    let pb::MemberRemoveRequest { id } = decode_for_voter(reactor, request)?;
     let change = ConfChange {
         change_type: ConfChangeType::RemoveNode,
         node_id: id,
         ..ConfChange::default()
     };
-    if core.link.limits.strict_reconfig_check {
-        check(&core.link.state, &change).inspect_err(|error| {
+    if reactor.link.limits.strict_reconfig_check {
+        check(&reactor.link.state, &change).inspect_err(|error| {
             warn!(
-                "local-member-id" = format!("{:x}", core.link.state.member_id),
+                "local-member-id" = format!("{:x}", reactor.link.state.member_id),
                 "requested-member-remove-id" = format!("{id:x}"),
                 %error,
                 "rejecting member remove request; {}",
@@ -93,43 +105,43 @@ pub(crate) fn member_remove(core: &mut CoreState, call: &CallInfo, request: &[u8
         })?;
     }
     // DIFF(etcd): without --strict-reconfig-check, etcd proposes this, and its members stop at the entry.
-    if core.link.state.cluster().is_last_voter(id) {
+    if reactor.link.state.cluster().is_last_voter(id) {
         return Err(Error::MemberNotEnoughStarted.into());
     }
-    ask::propose_conf_change(core, call, change, Attachment::None)
+    ask::propose_conf_change(reactor, call, change, Attachment::None)
 }
 
 /// Proposes a change. If it is safe only with certain members, this member first finds out which it has.
 fn propose(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     change: ConfChange,
     attachment: Attachment,
 ) -> Result<Next> {
-    if !core.link.state.cluster().must_check_proposal(&change) {
-        return ask::propose_conf_change(core, call, change, attachment);
+    if !reactor.link.state.cluster().must_check_proposal(&change) {
+        return ask::propose_conf_change(reactor, call, change, attachment);
     }
-    core.link.state.peer_releases().renew();
-    Ok(ask::read(core, call, ReadOp::MemberChange(Box::new(change), attachment)))
+    reactor.link.state.peer_releases().renew();
+    Ok(ask::read(reactor, call, ReadOp::MemberChange(Box::new(change), attachment)))
 }
 
 /// Proposes a change, once this member knows the current members.
 // DIFF(etcd): etcd proposes any learner and any update of one, also if other members apply it differently.
 pub(crate) fn propose_if_safe(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     change: ConfChange,
     attachment: Attachment,
 ) -> Result<Next> {
-    let state = &core.link.state;
+    let state = &reactor.link.state;
     let cluster = state.cluster();
     if state.peer_releases().pending_renewal().is_some() && cluster.needs_releases(&change) {
         // The answers take about as long as a read, and the members must be current when they have come.
-        return Ok(ask::read(core, call, ReadOp::MemberChange(Box::new(change), attachment)));
+        return Ok(ask::read(reactor, call, ReadOp::MemberChange(Box::new(change), attachment)));
     }
     let checked = cluster.check_proposal(&change, &state.peer_releases().known());
     let Err(error) = checked else {
-        return ask::propose_conf_change(core, call, change, attachment);
+        return ask::propose_conf_change(reactor, call, change, attachment);
     };
     warn!(
         "local-member-id" = cluster::hex(state.member_id),
@@ -155,8 +167,12 @@ fn why(error: Error, peers: &str) -> String {
 }
 
 /// `MemberUpdate`: the URLs keep their order, as in etcd.
-pub(crate) fn member_update(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let pb::MemberUpdateRequest { id, peer_urls } = decode_for_voter(core, request)?;
+pub(crate) fn member_update(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
+    let pb::MemberUpdateRequest { id, peer_urls } = decode_for_voter(reactor, request)?;
     // DIFF(etcd): etcd proposes the URLs as they are, and its other members stop at an invalid URL or an empty list.
     let parsed = peer_urls.iter().map(|url| Some(cluster::Url::parse(url).ok()?.to_string()));
     let parsed = parsed.collect::<Option<Vec<_>>>().filter(|urls| !urls.is_empty());
@@ -168,53 +184,53 @@ pub(crate) fn member_update(core: &mut CoreState, call: &CallInfo, request: &[u8
         context: Bytes::from(member.to_json()),
         ..ConfChange::default()
     };
-    propose(core, call, change, Attachment::None)
+    propose(reactor, call, change, Attachment::None)
 }
 
 /// `MemberPromote`: a request for the leader, which alone knows how much of the log the learner has.
 pub(crate) fn member_promote(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
-    let pb::MemberPromoteRequest { id } = decode_for_voter(core, request)?;
-    if !core.link.state.is_leader() {
-        return ask::leader(core, PendingCommand::of(call), LeaderRequest::Promote(id));
+    let pb::MemberPromoteRequest { id } = decode_for_voter(reactor, request)?;
+    if !reactor.link.state.is_leader() {
+        return ask::leader(reactor, PendingCommand::of(call), LeaderRequest::Promote(id));
     }
-    promote(core, call, id)
+    promote(reactor, call, id)
 }
 
-fn promote(core: &mut CoreState, call: &CallInfo, id: u64) -> Result<Next> {
-    may_promote(&core.link.state, core.link.limits.strict_reconfig_check, id)
-        .inspect_err(|error| on_failed(core, call, *error))?;
+fn promote(reactor: &mut ReactorState, call: &CallInfo, id: u64) -> Result<Next> {
+    may_promote(&reactor.link.state, reactor.link.limits.strict_reconfig_check, id)
+        .inspect_err(|error| on_failed(reactor, call, *error))?;
     let change = ConfChange {
         change_type: ConfChangeType::AddNode,
         node_id: id,
         context: cluster::promote_context(id),
         ..ConfChange::default()
     };
-    ask::propose_conf_change(core, call, change, Attachment::None)
+    ask::propose_conf_change(reactor, call, change, Attachment::None)
 }
 
 /// Counts a promotion that was refused. Other changes are not counted.
-pub(crate) fn on_failed(core: &CoreState, call: &CallInfo, error: Error) {
+pub(crate) fn on_failed(reactor: &ReactorState, call: &CallInfo, error: Error) {
     if call.rpc == Rpc::ClusterMemberPromote {
-        let failed = &core.link.metrics.server_learner_promote_failures;
+        let failed = &reactor.link.metrics.server_learner_promote_failures;
         failed.with_label_values(&[error.internal_message()]).inc();
     }
 }
 
 /// Responds to a promotion that the leader has made for this member.
-pub(crate) fn on_promoted(core: &mut CoreState, members: &[Member]) -> Result<Next> {
-    let header = Some(core.header(0));
+pub(crate) fn on_promoted(reactor: &mut ReactorState, members: &[Member]) -> Result<Next> {
+    let header = Some(reactor.header(0));
     let members = members.iter().map(to_proto).collect();
-    answer(core, &pb::MemberPromoteResponse { header, members })
+    answer(reactor, &pb::MemberPromoteResponse { header, members })
 }
 
 /// Responds to a change that was applied, with the members as they are now.
-pub(crate) fn on_changed(core: &mut CoreState, proposed: &PendingProposal) -> Result<Next> {
-    let header = Some(core.header(0));
-    let members = members(core);
+pub(crate) fn on_changed(reactor: &mut ReactorState, proposed: &PendingProposal) -> Result<Next> {
+    let header = Some(reactor.header(0));
+    let members = members(reactor);
     let added = match &proposed.attachment {
         Attachment::Member(member) => Some(&**member),
         _ => None,
@@ -227,14 +243,14 @@ pub(crate) fn on_changed(core: &mut CoreState, proposed: &PendingProposal) -> Re
     match proposed.call.rpc {
         Rpc::ClusterMemberAdd => {
             let member = added.map(to_proto);
-            answer(core, &pb::MemberAddResponse { header, member, members })
+            answer(reactor, &pb::MemberAddResponse { header, member, members })
         }
         Rpc::ClusterMemberPromote => {
-            core.link.metrics.server_learner_promote_successes.inc();
-            answer(core, &pb::MemberPromoteResponse { header, members })
+            reactor.link.metrics.server_learner_promote_successes.inc();
+            answer(reactor, &pb::MemberPromoteResponse { header, members })
         }
-        Rpc::ClusterMemberUpdate => answer(core, &pb::MemberUpdateResponse { header, members }),
-        _ => answer(core, &pb::MemberRemoveResponse { header, members }),
+        Rpc::ClusterMemberUpdate => answer(reactor, &pb::MemberUpdateResponse { header, members }),
+        _ => answer(reactor, &pb::MemberRemoveResponse { header, members }),
     }
 }
 
@@ -276,8 +292,8 @@ fn check(state: &State, change: &ConfChange) -> std::result::Result<(), Error> {
     })
 }
 
-fn members(core: &CoreState) -> Vec<pb::Member> {
-    core.link.state.cluster().members().map(to_proto).collect()
+fn members(reactor: &ReactorState) -> Vec<pb::Member> {
+    reactor.link.state.cluster().members().map(to_proto).collect()
 }
 
 fn to_proto(member: &Member) -> pb::Member {

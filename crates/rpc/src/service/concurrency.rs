@@ -90,7 +90,7 @@ impl Client {
     /// Waits until `key`, which was created at `revision`, is the oldest with `prefix`. Returns the header of the read
     /// that has shown it, or `None` if the key has lost its place: it is gone, or was created again.
     // DIFF(etcd): etcd's Campaign does not look at its own key again, and its Lock accepts one that was created again.
-    pub(super) async fn wait_turn(
+    pub(super) async fn wait_for_predecessors(
         &self,
         prefix: &Bytes,
         key: &Bytes,

@@ -14,11 +14,15 @@ use tracing::warn;
 
 use super::{Next, Result, answer, ask, decode_for_voter};
 use crate::call::CallInfo;
-use crate::core_state::{CoreState, Downgrade, ReadOp};
+use crate::reactor_state::{Downgrade, ReactorState, ReadOp};
 
 /// Reads the request. It then waits for a read index, since another member may just have enabled a downgrade.
-pub(crate) fn downgrade(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: pb::DowngradeRequest = decode_for_voter(core, request)?;
+pub(crate) fn downgrade(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
+    let request: pb::DowngradeRequest = decode_for_voter(reactor, request)?;
     let target =
         Version::parse_downgrade_target(&request.version).ok_or(Error::WrongDowngradeVersionFormat);
     let action =
@@ -27,16 +31,20 @@ pub(crate) fn downgrade(core: &mut CoreState, call: &CallInfo, request: &[u8]) -
             DowngradeAction::Enable => Downgrade::Enable(target.inspect_err(log_rejection)?),
             DowngradeAction::Cancel => Downgrade::Cancel,
         };
-    Ok(ask::read(core, call, ReadOp::Downgrade(action)))
+    Ok(ask::read(reactor, call, ReadOp::Downgrade(action)))
 }
 
 /// Serves the request, once this member knows the current state of the cluster.
-pub(crate) fn serve(core: &mut CoreState, call: &CallInfo, action: Downgrade) -> Result<Next> {
-    let cluster = core.link.state.cluster();
+pub(crate) fn serve(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    action: Downgrade,
+) -> Result<Next> {
+    let cluster = reactor.link.state.cluster();
     let change = match action {
         Downgrade::Validate(target) => {
             check_target(&cluster, target)?;
-            return respond(core);
+            return respond(reactor);
         }
         Downgrade::Enable(target) => {
             check_target(&cluster, target).inspect_err(log_rejection)?;
@@ -46,17 +54,17 @@ pub(crate) fn serve(core: &mut CoreState, call: &CallInfo, action: Downgrade) ->
         Downgrade::Cancel if cluster.downgrade().enabled => DowngradeInfoSetRequest::default(),
         Downgrade::Cancel => {
             warn!(error = %Error::NoInflightDowngrade, "failed to cancel downgrade");
-            return respond(core);
+            return respond(reactor);
         }
     };
-    ask::propose(core, call, OpRef::DowngradeInfoSet(&change.encode_to_vec()))
+    ask::propose(reactor, call, OpRef::DowngradeInfoSet(&change.encode_to_vec()))
 }
 
 /// Answers with the current cluster version.
-pub(crate) fn respond(core: &mut CoreState) -> Result<Next> {
-    let version = core.link.state.cluster().version().ok_or(Error::ClusterVersionUnavailable)?;
-    let header = Some(core.header(core.link.reader.current_revision()));
-    answer(core, &pb::DowngradeResponse { header, version: version.major_minor() })
+pub(crate) fn respond(reactor: &mut ReactorState) -> Result<Next> {
+    let version = reactor.link.state.cluster().version().ok_or(Error::ClusterVersionUnavailable)?;
+    let header = Some(reactor.header(reactor.link.reader.current_revision()));
+    answer(reactor, &pb::DowngradeResponse { header, version: version.major_minor() })
 }
 
 fn check_target(cluster: &Cluster, target: Version) -> std::result::Result<(), Error> {

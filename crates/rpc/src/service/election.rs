@@ -16,19 +16,27 @@ use super::concurrency::{self, Client, FirstRow};
 use super::spawn::{self, ResponseSender};
 use super::{Next, Result, decode_for_voter};
 use crate::call::CallInfo;
-use crate::core_state::CoreState;
+use crate::reactor_state::ReactorState;
 use crate::task::Cancelled;
 
 /// `Campaign`: answered when the client has become the leader.
-pub(crate) fn campaign(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: CampaignRequest = decode_for_voter(core, request)?;
-    Ok(spawn::unary(core, call, |calls, cancelled| win(Client::new(calls), cancelled, request)))
+pub(crate) fn campaign(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
+    let request: CampaignRequest = decode_for_voter(reactor, request)?;
+    Ok(spawn::unary(reactor, call, |calls, cancelled| win(Client::new(calls), cancelled, request)))
 }
 
 /// `Proclaim`: changes the value of the leader's key.
-pub(crate) fn proclaim(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: ProclaimRequest = decode_for_voter(core, request)?;
-    Ok(spawn::unary(core, call, |calls, _| async move {
+pub(crate) fn proclaim(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
+    let request: ProclaimRequest = decode_for_voter(reactor, request)?;
+    Ok(spawn::unary(reactor, call, |calls, _| async move {
         let client = Client::new(calls);
         let leader = leader_key(&client, request.leader).await?;
         let header = tell(&client, &leader, request.value).await?;
@@ -37,9 +45,9 @@ pub(crate) fn proclaim(core: &mut CoreState, call: &CallInfo, request: &[u8]) ->
 }
 
 /// `Leader`: returns the oldest key.
-pub(crate) fn leader(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: LeaderRequest = decode_for_voter(core, request)?;
-    Ok(spawn::unary(core, call, |calls, _| async move {
+pub(crate) fn leader(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let request: LeaderRequest = decode_for_voter(reactor, request)?;
+    Ok(spawn::unary(reactor, call, |calls, _| async move {
         let prefix = concurrency::prefix_of(&request.name);
         let found = Client::new(calls).range(&concurrency::first_created(&prefix)).await?;
         match found.kv {
@@ -50,9 +58,9 @@ pub(crate) fn leader(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> R
 }
 
 /// `Observe`: sends each leader, and each value that it proclaims.
-pub(crate) fn observe(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: LeaderRequest = decode_for_voter(core, request)?;
-    Ok(spawn::stream(core, call, |calls, messages| async move {
+pub(crate) fn observe(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let request: LeaderRequest = decode_for_voter(reactor, request)?;
+    Ok(spawn::stream(reactor, call, |calls, messages| async move {
         let prefix = concurrency::prefix_of(&request.name);
         let client = Client::new(calls);
         // If the first read fails, the stream ends as if it had succeeded, as in etcd.
@@ -65,9 +73,9 @@ pub(crate) fn observe(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
 }
 
 /// `Resign`: deletes the leader's key.
-pub(crate) fn resign(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: ResignRequest = decode_for_voter(core, request)?;
-    Ok(spawn::unary(core, call, |calls, _| async move {
+pub(crate) fn resign(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let request: ResignRequest = decode_for_voter(reactor, request)?;
+    Ok(spawn::unary(reactor, call, |calls, _| async move {
         let client = Client::new(calls);
         let leader = leader_key(&client, request.leader).await?;
         let header = give_up(&client, &leader.key, leader.rev).await?;
@@ -111,7 +119,7 @@ async fn win(
         }
     }
     let status = tokio::select! {
-        waited = client.wait_turn(&prefix, &leader.key, leader.rev) => match waited {
+        waited = client.wait_for_predecessors(&prefix, &leader.key, leader.rev) => match waited {
             Ok(Some(_)) => return Ok(CampaignResponse { header: Some(header), leader: Some(leader) }),
             Ok(None) => return Err(Status::fixed(Code::Unknown, "election: session is expired")),
             // An earlier call has created the key, and its client may rely on being the leader.

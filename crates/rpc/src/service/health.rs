@@ -8,24 +8,24 @@ use api::{Code, Status};
 use pb::health_check_response::ServingStatus;
 
 use super::{CallStream, Next, Result, answer, decode_for_voter};
-use crate::core_state::CoreState;
+use crate::reactor_state::ReactorState;
 
 /// `Check`: the only known service is the server as a whole, whose name is empty.
-pub(crate) fn check(core: &mut CoreState, request: &[u8]) -> Result<Next> {
-    let request: pb::HealthCheckRequest = decode_for_voter(core, request)?;
+pub(crate) fn check(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
+    let request: pb::HealthCheckRequest = decode_for_voter(reactor, request)?;
     if !request.service.is_empty() {
         return Err(Status::fixed(Code::NotFound, "unknown service"));
     }
-    let status = serving_status(core);
-    answer(core, &pb::HealthCheckResponse { status: status.into() })
+    let status = serving_status(reactor);
+    answer(reactor, &pb::HealthCheckResponse { status: status.into() })
 }
 
 /// `List`: the only entry is the server as a whole.
-pub(crate) fn list(core: &mut CoreState, request: &[u8]) -> Result<Next> {
-    let _: pb::HealthListRequest = decode_for_voter(core, request)?;
-    let status = pb::HealthCheckResponse { status: serving_status(core).into() };
+pub(crate) fn list(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
+    let _: pb::HealthListRequest = decode_for_voter(reactor, request)?;
+    let status = pb::HealthCheckResponse { status: serving_status(reactor).into() };
     let statuses = HashMap::from([(String::new(), status)]);
-    answer(core, &pb::HealthListResponse { statuses })
+    answer(reactor, &pb::HealthListResponse { statuses })
 }
 
 /// A stream that reports every change of the status.
@@ -36,28 +36,28 @@ pub(crate) struct HealthWatch {
 }
 
 /// `Watch`: sends the status, and sends it again whenever it changes.
-pub(crate) fn watch(core: &mut CoreState, request: &[u8]) -> Result<Next> {
-    let request: pb::HealthCheckRequest = decode_for_voter(core, request)?;
+pub(crate) fn watch(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
+    let request: pb::HealthCheckRequest = decode_for_voter(reactor, request)?;
     let watch = HealthWatch { is_known: request.service.is_empty(), told: None };
     Ok(Next::Stream(CallStream::HealthWatch(watch)))
 }
 
 impl HealthWatch {
-    /// Writes a response into the core's frame if the status has changed. Returns whether it has.
-    pub(crate) fn advance(&mut self, core: &mut CoreState) -> Result<bool> {
+    /// Writes a response into the reactor's frame if the status has changed. Returns whether it has.
+    pub(crate) fn advance(&mut self, reactor: &mut ReactorState) -> Result<bool> {
         let status =
-            if self.is_known { serving_status(core) } else { ServingStatus::ServiceUnknown };
+            if self.is_known { serving_status(reactor) } else { ServingStatus::ServiceUnknown };
         if self.told == Some(status) {
             return Ok(false);
         }
         self.told = Some(status);
-        answer(core, &pb::HealthCheckResponse { status: status.into() })?;
+        answer(reactor, &pb::HealthCheckResponse { status: status.into() })?;
         Ok(true)
     }
 }
 
-fn serving_status(core: &CoreState) -> ServingStatus {
-    let is_stopped = core.link.limits.stop_grpc_service_on_defrag
-        && core.link.state.defragmenting.load(Ordering::Relaxed);
+fn serving_status(reactor: &ReactorState) -> ServingStatus {
+    let is_stopped = reactor.link.limits.stop_grpc_service_on_defrag
+        && reactor.link.state.defragmenting.load(Ordering::Relaxed);
     if is_stopped { ServingStatus::NotServing } else { ServingStatus::Serving }
 }

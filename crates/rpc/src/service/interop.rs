@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use super::spawn::{self, ResponseSender, TaskStream};
 use super::{CallStream, Next, Result, StreamProgress, answer, decode};
 use crate::call::{CallInfo, CallKey};
-use crate::core_state::CoreState;
+use crate::reactor_state::ReactorState;
 
 const INITIAL: &str = "x-grpc-test-echo-initial";
 const TRAILING: &str = "x-grpc-test-echo-trailing-bin";
@@ -56,26 +56,26 @@ impl Echo {
     }
 }
 
-pub(crate) fn empty_call(core: &mut CoreState, request: &[u8]) -> Result<Next> {
+pub(crate) fn empty_call(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
     let request: pb::Empty = decode(request)?;
-    answer(core, &request)
+    answer(reactor, &request)
 }
 
-pub(crate) fn unary_call(core: &mut CoreState, request: &[u8]) -> Result<Next> {
+pub(crate) fn unary_call(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
     let request: pb::SimpleRequest = decode(request)?;
     wanted_status(request.response_status)?;
     let payload = Some(payload(request.response_size)?);
-    let id = request.fill_server_id.then(|| format!("{:x}", core.link.state.member_id));
-    answer(core, &pb::SimpleResponse { payload, server_id: id.unwrap_or_default() })
+    let id = request.fill_server_id.then(|| format!("{:x}", reactor.link.state.member_id));
+    answer(reactor, &pb::SimpleResponse { payload, server_id: id.unwrap_or_default() })
 }
 
 pub(crate) fn streaming_output_call(
-    core: &CoreState,
+    reactor: &ReactorState,
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
     let request: pb::StreamingOutputCallRequest = decode(request)?;
-    let responses = spawn::messages(core, call.key, move |messages| async move {
+    let responses = spawn::messages(reactor, call.key, move |messages| async move {
         if let Err(status) = respond(request, &messages).await {
             messages.fail(status).await;
         }
@@ -102,11 +102,11 @@ struct Requests {
 
 impl Duplex {
     /// Starts the task for a `FullDuplexCall` or `StreamingInputCall`.
-    pub(crate) fn open(core: &CoreState, rpc: Rpc, call: CallKey) -> Self {
+    pub(crate) fn open(reactor: &ReactorState, rpc: Rpc, call: CallKey) -> Self {
         let (requests, receiver) = mpsc::unbounded_channel();
         let waiting = Arc::new(AtomicUsize::new(0));
         let taken = Arc::clone(&waiting);
-        let responses = spawn::messages(core, call, move |messages| async move {
+        let responses = spawn::messages(reactor, call, move |messages| async move {
             let mut requests = Requests { receiver, waiting: taken, messages };
             let result = if rpc == Rpc::TestServiceStreamingInputCall {
                 requests.count().await
@@ -139,9 +139,9 @@ impl Duplex {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// Puts the next response into the core's frame, if there is one.
-    pub(crate) fn advance(&mut self, core: &mut CoreState) -> Result<StreamProgress> {
-        self.responses.advance(core)
+    /// Puts the next response into the reactor's frame, if there is one.
+    pub(crate) fn advance(&mut self, reactor: &mut ReactorState) -> Result<StreamProgress> {
+        self.responses.advance(reactor)
     }
 }
 

@@ -10,8 +10,8 @@ use auth::Access;
 use super::{Direction, Next, Result, ask, kv, lease, stream_failed, unary_too_large};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
-use crate::core_state::{CoreState, PendingCommand, ReadOp};
 use crate::observe::operation;
+use crate::reactor_state::{PendingCommand, ReactorState, ReadOp};
 
 /// The most renewals of one stream that are under way. A client sends all its due renewals at once, and those of many thousand
 /// leases would overflow the queue to the leader.
@@ -49,39 +49,41 @@ impl KeepAlive {
     /// Handles a message of the stream, which renews a lease.
     pub(crate) fn request(
         &mut self,
-        core: &mut CoreState,
+        reactor: &mut ReactorState,
         call: &CallInfo,
         request: &[u8],
     ) -> Result<Next> {
         let id = decode_lease_keep_alive(request)
             .map_err(kv::undecodable)
-            .inspect_err(|error| stream_failed(core, call.rpc, Direction::Receive, error))?;
+            .inspect_err(|error| stream_failed(reactor, call.rpc, Direction::Receive, error))?;
         if self.under_way == RENEWALS_MAX {
             self.waiting.push_back(id);
             return Ok(Next::Wait);
         }
-        self.begin(core, call, id)
+        self.begin(reactor, call, id)
     }
 
     /// Begins a renewal. Its result always comes from another thread.
-    fn begin(&mut self, core: &mut CoreState, call: &CallInfo, id: i64) -> Result<Next> {
-        core.observer.begin_request(call, || operation::lease_renew(id));
+    fn begin(&mut self, reactor: &mut ReactorState, call: &CallInfo, id: i64) -> Result<Next> {
+        reactor.observer.begin_request(call, || operation::lease_renew(id));
         let position = self.responses + self.begun.len() as u64;
-        let revision = core.link.reader.current_revision();
+        let revision = reactor.link.reader.current_revision();
         self.begun.push_back(Renewal { id, revision, result: None });
         self.under_way += 1;
         // A permitted renewal must not wait for apply. A refusal does, because this member may not know the token or a new
         // permission yet.
-        if lease::is_check_due(core, call) && lease::check(core, call, id, Access::Write).is_err() {
-            return Ok(ask::read(core, call, ReadOp::LeaseRenew(id, position)));
+        if lease::is_check_due(reactor, call)
+            && lease::check(reactor, call, id, Access::Write).is_err()
+        {
+            return Ok(ask::read(reactor, call, ReadOp::LeaseRenew(id, position)));
         }
-        ask_leader(core, call, id, position)
+        ask_leader(reactor, call, id, position)
     }
 
     /// Notes the result of a renewal, and begins the next if one waits.
     pub(crate) fn on_result(
         &mut self,
-        core: &mut CoreState,
+        reactor: &mut ReactorState,
         call: &CallInfo,
         position: u64,
         result: Renewed,
@@ -89,14 +91,14 @@ impl KeepAlive {
         self.begun[(position - self.responses) as usize].result = Some(result);
         self.under_way -= 1;
         if let Some(id) = self.waiting.pop_front() {
-            return self.begin(core, call, id).map(drop);
+            return self.begin(reactor, call, id).map(drop);
         }
         self.waiting.shrink_to(RENEWALS_MAX);
         Ok(())
     }
 
-    /// Writes the next response into the core's frame. Returns whether there is one yet.
-    pub(crate) fn respond(&mut self, core: &mut CoreState, call: &CallInfo) -> Result<bool> {
+    /// Writes the next response into the reactor's frame. Returns whether there is one yet.
+    pub(crate) fn respond(&mut self, reactor: &mut ReactorState, call: &CallInfo) -> Result<bool> {
         let Some(&Renewal { id, revision, result: Some(result) }) = self.begun.front() else {
             self.begun.shrink_to(2 * self.begun.len().max(RENEWALS_MAX));
             return Ok(false);
@@ -104,9 +106,12 @@ impl KeepAlive {
         let ttl = result?.unwrap_or(0);
         self.begun.pop_front();
         self.responses += 1;
-        let header = Some(core.header(revision));
-        core.frame.set(&LeaseKeepAliveResponseRef { header, id, ttl }).map_err(unary_too_large)?;
-        core.observer.end_renewal(call.key);
+        let header = Some(reactor.header(revision));
+        reactor
+            .frame
+            .set(&LeaseKeepAliveResponseRef { header, id, ttl })
+            .map_err(unary_too_large)?;
+        reactor.observer.end_renewal(call.key);
         Ok(true)
     }
 
@@ -128,18 +133,18 @@ impl KeepAlive {
 
 /// Continues a renewal that was refused at first, now that this member is up to date.
 pub(super) fn check_again(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     id: i64,
     position: u64,
 ) -> Result<Next> {
-    match lease::check(core, call, id, Access::Write) {
-        Ok(()) => ask_leader(core, call, id, position),
+    match lease::check(reactor, call, id, Access::Write) {
+        Ok(()) => ask_leader(reactor, call, id, position),
         Err(error) => Ok(Next::Renewed(position, Err(error))),
     }
 }
 
-fn ask_leader(core: &mut CoreState, call: &CallInfo, id: i64, position: u64) -> Result<Next> {
+fn ask_leader(reactor: &mut ReactorState, call: &CallInfo, id: i64, position: u64) -> Result<Next> {
     let waiter = PendingCommand { renewal: Some(position), ..PendingCommand::of(call) };
-    ask::leader(core, waiter, LeaderRequest::LeaseRenew(id))
+    ask::leader(reactor, waiter, LeaderRequest::LeaseRenew(id))
 }

@@ -16,71 +16,75 @@ use super::{
     Next, Result, ask, decode_for_voter, quota, refuse_learner, spawn, store_error, unary_too_large,
 };
 use crate::call::CallInfo;
-use crate::core_state::{Attachment, CoreState, ReadOp};
 use crate::message::{Frame, RangeCounts};
 use crate::observe::{ReadEnd, operation};
+use crate::reactor_state::{Attachment, ReactorState, ReadOp};
 use crate::task::{Demand, WorkerResult, cancelled};
 
 /// `Range`: served at once if it is serializable, which means that this member's own state is good enough.
-pub(crate) fn range(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn range(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let range = RangeRequestRef::decode(request).map_err(undecodable)?;
     if !range.serializable {
-        refuse_learner(core)?;
+        refuse_learner(reactor)?;
     }
     check_range(&range)?;
-    core.observer.begin_request(call, || operation::range(&range));
+    reactor.observer.begin_request(call, || operation::range(&range));
     if range.serializable {
-        super::standby::refuse_stale(core)?;
-        return serve(core, call, request, &range);
+        super::standby::refuse_stale(reactor)?;
+        return serve(reactor, call, request, &range);
     }
-    Ok(ask::read_request(core, call, request, ReadOp::Range))
+    Ok(ask::read_request(reactor, call, request, ReadOp::Range))
 }
 
 /// Serves a `Range`, once the state is fresh enough. The request was checked when it came.
-pub(crate) fn serve_range(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn serve_range(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
     let range = RangeRequestRef::decode(request).map_err(undecodable)?;
-    serve(core, call, request, &range)
+    serve(reactor, call, request, &range)
 }
 
 fn serve(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
     range: &RangeRequestRef<'_>,
 ) -> Result<Next> {
-    core.users.check_range(call.credentials, range.key, range.range_end)?;
+    reactor.users.check_range(call.credentials, range.key, range.range_end)?;
     let args = range_args(range)?;
-    core.link.metrics.mvcc_range_total.inc();
-    if core.is_visited || !core.link.reader.is_short(&args) {
-        return Ok(serve_on_worker(core, call, Bytes::copy_from_slice(request)));
+    reactor.link.metrics.mvcc_range_total.inc();
+    if reactor.is_visited || !reactor.link.reader.is_short(&args) {
+        return Ok(serve_on_worker(reactor, call, Bytes::copy_from_slice(request)));
     }
     let begun = Instant::now();
-    let header = core.header(0);
-    let result = read(&core.link.reader, &mut core.frame, &args, header, None);
-    let bytes = core.frame.message_len();
+    let header = reactor.header(0);
+    let result = read(&reactor.link.reader, &mut reactor.frame, &args, header, None);
+    let bytes = reactor.frame.message_len();
     if bytes > Account::SMALL_BYTES_MAX
-        && (call.is_congested || core.link.state.range_memory.is_some())
+        && (call.is_congested || reactor.link.state.range_memory.is_some())
     {
         // The frame may refer to pages of the file.
-        core.frame.clear();
-        return Ok(put_off(core, call, Bytes::copy_from_slice(request), bytes));
+        reactor.frame.clear();
+        return Ok(put_off(reactor, call, Bytes::copy_from_slice(request), bytes));
     }
-    let result = match core.users.check_unchanged(call.credentials) {
+    let result = match reactor.users.check_unchanged(call.credentials) {
         Ok(()) => result,
         Err(error) => Err(error.into()),
     };
     let took = begun.elapsed();
-    core.frame.took = took;
-    let response = result.as_ref().map(|()| &core.frame);
-    core.observer.end_range(call, request, ReadEnd::InTurn(took), response);
+    reactor.frame.took = took;
+    let response = result.as_ref().map(|()| &reactor.frame);
+    reactor.observer.end_range(call, request, ReadEnd::InTurn(took), response);
     result.map(|_| Next::Answer)
 }
 
 /// Reads the whole of a long range on another thread. This stops if the call ends.
-fn serve_on_worker(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
-    let reader = core.link.reader.clone();
-    let header = core.header(0);
-    spawn::blocking(core, call, request.clone(), move |frame, demand| {
+fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: Bytes) -> Next {
+    let reader = reactor.link.reader.clone();
+    let header = reactor.header(0);
+    spawn::blocking(reactor, call, request.clone(), move |frame, demand| {
         let range = RangeRequestRef::decode(&request).map_err(undecodable)?;
         read(&reader, frame, &range_args(&range)?, header, Some((demand, &Yielder::default())))
     })
@@ -88,8 +92,13 @@ fn serve_on_worker(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
 
 /// Reads a range of at least `bytes` again when its connection and the memory have room. Only that reading is recorded.
 #[cold]
-pub(crate) fn put_off(core: &CoreState, call: &CallInfo, request: Bytes, bytes: usize) -> Next {
-    let mut next = serve_on_worker(core, call, request);
+pub(crate) fn put_off(
+    reactor: &ReactorState,
+    call: &CallInfo,
+    request: Bytes,
+    bytes: usize,
+) -> Next {
+    let mut next = serve_on_worker(reactor, call, request);
     if let Next::Job(_, job) = &mut next {
         job.proven_bytes = Some(bytes);
     }
@@ -97,27 +106,31 @@ pub(crate) fn put_off(core: &CoreState, call: &CallInfo, request: Bytes, bytes: 
 }
 
 /// Responds to a range that another thread has read.
-pub(crate) fn on_worker_result(core: &mut CoreState, worked: WorkerResult) -> Result<Next> {
+pub(crate) fn on_worker_result(reactor: &mut ReactorState, worked: WorkerResult) -> Result<Next> {
     let WorkerResult { call, request, took, result } = worked;
     let end = ReadEnd::OnWorker { took, is_success: result.is_ok() };
     let result = result.and_then(|frame| {
-        core.frame = frame;
-        check_permission_again(core, &call, &request)
+        reactor.frame = frame;
+        check_permission_again(reactor, &call, &request)
     });
-    let response = result.as_ref().map(|()| &core.frame);
-    core.observer.end_range(&call, &request, end, response);
+    let response = result.as_ref().map(|()| &reactor.frame);
+    reactor.observer.end_range(&call, &request, end, response);
     result.map(|()| Next::Answer)
 }
 
 /// Checks that the user may still read a range that another thread has read.
-fn check_permission_again(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<()> {
+fn check_permission_again(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<()> {
     let range = RangeRequestRef::decode(request).map_err(undecodable)?;
-    core.users.check_unchanged(call.credentials)?;
-    Ok(core.users.check_range(call.credentials, range.key, range.range_end)?)
+    reactor.users.check_unchanged(call.credentials)?;
+    Ok(reactor.users.check_range(call.credentials, range.key, range.range_end)?)
 }
 
 /// Reads a range and writes the response in its frame. A worker thread copies the rows of the
-/// file, because the core would otherwise have to copy all those that the socket does not take at once.
+/// file, because the reactor would otherwise have to copy all those that the socket does not take at once.
 fn read(
     reader: &mvcc::Reader,
     frame: &mut Frame,
@@ -154,39 +167,43 @@ fn read(
     Ok(())
 }
 
-pub(crate) fn put(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let put = PutRequestRef::decode(request).map_err(undecodable)?;
-    refuse_learner(core)?;
-    if !quota::has_room(core, apply::quota::put_cost(put.key, put.value)) {
-        return quota::refuse(core, call);
+    refuse_learner(reactor)?;
+    if !quota::has_room(reactor, apply::quota::put_cost(put.key, put.value)) {
+        return quota::refuse(reactor, call);
     }
     check_put(&put)?;
-    if core.link.reader.has_full_prefix() {
-        quota::check_prefixes(core, call, &[(put.key, put.value)])?;
+    if reactor.link.reader.has_full_prefix() {
+        quota::check_prefixes(reactor, call, &[(put.key, put.value)])?;
     }
-    core.observer.begin_request(call, || operation::put(put.key));
-    ask::propose(core, call, OpRef::Put(request))
+    reactor.observer.begin_request(call, || operation::put(put.key));
+    ask::propose(reactor, call, OpRef::Put(request))
 }
 
-pub(crate) fn delete_range(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn delete_range(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
     let delete = DeleteRangeRequestRef::decode(request).map_err(undecodable)?;
-    refuse_learner(core)?;
+    refuse_learner(reactor)?;
     if delete.key.is_empty() {
         return Err(Error::EmptyKey.into());
     }
-    core.observer.begin_request(call, || operation::delete_range(delete.key, delete.range_end));
+    reactor.observer.begin_request(call, || operation::delete_range(delete.key, delete.range_end));
     let attachment =
         if delete.range_end.is_empty() { Attachment::None } else { Attachment::KeyRange };
-    ask::propose_with(core, call, OpRef::DeleteRange(request), attachment)
+    ask::propose_with(reactor, call, OpRef::DeleteRange(request), attachment)
 }
 
 /// `Compact`: a physical compaction is answered when it is finished, any other one when it has begun.
-pub(crate) fn compact(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let compaction: pb::CompactionRequest = decode_for_voter(core, request)?;
+pub(crate) fn compact(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let compaction: pb::CompactionRequest = decode_for_voter(reactor, request)?;
     let attachment =
         if compaction.physical { Attachment::Purge(compaction.revision) } else { Attachment::None };
-    core.observer.begin_request(call, || operation::compact(&compaction));
-    ask::propose_with(core, call, OpRef::Compaction(request), attachment)
+    reactor.observer.begin_request(call, || operation::compact(&compaction));
+    ask::propose_with(reactor, call, OpRef::Compaction(request), attachment)
 }
 
 /// Checks a range for errors that do not depend on the state.

@@ -8,19 +8,21 @@ use bytes::Bytes;
 use super::concurrency::{self, Client};
 use super::{Next, Result, decode_for_voter, spawn};
 use crate::call::CallInfo;
-use crate::core_state::CoreState;
+use crate::reactor_state::ReactorState;
 use crate::task::Cancelled;
 
 /// `Lock`: answered when the client holds the lock.
-pub(crate) fn lock(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: LockRequest = decode_for_voter(core, request)?;
-    Ok(spawn::unary(core, call, |calls, cancelled| acquire(Client::new(calls), cancelled, request)))
+pub(crate) fn lock(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let request: LockRequest = decode_for_voter(reactor, request)?;
+    Ok(spawn::unary(reactor, call, |calls, cancelled| {
+        acquire(Client::new(calls), cancelled, request)
+    }))
 }
 
 /// `Unlock`: deletes the key, without a check that it is that of a lock.
-pub(crate) fn unlock(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: UnlockRequest = decode_for_voter(core, request)?;
-    Ok(spawn::unary(core, call, |calls, _| async move {
+pub(crate) fn unlock(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let request: UnlockRequest = decode_for_voter(reactor, request)?;
+    Ok(spawn::unary(reactor, call, |calls, _| async move {
         let header = Client::new(calls).delete(&request.key).await?;
         Ok(UnlockResponse { header: Some(header) })
     }))
@@ -54,7 +56,7 @@ async fn acquire(
         return Ok(LockResponse { header: Some(header), key });
     }
     let header = tokio::select! {
-        waited = client.wait_turn(&prefix, &key, revision) => waited,
+        waited = client.wait_for_predecessors(&prefix, &key, revision) => waited,
         () = cancelled.wait() => Err(api::Error::ContextCanceled.into()),
     };
     match header {

@@ -15,17 +15,17 @@ use super::{
     unary_too_large,
 };
 use crate::call::{CallInfo, CallKey};
-use crate::core_state::CoreState;
+use crate::reactor_state::ReactorState;
 use crate::task::TaskMessage;
 use crate::task::snapshot::SnapshotCursor;
 
 /// `Alarm`: all actions go through the log, even the one that only lists alarms.
-pub(crate) fn alarm(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let alarm: pb::AlarmRequest = decode_for_voter(core, request)?;
+pub(crate) fn alarm(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let alarm: pb::AlarmRequest = decode_for_voter(reactor, request)?;
     if alarm.action == i32::from(AlarmAction::Get) {
-        core.users.check_identified(call.credentials)?;
+        reactor.users.check_identified(call.credentials)?;
     } else {
-        core.users.check_admin(call.credentials)?;
+        reactor.users.check_admin(call.credentials)?;
     }
     // DIFF(etcd): an unknown action makes etcd's servers panic when they apply it.
     if AlarmAction::try_from(alarm.action).is_err() {
@@ -34,19 +34,19 @@ pub(crate) fn alarm(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
     let is_unknown = pb::AlarmType::try_from(alarm.alarm).is_err();
     if is_unknown
         && alarm.action == i32::from(AlarmAction::Activate)
-        && cluster::releases::UNKNOWN_ALARM.concerns(core.link.state.cluster().version())
+        && cluster::releases::UNKNOWN_ALARM.concerns(reactor.link.state.cluster().version())
     {
         let text = "etcdserver: unknown alarm type, which would stop members of etcd 3.5";
         return Err(Status::fixed(Code::InvalidArgument, text));
     }
-    ask::propose(core, call, OpRef::Alarm(request))
+    ask::propose(reactor, call, OpRef::Alarm(request))
 }
 
 /// `Status`: the state as this member sees it.
-pub(crate) fn status(core: &mut CoreState, request: &[u8]) -> Result<Next> {
+pub(crate) fn status(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
     let _: pb::StatusRequest = decode(request)?;
-    let header = core.header(core.link.reader.current_revision());
-    let state = &core.link.state;
+    let header = reactor.header(reactor.link.reader.current_revision());
+    let state = &reactor.link.state;
     let leader = state.leader.load(Ordering::Relaxed);
     let mut errors = Vec::new();
     if leader == 0 {
@@ -62,7 +62,7 @@ pub(crate) fn status(core: &mut CoreState, request: &[u8]) -> Result<Next> {
     // DIFF(etcd): etcd has no self-healing. Its alarm is listed here so that etcd's own etcdctl shows it.
     let alarm = state.self_heal().and_then(|status| status.alarm);
     errors.extend(alarm.map(|alarm| format!("self-heal: {alarm}")));
-    if core.link.reader.has_met_damage() {
+    if reactor.link.reader.has_met_damage() {
         errors.push(
             "a read has met damage in this member's database; see docs/tasks/checksums.md"
                 .to_owned(),
@@ -86,58 +86,66 @@ pub(crate) fn status(core: &mut CoreState, request: &[u8]) -> Result<Next> {
         db_size_in_use: state.db_size_in_use.load(Ordering::Relaxed),
         is_learner: state.is_learner.load(Ordering::Relaxed),
         storage_version: state.storage_version.read().clone().unwrap_or_default(),
-        db_size_quota: core.link.limits.quota_bytes,
+        db_size_quota: reactor.link.limits.quota_bytes,
         downgrade_info: Some(downgrade_info),
     };
-    answer(core, &response)
+    answer(reactor, &response)
 }
 
 /// `Defragment`: answered when the backend's file was rewritten.
 // DIFF(etcd): etcd's learners refuse it, so their files never shrink.
-pub(crate) fn defragment(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn defragment(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
     let _: pb::DefragmentRequest = decode(request)?;
-    let next = ask::command(core, call, apply::Command::Defragment)?;
-    core.observer.on_change_requested(call, &mut core.users);
+    let next = ask::command(reactor, call, apply::Command::Defragment)?;
+    reactor.observer.on_change_requested(call, &mut reactor.users);
     Ok(next)
 }
 
 /// `MoveLeader`: answered when the target has become the leader.
-pub(crate) fn move_leader(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let pb::MoveLeaderRequest { target_id } = decode_for_voter(core, request)?;
-    if !core.link.state.is_leader() {
+pub(crate) fn move_leader(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
+    let pb::MoveLeaderRequest { target_id } = decode_for_voter(reactor, request)?;
+    if !reactor.link.state.is_leader() {
         return Err(Error::NotLeader.into());
     }
-    if core.link.state.cluster().member(target_id).is_none_or(|member| member.is_learner) {
+    if reactor.link.state.cluster().member(target_id).is_none_or(|member| member.is_learner) {
         return Err(Error::BadLeaderTransferee.into());
     }
     tracing::info!(
-        "current-leader-member-id" = format!("{:x}", core.link.state.member_id),
+        "current-leader-member-id" = format!("{:x}", reactor.link.state.member_id),
         "transferee-member-id" = format!("{target_id:x}"),
         "leadership transfer starting"
     );
-    core.pending.leader.transfer(call, target_id, &core.link, core.now)?;
-    core.observer.on_change_requested(call, &mut core.users);
+    reactor.pending.leader.transfer(call, target_id, &reactor.link, reactor.now)?;
+    reactor.observer.on_change_requested(call, &mut reactor.users);
     Ok(Next::Wait)
 }
 
 /// The answer to `MoveLeader` has no header, as in etcd.
-pub(crate) fn on_leader_moved(core: &mut CoreState) -> Result<Next> {
-    answer(core, &pb::MoveLeaderResponse { header: None })
+pub(crate) fn on_leader_moved(reactor: &mut ReactorState) -> Result<Next> {
+    answer(reactor, &pb::MoveLeaderResponse { header: None })
 }
 
 /// `Hash`: the hash of the whole backend.
-pub(crate) fn hash(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let _: pb::HashRequest = decode_for_voter(core, request)?;
-    ask::command(core, call, apply::Command::View)
+pub(crate) fn hash(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let _: pb::HashRequest = decode_for_voter(reactor, request)?;
+    ask::command(reactor, call, apply::Command::View)
 }
 
 /// `HashKV`: computed on another thread, because it reads every row.
-pub(crate) fn hash_kv(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let request: pb::HashKvRequest = decode_for_voter(core, request)?;
-    let reader = core.link.reader.clone();
-    let metrics = Arc::clone(&core.link.metrics);
-    let header = core.header(0);
-    Ok(spawn::blocking(core, call, Bytes::new(), move |frame, _| {
+pub(crate) fn hash_kv(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let request: pb::HashKvRequest = decode_for_voter(reactor, request)?;
+    let reader = reactor.link.reader.clone();
+    let metrics = Arc::clone(&reactor.link.metrics);
+    let header = reactor.header(0);
+    Ok(spawn::blocking(reactor, call, Bytes::new(), move |frame, _| {
         let begun = Instant::now();
         let (hash, revision) =
             reader.hash_kv(request.revision).map_err(|error| store_error(&error))?;
@@ -153,25 +161,29 @@ pub(crate) fn hash_kv(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
 }
 
 /// `Snapshot`: needs a view of the backend, which the apply thread provides.
-pub(crate) fn snapshot(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn snapshot(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<Next> {
     let _: pb::SnapshotRequest = decode(request)?;
-    ask::command(core, call, apply::Command::View)
+    ask::command(reactor, call, apply::Command::View)
 }
 
 /// Continues a `Snapshot` or `Hash`, which has waited for a view of the backend.
 pub(crate) fn on_view(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     view: apply::SnapshotView,
 ) -> Result<Next> {
     if call.rpc == api::service::Rpc::MaintenanceSnapshot {
-        let version = core.link.state.storage_version.read().clone().unwrap_or_default();
-        let cursor = SnapshotCursor::new(&view.tx, version, core.now);
+        let version = reactor.link.state.storage_version.read().clone().unwrap_or_default();
+        let cursor = SnapshotCursor::new(&view.tx, version, reactor.now);
         return Ok(Next::Stream(CallStream::Snapshot(SnapshotStream { cursor: Some(cursor) })));
     }
-    let metrics = Arc::clone(&core.link.metrics);
-    let header = Some(core.header(view.revision));
-    Ok(spawn::blocking(core, call, Bytes::new(), move |frame, _| {
+    let metrics = Arc::clone(&reactor.link.metrics);
+    let header = Some(reactor.header(view.revision));
+    Ok(spawn::blocking(reactor, call, Bytes::new(), move |frame, _| {
         let begun = Instant::now();
         let hash = backend::hash(&view.tx, |bucket, key| {
             bucket == b"meta" && matches!(key, b"consistent_index" | b"term" | b"storageVersion")
@@ -185,11 +197,11 @@ pub(crate) fn on_view(
 
 /// The answer to `Defragment` has no header, as in etcd.
 pub(crate) fn on_defragmented(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     result: std::result::Result<(), String>,
 ) -> Result<Next> {
     result.map_err(|why| Status::new(Code::Unknown, why))?;
-    answer(core, &pb::DefragmentResponse { header: None })
+    answer(reactor, &pb::DefragmentResponse { header: None })
 }
 
 /// The state of a `Snapshot` call.
@@ -201,12 +213,12 @@ pub(crate) struct SnapshotStream {
 
 impl SnapshotStream {
     /// Lets another thread read more, unless it is doing that already.
-    pub(crate) fn read_on(&mut self, core: &CoreState, call: CallKey) {
+    pub(crate) fn read_on(&mut self, reactor: &ReactorState, call: CallKey) {
         let Some(mut cursor) = self.cursor.take() else { return };
-        let to_core = core.tasks.to_core.clone();
+        let to_reactor = reactor.tasks.to_reactor.clone();
         tokio::task::spawn_blocking(move || {
             let result = cursor.read().map(|()| cursor);
-            let _ = to_core.send(TaskMessage::Snapshot(call, result));
+            let _ = to_reactor.send(TaskMessage::Snapshot(call, result));
         });
     }
 
@@ -216,19 +228,19 @@ impl SnapshotStream {
     }
 }
 
-/// Writes each message that the cursor has read into the core's frame, and calls `send` for it. Returns whether that was the
+/// Writes each message that the cursor has read into the reactor's frame, and calls `send` for it. Returns whether that was the
 /// last one.
 pub(crate) fn respond_with_snapshot(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     cursor: &mut SnapshotCursor,
-    mut send: impl FnMut(&mut CoreState),
+    mut send: impl FnMut(&mut ReactorState),
 ) -> bool {
     for message in cursor.take_messages() {
-        if core.frame.set_message(&message).is_ok() {
-            send(core);
+        if reactor.frame.set_message(&message).is_ok() {
+            send(reactor);
         }
     }
     let Some(took) = cursor.took() else { return false };
-    core.link.metrics.disk_backend_snapshot_duration_seconds.observe(took.as_secs_f64());
+    reactor.link.metrics.disk_backend_snapshot_duration_seconds.observe(took.as_secs_f64());
     true
 }

@@ -14,9 +14,9 @@ use super::kv::{check_range, undecodable};
 use super::{CallStream, Next, Result, StreamProgress, ask, refuse_learner, store_error};
 use crate::call::users::CredentialsId;
 use crate::call::{CallInfo, CallKey};
-use crate::core_state::{CoreState, ReadOp};
 use crate::message::Frame;
 use crate::observe::operation;
+use crate::reactor_state::{ReactorState, ReadOp};
 use crate::task::TaskMessage;
 
 /// The state of a `RangeStream`. Its chunks all have the same revision, and are sent as fast as the client reads.
@@ -67,9 +67,9 @@ const CHUNK_ROWS: usize = 10;
 const YIELD_ROWS: usize = 200;
 
 /// `RangeStream`: sorting, except by key in ascending order, and filters by revision are refused.
-pub(crate) fn begin(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn begin(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let range = RangeRequestRef::decode(request).map_err(undecodable)?;
-    refuse_learner(core)?;
+    refuse_learner(reactor)?;
     check_range(&range)?;
     // A sort target without an order is accepted, and sorts each chunk by itself.
     let is_sorted = range.sort_order == SortOrder::Descend as i32
@@ -87,18 +87,18 @@ pub(crate) fn begin(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
     if filters != [0; 4] {
         return Err(Error::RangeStreamFilter.into());
     }
-    core.observer.begin_request(call, || operation::range_stream(&range));
+    reactor.observer.begin_request(call, || operation::range_stream(&range));
     if range.serializable {
-        super::standby::refuse_stale(core)?;
-        return serve(core, call, request);
+        super::standby::refuse_stale(reactor)?;
+        return serve(reactor, call, request);
     }
-    Ok(ask::read_request(core, call, request, ReadOp::RangeStream))
+    Ok(ask::read_request(reactor, call, request, ReadOp::RangeStream))
 }
 
 /// Begins to send the response of a `RangeStream`, once the state is fresh enough.
-pub(crate) fn serve(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn serve(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let range = RangeRequestRef::decode(request).map_err(undecodable)?;
-    core.users.check_range(call.credentials, range.key, range.range_end)?;
+    reactor.users.check_range(call.credentials, range.key, range.range_end)?;
     let cursor = Cursor {
         key: range.key.to_vec(),
         range_end: range.range_end.to_vec(),
@@ -123,18 +123,18 @@ pub(crate) fn serve(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
 }
 
 impl RangeStream {
-    /// Writes the next message into the core's frame, or lets a worker thread read it.
+    /// Writes the next message into the reactor's frame, or lets a worker thread read it.
     pub(crate) fn advance(
         &mut self,
-        core: &mut CoreState,
+        reactor: &mut ReactorState,
         call: CallKey,
     ) -> Result<StreamProgress> {
         // The user may have lost the permission since the stream began.
-        core.users.check_range(self.credentials, &self.cursor.key, &self.cursor.range_end)?;
+        reactor.users.check_range(self.credentials, &self.cursor.key, &self.cursor.range_end)?;
         let chunk = match &mut self.pending {
             _ if self.is_paused => None,
             Some(pending) => pending.try_recv().ok(),
-            None => self.begin_chunk(core, call),
+            None => self.begin_chunk(reactor, call),
         };
         let Some(chunk) = chunk.transpose()? else { return Ok(StreamProgress::Idle) };
         self.pending = None;
@@ -142,8 +142,8 @@ impl RangeStream {
             self.is_paused = true;
             return Ok(StreamProgress::Paused);
         };
-        core.users.check_unchanged(self.credentials)?;
-        core.frame = frame;
+        reactor.users.check_unchanged(self.credentials)?;
+        reactor.frame = frame;
         self.is_counted = false;
         let Some(next) = next else { return Ok(StreamProgress::LastMessage) };
         self.cursor = next;
@@ -162,23 +162,27 @@ impl RangeStream {
     }
 
     /// Returns the result of [`Cursor::read`] if the next chunk can be read at once.
-    fn begin_chunk(&mut self, core: &CoreState, call: CallKey) -> Option<Result<Option<Chunk>>> {
+    fn begin_chunk(
+        &mut self,
+        reactor: &ReactorState,
+        call: CallKey,
+    ) -> Option<Result<Option<Chunk>>> {
         if !std::mem::replace(&mut self.is_counted, true) {
-            core.link.metrics.mvcc_range_total.inc();
+            reactor.link.metrics.mvcc_range_total.inc();
         }
         let cursor = self.cursor.clone();
-        let reader = core.link.reader.clone();
-        let header = core.header(0);
-        let chunk_bytes = core.link.limits.max_request_bytes;
-        if !core.is_visited && reader.is_short(&cursor.args()) {
+        let reader = reactor.link.reader.clone();
+        let header = reactor.header(0);
+        let chunk_bytes = reactor.link.limits.max_request_bytes;
+        if !reactor.is_visited && reader.is_short(&cursor.args()) {
             return Some(cursor.read(&reader, header, chunk_bytes));
         }
         let (done, pending) = oneshot::channel();
         self.pending = Some(pending);
-        let to_core = core.tasks.to_core.clone();
+        let to_reactor = reactor.tasks.to_reactor.clone();
         tokio::task::spawn_blocking(move || {
             if !done.is_closed() && done.send(cursor.read(&reader, header, chunk_bytes)).is_ok() {
-                let _ = to_core.send(TaskMessage::StreamReady(call));
+                let _ = to_reactor.send(TaskMessage::StreamReady(call));
             }
         });
         None

@@ -7,7 +7,7 @@ use pb::server_reflection_request::MessageRequest as Question;
 use pb::server_reflection_response::MessageResponse as Answer;
 
 use super::{Next, Result, answer, decode};
-use crate::core_state::CoreState;
+use crate::reactor_state::ReactorState;
 
 /// The state of a stream of questions.
 #[derive(Debug, Default)]
@@ -17,8 +17,8 @@ pub(crate) struct Reflection {
 }
 
 impl Reflection {
-    /// Writes the response to a question into the core's frame.
-    pub(crate) fn request(&mut self, core: &mut CoreState, message: &[u8]) -> Result<Next> {
+    /// Writes the response to a question into the reactor's frame.
+    pub(crate) fn request(&mut self, reactor: &mut ReactorState, message: &[u8]) -> Result<Next> {
         let request: pb::ServerReflectionRequest = decode(message)?;
         let response = match &request.message_request {
             Some(Question::FileByFilename(name)) => self.file(reflection::file(name)),
@@ -42,7 +42,7 @@ impl Reflection {
             original_request: Some(request),
             message_response: Some(response),
         };
-        answer(core, &response)
+        answer(reactor, &response)
     }
 
     /// Returns a file, and those of its imports that the client does not have yet.

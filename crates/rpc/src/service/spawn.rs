@@ -6,27 +6,27 @@ use tokio::sync::mpsc;
 
 use super::{CallStream, Next, StreamProgress, unary_too_large};
 use crate::call::{CallInfo, CallKey};
-use crate::core_state::CoreState;
 use crate::message::Frame;
+use crate::reactor_state::ReactorState;
 use crate::task::internal_client::InternalClient;
 use crate::task::{CancelOnDrop, Cancelled, Demand, Job, TaskMessage};
 
 /// The most responses of a stream that a task may produce before the connection takes them.
 const AHEAD_MAX: usize = 8;
 
-/// Passes the responses of a streaming call from its task to the core.
+/// Passes the responses of a streaming call from its task to the reactor.
 #[derive(Debug)]
 pub(crate) struct ResponseSender {
     frames: mpsc::Sender<Result<Frame, Status>>,
-    to_core: mpsc::UnboundedSender<TaskMessage>,
+    to_reactor: mpsc::UnboundedSender<TaskMessage>,
     call: CallKey,
 }
 
 impl ResponseSender {
-    /// Makes the core check whether the stream can continue.
+    /// Makes the reactor check whether the stream can continue.
     #[cfg(feature = "interop")]
     pub(crate) fn wake_stream(&self) {
-        let _ = self.to_core.send(TaskMessage::StreamReady(self.call));
+        let _ = self.to_reactor.send(TaskMessage::StreamReady(self.call));
     }
 
     /// Ends the call with an error.
@@ -37,7 +37,7 @@ impl ResponseSender {
     /// Sends a response as soon as there is room for it. Returns whether the call still exists.
     pub(crate) async fn send(&self, message: &impl prost::Message) -> bool {
         let sent = self.frames.send(frame(message)).await.is_ok();
-        let _ = self.to_core.send(TaskMessage::StreamReady(self.call));
+        let _ = self.to_reactor.send(TaskMessage::StreamReady(self.call));
         sent
     }
 }
@@ -51,11 +51,11 @@ pub(crate) struct TaskStream {
 }
 
 impl TaskStream {
-    /// Puts the next response into the core's frame, if there is one.
-    pub(crate) fn advance(&mut self, core: &mut CoreState) -> Result<StreamProgress, Status> {
+    /// Puts the next response into the reactor's frame, if there is one.
+    pub(crate) fn advance(&mut self, reactor: &mut ReactorState) -> Result<StreamProgress, Status> {
         match self.frames.try_recv() {
             Ok(frame) => {
-                core.frame = frame?;
+                reactor.frame = frame?;
                 Ok(StreamProgress::Message)
             }
             Err(mpsc::error::TryRecvError::Empty) => Ok(StreamProgress::Idle),
@@ -64,21 +64,21 @@ impl TaskStream {
     }
 }
 
-/// Computes a response on a worker thread, so that this core's other connections need not wait; see [`Job::new`].
+/// Computes a response on a worker thread, so that this reactor's other connections need not wait; see [`Job::new`].
 pub(crate) fn blocking(
-    core: &CoreState,
+    reactor: &ReactorState,
     call: &CallInfo,
     request: Bytes,
     job: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
 ) -> Next {
-    let memory = core.link.state.range_memory.clone();
-    let (flag, job) = Job::new(core.tasks.to_core.clone(), *call, request, memory, job);
+    let memory = reactor.link.state.range_memory.clone();
+    let (flag, job) = Job::new(reactor.tasks.to_reactor.clone(), *call, request, memory, job);
     Next::Job(flag, job)
 }
 
 /// Starts a task that computes the response of a unary call.
 pub(crate) fn unary<M: prost::Message, F>(
-    core: &CoreState,
+    reactor: &ReactorState,
     call: &CallInfo,
     job: impl FnOnce(InternalClient, Cancelled) -> F,
 ) -> Next
@@ -86,33 +86,33 @@ where
     F: Future<Output = Result<M, Status>> + Send + 'static,
 {
     let (cancel, cancelled) = CancelOnDrop::new();
-    let client = core.tasks.client.of(call.key, core.users.credentials(call.credentials));
-    let to_core = core.tasks.to_core.clone();
+    let client = reactor.tasks.client.of(call.key, reactor.users.credentials(call.credentials));
+    let to_reactor = reactor.tasks.to_reactor.clone();
     let call = call.key;
     let work = job(client, cancelled);
     tokio::spawn(async move {
         let result = work.await.and_then(|message| frame(&message));
-        let _ = to_core.send(TaskMessage::TaskResult(call, result));
+        let _ = to_reactor.send(TaskMessage::TaskResult(call, result));
     });
     Next::Task(cancel)
 }
 
 /// Starts a task that produces the responses of a streaming call. The task is dropped when the call ends.
 pub(crate) fn stream<F>(
-    core: &CoreState,
+    reactor: &ReactorState,
     call: &CallInfo,
     job: impl FnOnce(InternalClient, ResponseSender) -> F,
 ) -> Next
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let client = core.tasks.client.of(call.key, core.users.credentials(call.credentials));
-    Next::Stream(CallStream::Task(messages(core, call.key, |messages| job(client, messages))))
+    let client = reactor.tasks.client.of(call.key, reactor.users.credentials(call.credentials));
+    Next::Stream(CallStream::Task(messages(reactor, call.key, |messages| job(client, messages))))
 }
 
 /// As [`stream`], for a task that makes no internal calls.
 pub(crate) fn messages<F>(
-    core: &CoreState,
+    reactor: &ReactorState,
     call: CallKey,
     job: impl FnOnce(ResponseSender) -> F,
 ) -> TaskStream
@@ -121,14 +121,14 @@ where
 {
     let (cancel, mut cancelled) = CancelOnDrop::new();
     let (frames, taken) = mpsc::channel(AHEAD_MAX);
-    let to_core = core.tasks.to_core.clone();
-    let work = job(ResponseSender { frames, to_core: to_core.clone(), call });
+    let to_reactor = reactor.tasks.to_reactor.clone();
+    let work = job(ResponseSender { frames, to_reactor: to_reactor.clone(), call });
     tokio::spawn(async move {
         tokio::select! {
             () = work => {}
             () = cancelled.wait() => {}
         }
-        let _ = to_core.send(TaskMessage::StreamReady(call));
+        let _ = to_reactor.send(TaskMessage::StreamReady(call));
     });
     TaskStream { frames: taken, cancel }
 }

@@ -19,59 +19,60 @@ use tokio::time::Instant;
 
 use super::{Next, Result, ask, kv, quota, refuse_learner, unary_too_large};
 use crate::call::CallInfo;
-use crate::core_state::{Attachment, CoreState, ReadOp};
 use crate::observe::{ReadEnd, operation};
+use crate::reactor_state::{Attachment, ReactorState, ReadOp};
 use crate::task::{Job, WorkerResult};
 
 /// `Txn`: a transaction that only reads is not proposed to consensus.
-pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let max_ops = core.link.limits.max_txn_ops;
+pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let max_ops = reactor.link.limits.max_txn_ops;
     let source = Bytes::copy_from_slice(request);
     let txn = decode_txn_request(&source, max_ops).map_err(|error| match error {
         DecodeError::TooDeep | DecodeError::TooManyOps => Error::TooManyOps.into(),
         _ => transport::error_unmarshalling_request(),
     })?;
-    refuse_learner(core)?;
-    if !quota::has_room(core, apply::quota::txn_cost(&txn)) {
-        return quota::refuse(core, call);
+    refuse_learner(reactor)?;
+    if !quota::has_room(reactor, apply::quota::txn_cost(&txn)) {
+        return quota::refuse(reactor, call);
     }
     check(&txn, max_ops)?;
-    if core.link.reader.has_full_prefix() {
-        quota::check_prefixes(core, call, &apply::quota::puts(&txn))?;
+    if reactor.link.reader.has_full_prefix() {
+        quota::check_prefixes(reactor, call, &apply::quota::puts(&txn))?;
     }
-    core.observer.begin_request(call, || operation::txn(&txn));
+    reactor.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
         let attachment = if has_range(&txn) { Attachment::KeyRange } else { Attachment::None };
-        let is_restricted = core.users.is_restricted(call.credentials);
-        if precautions::is_due_for_txn(&txn, is_restricted, || core.link.state.cluster().version())
-        {
-            return Ok(ask::prepare(core, call, OpRef::Txn(request), attachment));
+        let is_restricted = reactor.users.is_restricted(call.credentials);
+        if precautions::is_due_for_txn(&txn, is_restricted, || {
+            reactor.link.state.cluster().version()
+        }) {
+            return Ok(ask::prepare(reactor, call, OpRef::Txn(request), attachment));
         }
-        return ask::propose_with(core, call, OpRef::Txn(request), attachment);
+        return ask::propose_with(reactor, call, OpRef::Txn(request), attachment);
     }
     if apply::is_serializable(&txn) {
-        super::standby::refuse_stale(core)?;
-        return serve_read_only(core, call, &txn);
+        super::standby::refuse_stale(reactor)?;
+        return serve_read_only(reactor, call, &txn);
     }
-    Ok(ask::read(core, call, ReadOp::Txn(Box::new(txn))))
+    Ok(ask::read(reactor, call, ReadOp::Txn(Box::new(txn))))
 }
 
 /// Serves a transaction that only reads, once the state is fresh enough.
 pub(crate) fn serve_read_only(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     request: &pb::TxnRequest,
 ) -> Result<Next> {
-    core.users.check_txn(call.credentials, request)?;
-    if core.is_visited || !apply::is_short(&core.link.reader, request) {
-        return Ok(serve_on_worker(core, call, request));
+    reactor.users.check_txn(call.credentials, request)?;
+    if reactor.is_visited || !apply::is_short(&reactor.link.reader, request) {
+        return Ok(serve_on_worker(reactor, call, request));
     }
     let begun = Instant::now();
-    let outcome = apply::evaluate_read_only(&core.link.reader, request, &|| {});
-    let result = outcome.map_err(read_status).and_then(|it| respond(core, call, request, it));
+    let outcome = apply::evaluate_read_only(&reactor.link.reader, request, &|| {});
+    let result = outcome.map_err(read_status).and_then(|it| respond(reactor, call, request, it));
     let took = begun.elapsed();
-    core.frame.took = took;
-    end(core, call, request, ReadEnd::InTurn(took), result)
+    reactor.frame.took = took;
+    end(reactor, call, request, ReadEnd::InTurn(took), result)
 }
 
 /// The status for an error of [`apply::evaluate_read_only`].
@@ -81,12 +82,12 @@ fn read_status(error: Error) -> api::Status {
 
 /// Runs a long transaction that only reads on another thread. Its outcome does not count as the memory of ranges.
 #[cold]
-fn serve_on_worker(core: &CoreState, call: &CallInfo, request: &pb::TxnRequest) -> Next {
-    let reader = core.link.reader.clone();
+fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: &pb::TxnRequest) -> Next {
+    let reader = reactor.link.reader.clone();
     let txn = request.clone();
-    let to_core = core.tasks.to_core.clone();
+    let to_reactor = reactor.tasks.to_reactor.clone();
     let (flag, job) =
-        Job::new(to_core, *call, request.encode_to_vec().into(), None, move |frame, _| {
+        Job::new(to_reactor, *call, request.encode_to_vec().into(), None, move |frame, _| {
             let yielder = Yielder::default();
             let outcome = apply::evaluate_read_only(&reader, &txn, &|| yielder.yield_if_due());
             frame.txn = Some(Box::new(outcome.map_err(read_status)?));
@@ -96,21 +97,21 @@ fn serve_on_worker(core: &CoreState, call: &CallInfo, request: &pb::TxnRequest) 
 }
 
 /// Responds to a transaction that another thread has run.
-pub(crate) fn on_worker_result(core: &mut CoreState, worked: WorkerResult) -> Result<Next> {
+pub(crate) fn on_worker_result(reactor: &mut ReactorState, worked: WorkerResult) -> Result<Next> {
     let WorkerResult { call, request, took, result } = worked;
-    let request = pb::TxnRequest::decode(request).expect("this core has encoded it");
+    let request = pb::TxnRequest::decode(request).expect("this reactor has encoded it");
     let read_end = ReadEnd::OnWorker { took, is_success: result.is_ok() };
     let result = result.and_then(|frame| {
         // The user's permissions may have changed in the meantime.
-        core.users.check_txn(call.credentials, &request)?;
-        respond(core, &call, &request, *frame.txn.expect("the job has set it"))
+        reactor.users.check_txn(call.credentials, &request)?;
+        respond(reactor, &call, &request, *frame.txn.expect("the job has set it"))
     });
-    end(core, &call, &request, read_end, result)
+    end(reactor, &call, &request, read_end, result)
 }
 
 /// Reports the end of a transaction that only reads.
 fn end(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     request: &pb::TxnRequest,
     end: ReadEnd,
@@ -118,29 +119,29 @@ fn end(
 ) -> Result<Next> {
     match result {
         Ok(outcome) => {
-            core.observer.end_read_only_txn(call, request, end, Ok((&core.frame, outcome)));
+            reactor.observer.end_read_only_txn(call, request, end, Ok((&reactor.frame, outcome)));
             Ok(Next::Answer)
         }
         Err(status) => {
-            core.observer.end_read_only_txn(call, request, end, Err(&status));
+            reactor.observer.end_read_only_txn(call, request, end, Err(&status));
             Err(status)
         }
     }
 }
 
-/// Writes the response to a transaction that only reads into the core's frame.
+/// Writes the response to a transaction that only reads into the reactor's frame.
 fn respond(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     request: &pb::TxnRequest,
     outcome: TxnOutcome,
 ) -> Result<TxnOutcome> {
-    core.users.check_unchanged(call.credentials)?;
+    reactor.users.check_unchanged(call.credentials)?;
     let reads = store_reads(request, outcome.succeeded, &outcome.responses);
-    core.link.metrics.mvcc_range_total.inc_by(reads);
-    core.link.metrics.mvcc_txn_total.inc_by(u64::from(reads > 1));
-    let header = core.header(outcome.revision);
-    core.frame.set(&txn_response(&outcome, header)).map_err(unary_too_large)?;
+    reactor.link.metrics.mvcc_range_total.inc_by(reads);
+    reactor.link.metrics.mvcc_txn_total.inc_by(u64::from(reads > 1));
+    let header = reactor.header(outcome.revision);
+    reactor.frame.set(&txn_response(&outcome, header)).map_err(unary_too_large)?;
     Ok(outcome)
 }
 

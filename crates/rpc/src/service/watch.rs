@@ -18,8 +18,8 @@ use pb::watch_request::RequestUnion;
 use super::{Direction, Next, Result, ask, decode, stream_failed};
 use crate::call::CallInfo;
 use crate::call::users::UnknownUser;
-use crate::core_state::{CoreState, ReadOp};
 use crate::observe::operation;
+use crate::reactor_state::{ReactorState, ReadOp};
 
 /// Fragments stay below this size even if larger requests are allowed, because gRPC's clients receive 4 MiB by default.
 const FRAGMENT_BYTES_MAX: usize = 2 << 20;
@@ -40,36 +40,39 @@ impl WatchStream {
 
 /// Handles a request on a watch stream. `stream` is the stream's id at the hub.
 pub(crate) fn request(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     stream: u64,
     request: &[u8],
 ) -> Result<Next> {
-    if core.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) {
-        return Ok(ask::read_request(core, call, request, |part| ReadOp::WatchAgain(stream, part)));
+    if reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) {
+        return Ok(ask::read_request(reactor, call, request, |part| {
+            ReadOp::WatchAgain(stream, part)
+        }));
     }
-    request_again(core, call, stream, request)
+    request_again(reactor, call, stream, request)
 }
 
 /// Handles a request after this member has caught up with the client's token, if that was necessary.
 pub(crate) fn request_again(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     stream: u64,
     request: &[u8],
 ) -> Result<Next> {
     let request: pb::WatchRequest = decode(request)
-        .inspect_err(|error| stream_failed(core, Rpc::Watch, Direction::Receive, error))?;
+        .inspect_err(|error| stream_failed(reactor, Rpc::Watch, Direction::Receive, error))?;
     match request.request_union {
         Some(RequestUnion::CreateRequest(create)) => {
-            if let Err(error) = check(core, call, &create) {
-                return refuse(core, error);
+            if let Err(error) = check(reactor, call, &create) {
+                return refuse(reactor, error);
             }
-            core.observer.begin_request(call, || operation::watch(&create));
-            let user = core.users.identify(call.credentials).ok().filter(|user| !user.is_nobody());
+            reactor.observer.begin_request(call, || operation::watch(&create));
+            let user =
+                reactor.users.identify(call.credentials).ok().filter(|user| !user.is_nobody());
             let user = user.map(|user| Arc::clone(&user.name));
             let has = |filter: FilterType| create.filters.contains(&filter.into());
-            core.pending.watches.commands.push(Command::Create(Create {
+            reactor.pending.watches.commands.push(Command::Create(Create {
                 stream,
                 watch_id: create.watch_id,
                 no_put: has(FilterType::Noput),
@@ -84,13 +87,14 @@ pub(crate) fn request_again(
             }));
         }
         Some(RequestUnion::CancelRequest(cancel)) => {
-            core.pending
+            reactor
+                .pending
                 .watches
                 .commands
                 .push(Command::Cancel { stream, watch_id: cancel.watch_id });
         }
         Some(RequestUnion::ProgressRequest(_)) => {
-            core.pending.watches.commands.push(Command::Progress { stream })
+            reactor.pending.watches.commands.push(Command::Progress { stream })
         }
         None => {}
     }
@@ -100,7 +104,7 @@ pub(crate) fn request_again(
 /// Whether the user may watch these keys. The end of the range is taken as the client has sent it: a single zero byte
 /// means all keys from `key` on.
 fn check(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     call: &CallInfo,
     create: &pb::WatchCreateRequest,
 ) -> std::result::Result<(), Error> {
@@ -109,33 +113,33 @@ fn check(
         return Ok(());
     }
     let key: &[u8] = if create.key.is_empty() { b"\0" } else { &create.key };
-    core.users.check_range(call.credentials, key, &create.range_end)
+    reactor.users.check_range(call.credentials, key, &create.range_end)
 }
 
 /// Tells the client why it gets no watcher. The stream stays open.
-fn refuse(core: &mut CoreState, error: Error) -> Result<Next> {
+fn refuse(reactor: &mut ReactorState, error: Error) -> Result<Next> {
     let reason = Status::from(error).to_string();
     let message: Message<'_> = Message {
-        header: Some(core.header(core.link.reader.current_revision())),
+        header: Some(reactor.header(reactor.link.reader.current_revision())),
         watch_id: -1,
         created: true,
         canceled: true,
         cancel_reason: &reason,
         ..Message::default()
     };
-    core.frame.clear();
-    core.frame.add(&message).map_err(|error| too_large(core, error))?;
+    reactor.frame.clear();
+    reactor.frame.add(&message).map_err(|error| too_large(reactor, error))?;
     Ok(Next::Answer)
 }
 
-/// Encodes the messages of a response one after another into the core's frame, and calls `send` after each of them.
+/// Encodes the messages of a response one after another into the reactor's frame, and calls `send` after each of them.
 pub(crate) fn respond(
-    core: &mut CoreState,
+    reactor: &mut ReactorState,
     response: &Response,
-    mut send: impl FnMut(&mut CoreState),
+    mut send: impl FnMut(&mut ReactorState),
 ) -> Result<()> {
     let mut message = Message {
-        header: Some(core.header(response.revision)),
+        header: Some(reactor.header(response.revision)),
         watch_id: response.watch_id,
         ..Message::default()
     };
@@ -161,12 +165,12 @@ pub(crate) fn respond(
         Kind::Damaged => return Err(super::damaged()),
         Kind::Progress => {}
         Kind::Events { events, prev_kv, fragment } => {
-            let max = core.link.limits.max_receive_bytes().min(FRAGMENT_BYTES_MAX);
+            let max = reactor.link.limits.max_receive_bytes().min(FRAGMENT_BYTES_MAX);
             if !*fragment || events.len() < 2 {
                 let message =
                     Message { events: event_refs(events, *prev_kv), ..message_head(&message) };
-                core.frame.add(&message).map_err(|error| too_large(core, error))?;
-                send(core);
+                reactor.frame.add(&message).map_err(|error| too_large(reactor, error))?;
+                send(reactor);
                 return Ok(());
             }
             for piece in pieces(&message, events, *prev_kv, max) {
@@ -175,14 +179,14 @@ pub(crate) fn respond(
                     events: event_refs(&events[piece], *prev_kv),
                     ..message_head(&message)
                 };
-                core.frame.add(&message).map_err(|error| too_large(core, error))?;
-                send(core);
+                reactor.frame.add(&message).map_err(|error| too_large(reactor, error))?;
+                send(reactor);
             }
             return Ok(());
         }
     }
-    core.frame.add(&message).map_err(|error| too_large(core, error))?;
-    send(core);
+    reactor.frame.add(&message).map_err(|error| too_large(reactor, error))?;
+    send(reactor);
     Ok(())
 }
 
@@ -270,10 +274,10 @@ fn varint_len(value: usize) -> usize {
     usize::try_from(bits.div_ceil(7)).unwrap_or(1)
 }
 
-fn too_large(core: &CoreState, error: TooLarge) -> Status {
+fn too_large(reactor: &ReactorState, error: TooLarge) -> Status {
     let max = MESSAGE_BYTES_MAX as u64;
     let status = transport::streaming_message_larger_than_max(error.len as u64, max);
-    stream_failed(core, Rpc::Watch, Direction::Send, &status);
+    stream_failed(reactor, Rpc::Watch, Direction::Send, &status);
     status
 }
 

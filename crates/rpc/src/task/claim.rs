@@ -1,4 +1,4 @@
-//! Memory that a task holds for an HTTP client. The task reports it to its core, which applies the same limits as to
+//! Memory that a task holds for an HTTP client. The task reports it to its reactor, which applies the same limits as to
 //! gRPC calls, and ends the claim if they are exceeded.
 
 use std::sync::Arc;
@@ -24,21 +24,21 @@ pub(crate) enum Purpose {
     Response,
 }
 
-/// A number of bytes that count in the core's load until the last clone is dropped.
+/// A number of bytes that count in the reactor's load until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Claim(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     purpose: Purpose,
-    /// A claim of at most this size is not reported, so that ordinary requests cost the core no messages.
+    /// A claim of at most this size is not reported, so that ordinary requests cost the reactor no messages.
     free_bytes: usize,
     bytes: Mutex<usize>,
     end: ClaimEnd,
-    to_core: mpsc::UnboundedSender<TaskMessage>,
+    to_reactor: mpsc::UnboundedSender<TaskMessage>,
 }
 
-/// The new size of a claim, for the core.
+/// The new size of a claim, for the reactor.
 #[derive(Debug)]
 pub(crate) struct ClaimReport {
     pub(crate) purpose: Purpose,
@@ -46,7 +46,7 @@ pub(crate) struct ClaimReport {
     pub(crate) end: ClaimEnd,
 }
 
-/// Lets the core tell a task to free the memory of its claim.
+/// Lets the reactor tell a task to free the memory of its claim.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClaimEnd(Arc<watch::Sender<bool>>);
 
@@ -69,14 +69,14 @@ impl Claim {
     pub(crate) fn new(
         purpose: Purpose,
         free_bytes: usize,
-        to_core: &mpsc::UnboundedSender<TaskMessage>,
+        to_reactor: &mpsc::UnboundedSender<TaskMessage>,
     ) -> Self {
         Self(Arc::new(Inner {
             purpose,
             free_bytes,
             bytes: Mutex::default(),
             end: ClaimEnd::default(),
-            to_core: to_core.clone(),
+            to_reactor: to_reactor.clone(),
         }))
     }
 
@@ -93,12 +93,12 @@ impl Claim {
         self.0.update(change);
     }
 
-    /// Whether the core has ended the claim. Its memory must then be freed without waiting for the client.
+    /// Whether the reactor has ended the claim. Its memory must then be freed without waiting for the client.
     pub(crate) fn is_ended(&self) -> bool {
         self.0.end.is_signalled()
     }
 
-    /// Waits until the core ends the claim.
+    /// Waits until the reactor ends the claim.
     pub(crate) async fn ended(&self) {
         // This cannot fail, because `self` has the sender.
         let _ = self.0.end.0.subscribe().wait_for(|is_ended| *is_ended).await;
@@ -123,8 +123,8 @@ impl Inner {
         let bytes = counted(*held);
         if bytes != before {
             let report = ClaimReport { purpose: self.purpose, bytes, end: self.end.clone() };
-            // If the core is gone, there is no load to count.
-            let _ = self.to_core.send(TaskMessage::Claim(report));
+            // If the reactor is gone, there is no load to count.
+            let _ = self.to_reactor.send(TaskMessage::Claim(report));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The client with which tasks of a core make internal calls.
+//! The client with which tasks of a reactor make internal calls.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub(crate) enum Origin {
     Internal(Rpc),
 }
 
-/// What a task asks of its core.
+/// What a task asks of its reactor.
 #[derive(Debug)]
 pub(crate) enum InternalCallCommand {
     Open {
@@ -91,7 +91,7 @@ pub(crate) enum InternalCallCommand {
 /// Makes internal calls. Every task has its own clone.
 #[derive(Clone, Debug)]
 pub(crate) struct InternalClient {
-    to_core: mpsc::UnboundedSender<TaskMessage>,
+    to_reactor: mpsc::UnboundedSender<TaskMessage>,
     last: Arc<AtomicU64>,
     /// The credentials with which the server's own calls are made.
     credentials: Option<Arc<Credentials>>,
@@ -100,8 +100,8 @@ pub(crate) struct InternalClient {
 }
 
 impl InternalClient {
-    pub(crate) fn new(to_core: mpsc::UnboundedSender<TaskMessage>) -> Self {
-        Self { to_core, last: Arc::default(), credentials: None, step_of: None }
+    pub(crate) fn new(to_reactor: mpsc::UnboundedSender<TaskMessage>) -> Self {
+        Self { to_reactor, last: Arc::default(), credentials: None, step_of: None }
     }
 
     /// Returns a client whose own calls are steps of `call`, and are made with these credentials.
@@ -184,10 +184,10 @@ impl InternalClient {
         Responses { call, client: self.clone(), messages }
     }
 
-    /// Sends a command to the core. An error needs no handling: if the core is gone, the channel on which the task
+    /// Sends a command to the reactor. An error needs no handling: if the reactor is gone, the channel on which the task
     /// waits is closed.
     fn send(&self, command: InternalCallCommand) {
-        let _ = self.to_core.send(TaskMessage::InternalCall(command));
+        let _ = self.to_reactor.send(TaskMessage::InternalCall(command));
     }
 }
 

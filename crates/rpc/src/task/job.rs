@@ -31,7 +31,7 @@ impl Job {
     /// Prepares to compute a response, whose rows count in `memory`. When the [`Demand`] is over, `compute` should return
     /// [`cancelled`]. It does not start at all if the call ends while the job still waits.
     pub(crate) fn new(
-        to_core: mpsc::UnboundedSender<TaskMessage>,
+        to_reactor: mpsc::UnboundedSender<TaskMessage>,
         call: CallInfo,
         request: Bytes,
         memory: Option<RangeMemory>,
@@ -52,8 +52,8 @@ impl Job {
                 }
                 Outcome::NoRoom(bytes) => TaskMessage::LargeRange { call, request, bytes },
             };
-            // The core may be gone.
-            let _ = to_core.send(message);
+            // The reactor may be gone.
+            let _ = to_reactor.send(message);
         });
         (flag, Self { work, cancellation, memory, request_bytes, proven_bytes: None })
     }
@@ -191,11 +191,11 @@ mod tests {
     }
 
     fn start(
-        to_core: &mpsc::UnboundedSender<TaskMessage>,
+        to_reactor: &mpsc::UnboundedSender<TaskMessage>,
         stream: u32,
         work: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
     ) -> CancelFlag {
-        let (flag, job) = Job::new(to_core.clone(), call(stream), Bytes::new(), None, work);
+        let (flag, job) = Job::new(to_reactor.clone(), call(stream), Bytes::new(), None, work);
         job.start();
         flag
     }
@@ -212,11 +212,11 @@ mod tests {
 
     /// Starts work that signals when it has begun, and ends when it is told to.
     fn long(
-        to_core: &mpsc::UnboundedSender<TaskMessage>,
+        to_reactor: &mpsc::UnboundedSender<TaskMessage>,
     ) -> (CancelFlag, oneshot::Receiver<()>, oneshot::Sender<()>) {
         let (begin, has_begun) = oneshot::channel();
         let (end, may_end) = oneshot::channel();
-        let flag = start(to_core, 1, move |_, demand| {
+        let flag = start(to_reactor, 1, move |_, demand| {
             assert!(!demand.is_over());
             begin.send(()).expect("the test waits");
             may_end.blocking_recv().expect("the test goes on");
@@ -228,9 +228,9 @@ mod tests {
     #[test]
     fn work_learns_that_its_call_is_over() {
         run(async {
-            let (to_core, mut worked) = mpsc::unbounded_channel();
+            let (to_reactor, mut worked) = mpsc::unbounded_channel();
             for is_cancelled in [false, true] {
-                let (flag, has_begun, end) = long(&to_core);
+                let (flag, has_begun, end) = long(&to_reactor);
                 has_begun.await.expect("begun");
                 let kept = (!is_cancelled).then_some(flag);
                 end.send(()).expect("it waits");
@@ -243,19 +243,24 @@ mod tests {
     #[test]
     fn a_trial_is_judged_by_its_whole_message() {
         run(async {
-            let (to_core, mut worked) = mpsc::unbounded_channel();
+            let (to_reactor, mut worked) = mpsc::unbounded_channel();
             // The second row is within the limit, but not with its tag, its length and the header.
             for (spare, is_large) in [(100, false), (0, true)] {
                 let row = vec![0; Account::SMALL_BYTES_MAX - spare];
-                let (_flag, job) =
-                    Job::new(to_core.clone(), call(1), Bytes::new(), None, move |frame, demand| {
+                let (_flag, job) = Job::new(
+                    to_reactor.clone(),
+                    call(1),
+                    Bytes::new(),
+                    None,
+                    move |frame, demand| {
                         assert!(demand.takes(row.len()));
                         frame.begin();
                         frame.row(2, &mvcc::Row::Made(&row));
                         let header = api::etcdserverpb::ResponseHeader::default();
                         frame.finish(&header).expect("a small message");
                         Ok(())
-                    });
+                    },
+                );
                 job.start_trial();
                 let message = worked.recv().await.expect("an outcome");
                 assert_eq!(matches!(message, TaskMessage::LargeRange { .. }), is_large);
@@ -266,11 +271,11 @@ mod tests {
     #[test]
     fn work_does_not_begin_when_its_call_is_over() {
         run(async {
-            let (to_core, mut worked) = mpsc::unbounded_channel();
-            let (_first, has_begun, end) = long(&to_core);
+            let (to_reactor, mut worked) = mpsc::unbounded_channel();
+            let (_first, has_begun, end) = long(&to_reactor);
             has_begun.await.expect("begun");
-            drop(start(&to_core, 3, |_, _| panic!("nobody wants it")));
-            let _last = start(&to_core, 5, |_, _| Ok(()));
+            drop(start(&to_reactor, 3, |_, _| panic!("nobody wants it")));
+            let _last = start(&to_reactor, 5, |_, _| Ok(()));
             end.send(()).expect("it waits");
             for expected in [(1, true), (3, false), (5, true)] {
                 assert_eq!(outcome(&mut worked).await, expected);

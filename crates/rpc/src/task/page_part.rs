@@ -16,8 +16,8 @@ pub(crate) struct PagePart {
 pub(crate) enum PartContent {
     /// The task has taken this many bytes of the request's body.
     Taken(usize),
-    /// The task has got one of the connection's turns.
-    Turn(OwnedSemaphorePermit),
+    /// The task has got one of the connection's permits.
+    Permit(OwnedSemaphorePermit),
     /// The response's head, whether the response ends with it, and the bytes that the task holds for its body.
     Head {
         head: Box<response::Parts>,

@@ -1,4 +1,4 @@
-//! What a core gives to the threads for passwords, and what it gets back.
+//! What a reactor gives to the threads for passwords, and what it gets back.
 
 use api::Status;
 use zeroize::Zeroizing;

@@ -1,4 +1,4 @@
-//! Reads a snapshot of the backend in pieces. The cursor goes back and forth between a worker thread and the core.
+//! Reads a snapshot of the backend in pieces. The cursor goes back and forth between a worker thread and the reactor.
 
 use std::fmt;
 use std::time::Duration;

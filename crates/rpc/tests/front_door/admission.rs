@@ -129,7 +129,7 @@ async fn a_backlog_delays_writes_but_neither_reads_nor_health_checks() {
 }
 
 #[tokio::test]
-async fn a_write_whose_turn_does_not_come_is_refused_and_has_no_effect() {
+async fn a_write_that_waits_too_long_in_the_queue_is_refused_and_has_no_effect() {
     let applied = "5 etcdserver: requested lease not found";
     for (priority_request, expected) in [(false, BUSY), (true, applied)] {
         // A call that is proposed has the time of two elections.

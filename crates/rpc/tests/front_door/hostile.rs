@@ -194,7 +194,7 @@ async fn a_connection_that_vanishes_leaves_nothing_behind() {
     }
     member.machine.resume();
     assert_serves(&member).await;
-    // Without open calls the core ends at once, without waiting for the drain timeout.
+    // Without open calls the reactor ends at once, without waiting for the drain timeout.
     let (sender, stopped) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
         member.join();

@@ -207,7 +207,7 @@ async fn events_that_had_no_room_arrive_in_order() {
 }
 
 #[tokio::test]
-async fn many_reads_on_one_connection_of_http2_take_turns() {
+async fn many_reads_on_one_connection_of_http2_share_its_permits() {
     let member = start(Limits::default());
     let client = connect_http2(&member).await;
     let mut responses = Vec::new();
@@ -239,7 +239,7 @@ async fn a_client_may_wait_for_all_heads_before_it_reads_a_body() {
 
 #[tokio::test]
 async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
-    // The core reads a list of few rows itself, and leaves one of many to a worker thread.
+    // The reactor reads a list of few rows itself, and leaves one of many to a worker thread.
     for (rows, row_bytes) in [(1, 200_000), (200, 1000)] {
         let member = start(Limits {
             unwritten_bytes_max: 512 << 10,
@@ -254,7 +254,7 @@ async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
         }
         let client = connect_http2(&member).await;
         let mut lists = Vec::new();
-        // More than the turns of both kinds.
+        // More than the permits of both kinds.
         for _ in 0..80 {
             lists.push(send_http2(&client, "/v3/kv/range", LIST.into(), true).await.0);
         }

@@ -258,7 +258,7 @@ async fn many_logins_at_once_hold_nobody_up() {
         assert_eq!(last.error(), "2 etcdserver: too many requests");
         flood.push((client, calls));
     }
-    // Clients take turns, so another client is served long before the calls that wait here.
+    // Clients are served round-robin, so another client is served long before the calls that wait here.
     assert_eq!(get(&users.client, &users.bob, "k").await, "0 ");
     let token = login(&users.client, "bob").await;
     assert_eq!(get(&users.client, &token, "k").await, "0 ");

@@ -17,8 +17,8 @@ use platform::{Clock as _, MemDisk, OsClock};
 use raft::{ConfChange, ConfChangeType, ConfState, Entry, EntryType};
 use replica::{Event, Proposal};
 use rpc::{
-    AskLeader, ConnectionPermit, Core, CoreMessage, Inbox, LeaderAnswer, LeaderRequest, Limits,
-    Link, LoginOptions, Metrics, Port, RequestIds, Socket, State, WatchInput,
+    AskLeader, ConnectionPermit, Inbox, LeaderAnswer, LeaderRequest, Limits, Link, LoginOptions,
+    Metrics, Port, Reactor, ReactorMessage, RequestIds, Socket, State, WatchInput,
 };
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
@@ -32,9 +32,9 @@ pub(crate) struct Member {
     pub(crate) metrics: Arc<Metrics>,
     connections: ConnectionPermit,
     inbox: Arc<Inbox>,
-    core: Option<JoinHandle<()>>,
+    reactor: Option<JoinHandle<()>>,
     link: Link,
-    other_cores: Vec<Arc<Inbox>>,
+    other_reactors: Vec<Arc<Inbox>>,
 }
 
 /// The member's state, and whether it goes on.
@@ -145,10 +145,10 @@ impl Member {
         let accepted = Arc::clone(&inbox);
         let permit = connections.clone();
         std::thread::spawn(move || {
-            // This loop ends with the test's process. Connections that it accepts may go to a core
+            // This loop ends with the test's process. Connections that it accepts may go to a reactor
             // that has ended.
             while let Ok((stream, _)) = listener.accept() {
-                accepted.push(CoreMessage::Socket(
+                accepted.push(ReactorMessage::Socket(
                     Socket::Tcp(stream),
                     permit.clone(),
                     Port::Client,
@@ -156,8 +156,8 @@ impl Member {
             }
         });
         let ids = RequestIds::new(1, 0, OsClock::new().unix_time());
-        let core = Core::new(link.clone(), ids, Arc::clone(&inbox));
-        let core = Some(std::thread::spawn(move || core.run().expect("a runtime")));
+        let reactor = Reactor::new(link.clone(), ids, Arc::clone(&inbox));
+        let reactor = Some(std::thread::spawn(move || reactor.run().expect("a runtime")));
         Self {
             address,
             state,
@@ -165,26 +165,26 @@ impl Member {
             metrics,
             connections,
             inbox,
-            core,
+            reactor,
             link,
-            other_cores: Vec::new(),
+            other_reactors: Vec::new(),
         }
     }
 
-    /// Starts another core, and connects a client to it. That core gets no replies, so it serves only serializable reads.
-    pub(crate) async fn connect_to_new_core(&mut self) -> Client {
+    /// Starts another reactor, and connects a client to it. That reactor gets no replies, so it serves only serializable reads.
+    pub(crate) async fn connect_to_new_reactor(&mut self) -> Client {
         let inbox = Arc::new(Inbox::new());
-        self.other_cores.push(Arc::clone(&inbox));
-        let number = u8::try_from(self.other_cores.len()).expect("few cores");
+        self.other_reactors.push(Arc::clone(&inbox));
+        let number = u8::try_from(self.other_reactors.len()).expect("few reactors");
         let ids = RequestIds::new(1, number, OsClock::new().unix_time());
-        let core = Core::new(self.link.clone(), ids, Arc::clone(&inbox));
-        std::thread::spawn(move || core.run().expect("a runtime"));
+        let reactor = Reactor::new(self.link.clone(), ids, Arc::clone(&inbox));
+        std::thread::spawn(move || reactor.run().expect("a runtime"));
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
         let permit = self.connections.clone();
         std::thread::spawn(move || {
             let (stream, _) = listener.accept().expect("a client");
-            inbox.push(CoreMessage::Socket(Socket::Tcp(stream), permit, Port::Client));
+            inbox.push(ReactorMessage::Socket(Socket::Tcp(stream), permit, Port::Client));
         });
         Client::connect(address).await
     }
@@ -207,14 +207,14 @@ impl Member {
         );
         let (ours, theirs) = pair.expect("descriptors");
         let socket = Socket::Unix(theirs.into());
-        self.inbox.push(CoreMessage::Socket(socket, self.connections.clone(), Port::Client));
+        self.inbox.push(ReactorMessage::Socket(socket, self.connections.clone(), Port::Client));
         ours.into()
     }
 
     /// Opens a Unix socket, whose buffers are small.
     pub(crate) fn connect_by_pair(&self) -> tokio::net::UnixStream {
         let (ours, theirs) = socket_pair();
-        self.inbox.push(CoreMessage::Socket(theirs, self.connections.clone(), Port::Client));
+        self.inbox.push(ReactorMessage::Socket(theirs, self.connections.clone(), Port::Client));
         ours
     }
 
@@ -231,7 +231,7 @@ impl Member {
         let acceptor = tls::Acceptor::new(&options, &["h2"]).expect("valid options");
         let (ours, theirs) = socket_pair();
         let first = rpc::Handshake { acceptor, is_optional: false };
-        self.inbox.push(CoreMessage::SecureSocket(
+        self.inbox.push(ReactorMessage::SecureSocket(
             theirs,
             self.connections.clone(),
             Port::Client,
@@ -258,17 +258,17 @@ impl Member {
         }
     }
 
-    /// Asks the core to end, and does not wait for it.
+    /// Asks the reactor to end, and does not wait for it.
     pub(crate) fn begin_shutdown(&self) {
-        for inbox in self.other_cores.iter().chain([&self.inbox]) {
-            inbox.push(CoreMessage::Shutdown);
+        for inbox in self.other_reactors.iter().chain([&self.inbox]) {
+            inbox.push(ReactorMessage::Shutdown);
         }
     }
 
-    /// Ends the core, and waits for it.
+    /// Ends the reactor, and waits for it.
     pub(crate) fn join(mut self) {
         self.begin_shutdown();
-        self.core.take().expect("running").join().expect("the core did not panic");
+        self.reactor.take().expect("running").join().expect("the reactor did not panic");
     }
 }
 
@@ -276,9 +276,9 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.machine.resume();
         self.begin_shutdown();
-        if let Some(core) = self.core.take() {
-            let ended = core.join();
-            assert!(ended.is_ok() || std::thread::panicking(), "the core panicked");
+        if let Some(reactor) = self.reactor.take() {
+            let ended = reactor.join();
+            assert!(ended.is_ok() || std::thread::panicking(), "the reactor panicked");
         }
     }
 }
@@ -410,26 +410,27 @@ impl Machine {
                     if inner.losses > 0 {
                         let lost = proposals.drain(..inner.losses.min(proposals.len()));
                         inner.losses -= lost.len();
-                        inbox.push(CoreMessage::Lost(lost.map(|proposal| proposal.id).collect()));
+                        inbox
+                            .push(ReactorMessage::Lost(lost.map(|proposal| proposal.id).collect()));
                     }
                     inner.propose(proposals, inbox);
                 }
                 (Event::Propose(proposals), Some(error)) => {
                     inner.proposed += proposals.len();
                     let ids = proposals.iter().map(|proposal| proposal.id).collect();
-                    inbox.push(CoreMessage::Refused(ids, error));
+                    inbox.push(ReactorMessage::Refused(ids, error));
                 }
                 (Event::Read { id }, refusal) => {
                     inner.reads += 1;
                     let result = refusal.map_or(Ok(()), Err);
-                    inbox.push(CoreMessage::ReadReady { id, result });
+                    inbox.push(ReactorMessage::ReadReady { id, result });
                 }
                 (Event::ProposeConfChange(proposal), None) => {
                     let refusal = inner.learner.err().filter(|_| proposal.needs_ready_learner);
                     match refusal {
                         None => inner.change(&proposal.change, inbox),
                         Some(error) => {
-                            inbox.push(CoreMessage::Refused(vec![proposal.change.id], error));
+                            inbox.push(ReactorMessage::Refused(vec![proposal.change.id], error));
                         }
                     }
                 }
@@ -488,7 +489,7 @@ impl Machine {
         while let Some(AskLeader { token, request, .. }) = questions.blocking_recv() {
             let mut inner = self.lock();
             inner.leader_asked.push(request);
-            held.push(CoreMessage::Leader { token, result: inner.answer_as_leader(request) });
+            held.push(ReactorMessage::Leader { token, result: inner.answer_as_leader(request) });
             if held.len() >= inner.reversed_answers {
                 held.drain(..).rev().for_each(|answer| inbox.push(answer));
             }
@@ -618,10 +619,10 @@ impl Inner {
         deliver(responses, inbox);
         if !out.replies.is_empty() {
             out.replies.iter_mut().for_each(|reply| reply.took = self.apply_time);
-            inbox.push(CoreMessage::Replies(out.replies));
+            inbox.push(ReactorMessage::Replies(out.replies));
         }
         for (token, answer) in out.answers {
-            inbox.push(CoreMessage::Answer { token, answer });
+            inbox.push(ReactorMessage::Answer { token, answer });
         }
     }
 
@@ -641,6 +642,6 @@ impl Inner {
 
 fn deliver(responses: Vec<mvcc::watch::Response>, inbox: &Inbox) {
     if !responses.is_empty() {
-        inbox.push(CoreMessage::Watch(responses));
+        inbox.push(ReactorMessage::Watch(responses));
     }
 }

@@ -141,34 +141,34 @@ async fn with_too_many_calls_each_connection_has_its_share() {
 }
 
 #[tokio::test]
-async fn the_oldest_incomplete_requests_of_all_cores_are_ended() {
+async fn the_oldest_incomplete_requests_of_all_reactors_are_ended() {
     let mut member = Member::with_limits(Limits { incomplete_bytes_max: 4 << 20, ..limits() });
     let mut left = Vec::new();
     for _ in 0..3 {
-        let client = member.connect_to_new_core().await;
+        let client = member.connect_to_new_reactor().await;
         assert_eq!(client.call(RANGE, &get()).await.code, 0);
         for _ in 0..2 {
             left.push(half_a_call(&client, 900 << 10).await);
         }
-        // When this is answered, the core has begun to receive the other calls.
+        // When this is answered, the reactor has begun to receive the other calls.
         assert_eq!(client.call(RANGE, &get()).await.code, 0);
     }
-    // No core exceeds the limit by itself, and the first one has no further input.
+    // No reactor exceeds the limit by itself, and the first one has no further input.
     for call in left.drain(..2) {
         assert_eq!(call.answer().await.error(), "8 too many incomplete requests");
     }
 }
 
 #[tokio::test]
-async fn the_calls_of_all_cores_count_against_one_limit() {
+async fn the_calls_of_all_reactors_count_against_one_limit() {
     let mut member = Member::with_limits(Limits { calls_max: 100, ..limits() });
-    let first = member.connect_to_new_core().await;
-    let second = member.connect_to_new_core().await;
+    let first = member.connect_to_new_reactor().await;
+    let second = member.connect_to_new_reactor().await;
     let mut left = Vec::new();
     for _ in 0..90 {
         left.push(half_a_call(&first, 1).await);
     }
-    assert!(!is_refused(&first).await, "a connection may use more than the share of its core");
+    assert!(!is_refused(&first).await, "a connection may use more than the share of its reactor");
     for _ in 0..20 {
         left.push(half_a_call(&second, 1).await);
     }

@@ -9,7 +9,7 @@ use std::sync::mpsc::SyncSender;
 
 use api::{Code, Status};
 use metrics::Metrics;
-use rpc::{AccessLog, CoreMessage, Inbox, Requester};
+use rpc::{AccessLog, Inbox, ReactorMessage, Requester};
 use settings::ExtraSettings;
 
 use crate::Config;
@@ -62,7 +62,7 @@ impl Reconfigurer {
         let limits = Arc::new(options::front_door(&config, &self.extra, self.resources));
         self.metrics.server_quota_backend_bytes.set(limits.quota_bytes);
         for inbox in self.inboxes.iter() {
-            inbox.push(CoreMessage::Limits(Arc::clone(&limits)));
+            inbox.push(ReactorMessage::Limits(Arc::clone(&limits)));
         }
         // The queue is closed only if the member has stopped.
         let _ = self.apply.send(apply::Input::Reconfigure(apply_settings));

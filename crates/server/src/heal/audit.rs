@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
-use super::survey::{Question, Survey};
+use super::inquiry::{Inquiry, Question};
 use crate::peers::requests::PeerRequests;
 use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
@@ -19,13 +19,13 @@ use crate::shared::heal_record::HealRecord;
 pub(super) struct Auditor {
     pub(super) requests: Arc<PeerRequests>,
     pub(super) record: Arc<HealRecord>,
-    pub(super) survey: Survey,
+    pub(super) inquiry: Inquiry,
 }
 
 impl Auditor {
     /// Returns the findings. Unless `hears_all` is set, it does not wait for voters that cannot change a confirmation.
     pub(super) async fn audit(&self, revisions: Vec<i64>, hears_all: bool) -> Audit {
-        let read = timeout(self.survey.timeout, self.requests.linearizable_read()).await;
+        let read = timeout(self.inquiry.timeout, self.requests.linearizable_read()).await;
         let is_current = matches!(read, Ok(Ok(())));
         let Some(own) = self.requests.testify(&self.record).await else { return Audit::default() };
         let mut audit = Audit { is_current, own, ..Audit::default() };
@@ -42,10 +42,10 @@ impl Auditor {
         for voter in cluster.voters().filter(|voter| voter.id != cluster.local_id()) {
             let id = voter.id;
             let urls = voter.peer_urls.clone();
-            let survey = self.survey.clone();
+            let inquiry = self.inquiry.clone();
             let question = question.clone();
             asking.spawn(
-                async move { Some((id, hear(&survey, &urls, &question, is_current).await?)) },
+                async move { Some((id, hear(&inquiry, &urls, &question, is_current).await?)) },
             );
         }
         let auditor = self.clone();
@@ -79,11 +79,11 @@ impl Auditor {
         let others = cluster.members().filter(|member| member.id != cluster.local_id());
         for url in others.flat_map(|member| &member.peer_urls) {
             let ask = |question| {
-                let survey = self.survey.clone();
+                let inquiry = self.inquiry.clone();
                 let url = url.clone();
                 let cluster_id = cluster.id();
                 // As a task, the request ends with the runtime when the member stops.
-                let asking = async move { survey.rows(&url, cluster_id, question).await };
+                let asking = async move { inquiry.rows(&url, cluster_id, question).await };
                 runtime.block_on(runtime.spawn(asking)).ok().flatten()
             };
             let mended = mender.mend(ask);
@@ -98,14 +98,14 @@ impl Auditor {
 
 /// Hears a member at the first of its URLs that answers. Without a quorum, it could not catch up.
 async fn hear(
-    survey: &Survey,
+    inquiry: &Inquiry,
     urls: &[String],
     question: &Question,
     has_quorum: bool,
 ) -> Option<Witness> {
     for url in urls {
-        let is_current = has_quorum && survey.catch_up(url).await;
-        if let Some(witness) = survey.hear(url, question, is_current).await {
+        let is_current = has_quorum && inquiry.catch_up(url).await;
+        if let Some(witness) = inquiry.hear(url, question, is_current).await {
             return Some(witness);
         }
     }

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 use super::audit::Auditor;
-use super::survey::Survey;
+use super::inquiry::Inquiry;
 use crate::LaunchError;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
@@ -86,7 +86,7 @@ pub(crate) fn start(
         auditor: Auditor {
             requests: Arc::clone(requests),
             record: Arc::clone(record),
-            survey: Survey::new(&requests.tls, super::short_wait(config)),
+            inquiry: Inquiry::new(&requests.tls, super::short_wait(config)),
         },
         audits_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
         incarnation: shared.extra.join().then(|| shared.extra.join_incarnation()),
@@ -153,12 +153,12 @@ impl MonitorThread {
         let mut asking = JoinSet::new();
         let others = own.members().filter(|member| member.id != own.local_id());
         for url in others.flat_map(|member| member.peer_urls.clone()) {
-            let survey = self.auditor.survey.clone();
+            let inquiry = self.auditor.inquiry.clone();
             let own = own.clone();
             asking.spawn(async move {
                 // In this order, the addition of the successor cannot fall between the two answers unseen.
-                survey.testimony(&url).await.is_some_and(|it| it.keeps_place_of(&own))
-                    || survey.members(&url).await.is_ok_and(|it| heal::is_replaced(&own, &it))
+                inquiry.testimony(&url).await.is_some_and(|it| it.keeps_place_of(&own))
+                    || inquiry.members(&url).await.is_ok_and(|it| heal::is_replaced(&own, &it))
             });
         }
         while let Some(answer) = asking.join_next().await {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use api::Error;
 use http::header::{AUTHORIZATION, HeaderValue};
 use replica::relay::{CHECK_INTERVAL, Question, RETRY_INTERVAL, Relay, Request};
-use rpc::{AskLeader, CoreMessage, Inbox, LeaderAnswer, LeaderRequest, Token};
+use rpc::{AskLeader, Inbox, LeaderAnswer, LeaderRequest, ReactorMessage, Token};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -174,7 +174,7 @@ impl Asker {
 }
 
 fn answer(inboxes: &[Arc<Inbox>], token: u64, result: Result<LeaderAnswer, Error>) {
-    deliver(inboxes, Token(token).core(), CoreMessage::Leader { token, result });
+    deliver(inboxes, Token(token).reactor(), ReactorMessage::Leader { token, result });
 }
 
 /// The error of a question whose deadline has passed.

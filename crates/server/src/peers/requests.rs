@@ -21,7 +21,7 @@ use platform::Clock;
 use prost::Message as _;
 use replica::heal::Testimony;
 use replica::{ConfProposal, Event};
-use rpc::{AccessLog, PEER_CORE, RequestIds, State};
+use rpc::{AccessLog, PEER_REACTOR, RequestIds, State};
 use tokio::sync::Semaphore;
 use transport::Tls;
 
@@ -59,7 +59,7 @@ impl PeerRequests {
         access_log: Option<Arc<AccessLog>>,
     ) -> Self {
         let timeout = shared.config.request_timeout();
-        let ids = RequestIds::new(shared.state.member_id, PEER_CORE, shared.clock.unix_time());
+        let ids = RequestIds::new(shared.state.member_id, PEER_REACTOR, shared.clock.unix_time());
         Self {
             state: Arc::clone(&shared.state),
             metrics: Arc::clone(&shared.metrics),

@@ -5,7 +5,7 @@ use std::sync::mpsc::Receiver;
 use std::thread::JoinHandle;
 
 use daemon::log::List;
-use rpc::{ConnectionPermit, CoreMessage, Handshake, Inbox, Port, Socket};
+use rpc::{ConnectionPermit, Handshake, Inbox, Port, ReactorMessage, Socket};
 use tracing::info;
 
 use super::connection_limit::{ConnectionLimit, ConnectionLimits};
@@ -123,7 +123,7 @@ fn client_ports<'a>(
     Ok(ports)
 }
 
-/// Accepts clients and hands their connections to the cores in turn.
+/// Accepts clients and hands their connections to the reactors in turn.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     listeners: Vec<(Listener, Protocols)>,
@@ -177,9 +177,9 @@ impl Acceptor {
                 Some(acceptor) if protocols.is_secure => {
                     let first =
                         Handshake { acceptor: acceptor.clone(), is_optional: protocols.is_plain };
-                    CoreMessage::SecureSocket(socket, permit, protocols.port, first)
+                    ReactorMessage::SecureSocket(socket, permit, protocols.port, first)
                 }
-                _ => CoreMessage::Socket(socket, permit, protocols.port),
+                _ => ReactorMessage::Socket(socket, permit, protocols.port),
             });
         };
         accept_loop(&self.listeners, &self.limit, &self.stopper, take);

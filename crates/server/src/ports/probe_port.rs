@@ -1,4 +1,4 @@
-//! Answers probes at the ports for metrics while a member with `--join` waits for its admission. That can take any time, and a
+//! Answers probes at the ports for metrics while a member with `--join` waits for its clearance. That can take any time, and a
 //! liveness probe would end the process if the port were closed.
 
 use std::io::{self, BufRead, BufReader, Read, Write};

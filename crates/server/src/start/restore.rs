@@ -9,7 +9,7 @@ use mvcc::watch::Hub;
 use platform::{Clock, Disk};
 use replica::heal::Start;
 use replica::{Boot, LogWriter, Replica};
-use rpc::{RequestIds, SERVER_CORE};
+use rpc::{RequestIds, SERVER_REACTOR};
 use tracing::info;
 use transport::Tls;
 
@@ -53,7 +53,7 @@ pub(crate) fn restore<D: Disk>(
     if config.self_heal && !matches!(start, Start::Damaged(_) | Start::Forced) {
         replica::heal::check_pages(&backend.reader()).map_err(LaunchError::Database)?;
     }
-    let first_request_id = RequestIds::new(member_id, SERVER_CORE, clock.unix_time()).next_id();
+    let first_request_id = RequestIds::new(member_id, SERVER_REACTOR, clock.unix_time()).next_id();
     // With several members, the version is raised once the versions of all of them are known.
     let is_alone = peers.is_empty() && cluster.members().len() < 2;
     let first_version = if is_alone { hold.highest() } else { Version::CLUSTER_MIN };

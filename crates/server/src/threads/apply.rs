@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use platform::{Clock, Disk as _, OsClock, OsDisk};
 use replica::Event;
 use replica::lazy::Untold;
-use rpc::{CoreMessage, Inbox, PEER_CORE, RequestIds, SERVER_CORE, SharedTask, Token};
+use rpc::{Inbox, PEER_REACTOR, ReactorMessage, RequestIds, SERVER_REACTOR, SharedTask, Token};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
@@ -51,7 +51,7 @@ const RETRY: Duration = Duration::from_millis(1);
 /// How often the gauge of open read transactions is set while another thread has one.
 const READERS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// With up to so many replies and watch responses, apply runs a core's turn for them. With more it only wakes the cores.
+/// With up to so many replies and watch responses, apply runs a reactor's turn for them. With more it only wakes the reactors.
 const VISIT_MESSAGES_MAX: usize = 4;
 
 /// Where the thread sends its results, besides consensus and the front door.
@@ -84,8 +84,8 @@ pub(crate) fn start(
         consensus: shared.consensus.clone(),
         consensus_task: shared.consensus_task.clone(),
         applied: Arc::clone(&shared.applied),
-        // Only the core in the id matters.
-        untold: Untold::new(RequestIds::new(0, SERVER_CORE, Duration::ZERO).next_id()),
+        // Only the reactor in the id matters.
+        untold: Untold::new(RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id()),
         outputs,
         watchers,
         inboxes: Arc::clone(&shared.inboxes),
@@ -270,7 +270,7 @@ impl ApplyStage {
         // see that write again.
         let notified = self.watchers.notify(&mut out.events);
         let responses = notified.as_ref().map_or(&[][..], Notified::responses);
-        let _visit = core_to_visit(&self.inboxes, out, responses).and_then(Inbox::visit);
+        let _visit = reactor_to_visit(&self.inboxes, out, responses).and_then(Inbox::visit);
         drop(notified);
         self.hand_to_scans(out);
         self.deliver_replies(out);
@@ -290,7 +290,7 @@ impl ApplyStage {
         self.untold.tell(|index| self.applied.publish(index), send);
     }
 
-    /// Tells the cores how far the database's file is behind. They hold writes back while that is far, so they are woken when
+    /// Tells the reactors how far the database's file is behind. They hold writes back while that is far, so they are woken when
     /// it has caught up.
     fn publish_unwritten(&self) {
         let bytes = self.applier.backend().unwritten_bytes();
@@ -313,7 +313,7 @@ impl ApplyStage {
     /// Passes the new reader on after a snapshot has replaced the state.
     fn replace_reader(&mut self, reader: &mvcc::Reader) {
         for inbox in self.inboxes.iter() {
-            inbox.push(CoreMessage::Restored(reader.clone()));
+            inbox.push(ReactorMessage::Restored(reader.clone()));
         }
         self.outputs.peers.requests.replace_reader(reader.clone());
         self.watchers.restore(reader.clone());
@@ -350,16 +350,16 @@ impl ApplyStage {
             return;
         }
         let replies = out.replies.drain(..).filter_map(|reply| {
-            match rpc::core_of(reply.id) {
-                SERVER_CORE => self.own_requests.on_applied(reply.id),
-                PEER_CORE => {
+            match rpc::reactor_of(reply.id) {
+                SERVER_REACTOR => self.own_requests.on_applied(reply.id),
+                PEER_REACTOR => {
                     self.outputs.peers.requests.on_reply(reply.id, reply.result.map(drop));
                 }
-                core => return Some((core, reply)),
+                reactor => return Some((reactor, reply)),
             }
             None
         });
-        deliver_all(&self.inboxes, replies, CoreMessage::Replies);
+        deliver_all(&self.inboxes, replies, ReactorMessage::Replies);
     }
 
     /// Delivers the answers to commands, which do not go through the log.
@@ -370,27 +370,29 @@ impl ApplyStage {
                 let is_active = self.applier.is_defragmenting();
                 self.publisher.state.defragmenting.store(is_active, Ordering::Relaxed);
             }
-            match Token(token).core() {
-                PEER_CORE => self.outputs.peers.requests.on_answer(token, answer),
-                core => deliver(&self.inboxes, core, CoreMessage::Answer { token, answer }),
+            match Token(token).reactor() {
+                PEER_REACTOR => self.outputs.peers.requests.on_answer(token, answer),
+                reactor => {
+                    deliver(&self.inboxes, reactor, ReactorMessage::Answer { token, answer })
+                }
             }
         }
     }
 }
 
-/// The core whose turn apply runs itself: the first that gets a message, if there are few.
-fn core_to_visit<'a>(
+/// The reactor whose turn apply runs itself: the first that gets a message, if there are few.
+fn reactor_to_visit<'a>(
     inboxes: &'a [Arc<Inbox>],
     out: &Output,
     responses: &[Response],
 ) -> Option<&'a Inbox> {
-    // Apply may have to read the ranges of unfinished replies, and the core must not wait for that.
+    // Apply may have to read the ranges of unfinished replies, and the reactor must not wait for that.
     if out.replies.len() + responses.len() > VISIT_MESSAGES_MAX || !out.unfinished.is_empty() {
         return None;
     }
-    let watching = responses.iter().map(|response| Token(response.stream).core());
-    let mut cores = out.replies.iter().map(|reply| rpc::core_of(reply.id)).chain(watching);
-    cores.find_map(|core| inboxes.get(usize::from(core))).map(Arc::as_ref)
+    let watching = responses.iter().map(|response| Token(response.stream).reactor());
+    let mut reactors = out.replies.iter().map(|reply| rpc::reactor_of(reply.id)).chain(watching);
+    reactors.find_map(|reactor| inboxes.get(usize::from(reactor))).map(Arc::as_ref)
 }
 
 /// Passes a frozen batch to the commit thread.

@@ -1,6 +1,6 @@
 //! Consensus: passes events to the replica, and the replica's effects to the other threads.
 //!
-//! It is a task on the thread `peers`, so a peer's message wakes no other thread. The disk, apply, the timer and a core with few requests run its
+//! It is a task on the thread `peers`, so a peer's message wakes no other thread. The disk, apply, the timer and a reactor with few requests run its
 //! turn themselves when they have news for it ([`SharedTask`]). It must therefore never block.
 
 mod heartbeats;
@@ -24,7 +24,7 @@ use platform::Clock;
 use replica::heal::Loss;
 use replica::lazy::{self, Unwritten};
 use replica::{Effect, Event, LeaseAnswer, Opening, Promoter, Replica};
-use rpc::{CoreMessage, Inbox, LeaderAnswer, PEER_CORE, SharedTask, State, Token};
+use rpc::{Inbox, LeaderAnswer, PEER_REACTOR, ReactorMessage, SharedTask, State, Token};
 use tokio::runtime::Handle;
 use tracing::{debug, error, info, warn};
 
@@ -363,9 +363,11 @@ impl<C: Clock> Consensus<C> {
             }
             Effect::ReadReady(ids) => {
                 for id in ids {
-                    match Token(id).core() {
-                        PEER_CORE => self.peers.requests.on_read_ready(id),
-                        core => self.deliver(core, CoreMessage::ReadReady { id, result: Ok(()) }),
+                    match Token(id).reactor() {
+                        PEER_REACTOR => self.peers.requests.on_read_ready(id),
+                        reactor => {
+                            self.deliver(reactor, ReactorMessage::ReadReady { id, result: Ok(()) })
+                        }
                     }
                 }
             }
@@ -377,20 +379,22 @@ impl<C: Clock> Consensus<C> {
             Effect::LeasesDue(due) => self.apply.send(apply::Input::LeasesDue(due)),
             Effect::Refused(ids, refusal) => {
                 for id in ids {
-                    match rpc::core_of(id) {
-                        PEER_CORE => self.peers.requests.on_reply(id, Err(refusal)),
-                        core => self.deliver(core, CoreMessage::Refused(vec![id], refusal)),
+                    match rpc::reactor_of(id) {
+                        PEER_REACTOR => self.peers.requests.on_reply(id, Err(refusal)),
+                        reactor => {
+                            self.deliver(reactor, ReactorMessage::Refused(vec![id], refusal))
+                        }
                     }
                 }
             }
             // The member's own requests have no inbox. Their proposers repeat them anyway.
             Effect::Lost(ids) => {
-                let by_core = ids.into_iter().map(|id| (rpc::core_of(id), id));
-                deliver_all(&self.inboxes, by_core, CoreMessage::Lost);
+                let by_reactor = ids.into_iter().map(|id| (rpc::reactor_of(id), id));
+                deliver_all(&self.inboxes, by_reactor, ReactorMessage::Lost);
             }
             Effect::InDoubt(ids) => {
-                let by_core = ids.into_iter().map(|id| (rpc::core_of(id), id));
-                deliver_all(&self.inboxes, by_core, CoreMessage::InDoubt);
+                let by_reactor = ids.into_iter().map(|id| (rpc::reactor_of(id), id));
+                deliver_all(&self.inboxes, by_reactor, ReactorMessage::InDoubt);
             }
             Effect::LeaderChanged { term, leader, is_leader } => {
                 self.on_leader_changed(term, leader, is_leader);
@@ -411,16 +415,16 @@ impl<C: Clock> Consensus<C> {
         self.unwritten.flush(|it| drop(self.disk.send(DiskInput::Persist(it))));
     }
 
-    fn deliver(&self, core: u8, message: CoreMessage) {
-        deliver(&self.inboxes, core, message);
+    fn deliver(&self, reactor: u8, message: ReactorMessage) {
+        deliver(&self.inboxes, reactor, message);
     }
 
-    /// A core asks only for the order of leases. All other questions come through the task that finds the leader.
+    /// A reactor asks only for the order of leases. All other questions come through the task that finds the leader.
     fn deliver_lease_answer(&self, token: u64, answer: LeaseAnswer) {
         match answer {
             LeaseAnswer::Sorted(ids) => {
                 let result = Ok(LeaderAnswer::Leases(ids));
-                self.deliver(Token(token).core(), CoreMessage::Leader { token, result });
+                self.deliver(Token(token).reactor(), ReactorMessage::Leader { token, result });
             }
             answer => self.peers.requests.on_lease_answer(token, answer),
         }

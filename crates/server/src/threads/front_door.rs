@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use platform::Clock;
 use rpc::{
-    AccessLog, Activity, AskLeader, Core, Inbox, Link, RequestIds, SettingsRequest, Tracer,
+    AccessLog, Activity, AskLeader, Inbox, Link, Reactor, RequestIds, SettingsRequest, Tracer,
     WatchInput,
 };
 
@@ -44,9 +44,9 @@ pub(crate) fn start(
     };
     let start = |(number, inbox): (u8, &Arc<Inbox>)| {
         let ids = RequestIds::new(shared.state.member_id, number, shared.clock.unix_time());
-        let core = Core::new(link.clone(), ids, Arc::clone(inbox));
+        let reactor = Reactor::new(link.clone(), ids, Arc::clone(inbox));
         start_thread(&format!("front-door-{number}"), move || {
-            if let Err(err) = core.run() {
+            if let Err(err) = reactor.run() {
                 fatal("a front-door thread failed", &err);
             }
         })

@@ -17,7 +17,7 @@ use wal::snap::Snapshotter;
 
 use crate::LaunchError;
 use crate::config::version_hold::VersionHold;
-use crate::monitors::defrag_turns::TurnTaker;
+use crate::monitors::defrag_slots::SlotTaker;
 use crate::monitors::{cluster_version, corruption, peer_releases, redundancy};
 use crate::peers::donor::Data;
 use crate::peers::promotion::OwnPromotions;
@@ -99,19 +99,19 @@ fn start_transport<D: Disk>(
     };
     let consensus = shared.consensus.clone();
     let notices = shared.notices.clone();
-    let turns = TurnTaker::new(shared, &requests);
+    let slots = SlotTaker::new(shared, &requests);
     let owner = Arc::new(EventReceiver {
         requests,
         consensus,
         notices,
-        turns: Arc::clone(&turns),
+        slots: Arc::clone(&slots),
         self_heal: shared.self_heal.clone(),
         max_learners: shared.config.max_learners,
         standby,
     });
     let transport =
         Transport::start(config, owner, snapshotter, metrics).map_err(LaunchError::resources)?;
-    transport.handle().spawn(turns.run());
+    transport.handle().spawn(slots.run());
     Ok(Arc::new(transport))
 }
 
@@ -120,7 +120,7 @@ struct EventReceiver {
     requests: Arc<PeerRequests>,
     consensus: mpsc::Sender<Event>,
     notices: Notices,
-    turns: Arc<TurnTaker>,
+    slots: Arc<SlotTaker>,
     self_heal: Option<Arc<HealRecord>>,
     max_learners: usize,
     standby: Option<Arc<Role>>,
@@ -204,7 +204,7 @@ impl Owner for EventReceiver {
     }
 
     fn defrag_turn(&self) -> Option<String> {
-        self.turns.page()
+        self.slots.page()
     }
 
     fn max_learners(&self) -> Option<usize> {

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use apply::{Reply, UnfinishedReply};
 use platform::{Clock, Yielder};
-use rpc::CoreMessage;
+use rpc::ReactorMessage;
 
 use crate::LaunchError;
 use crate::shared::Shared;
@@ -24,7 +24,7 @@ pub(crate) fn start(
     let thread = start_thread("scans", move || {
         for unfinished in inputs {
             let reply = finish(unfinished, &clock);
-            deliver(&inboxes, rpc::core_of(reply.id), CoreMessage::Replies(vec![reply]));
+            deliver(&inboxes, rpc::reactor_of(reply.id), ReactorMessage::Replies(vec![reply]));
         }
     })?;
     Ok((queue, thread))

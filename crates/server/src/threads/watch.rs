@@ -1,4 +1,4 @@
-//! The watch thread: passes events and requests to the hub, and the hub's responses to the cores.
+//! The watch thread: passes events and requests to the hub, and the hub's responses to the reactors.
 //!
 //! Apply notifies a few watchers of a few events itself ([`Watchers`]). All that reads the store or can take long is done here.
 
@@ -15,7 +15,7 @@ use metrics::Metrics;
 use mvcc::watch::{Hub, Kind, Response};
 use parking_lot::Mutex;
 use platform::{Clock, OsClock};
-use rpc::{CoreMessage, Inbox, State, Token, WatchInput};
+use rpc::{Inbox, ReactorMessage, State, Token, WatchInput};
 
 pub(crate) use self::watchers::{Notified, Watchers};
 use crate::LaunchError;
@@ -29,7 +29,7 @@ use crate::shared::spawn::start_thread;
 /// How many inputs the hub takes before its responses are passed on.
 const BATCH_MAX: usize = 64;
 
-/// Starts the thread. Returns its queue for the cores, and apply's way to the hub. The thread ends when both are gone.
+/// Starts the thread. Returns its queue for the reactors, and apply's way to the hub. The thread ends when both are gone.
 pub(crate) fn start(
     shared: &Shared<'_>,
     hub: Hub,
@@ -99,7 +99,7 @@ impl WatchStage {
         self.hub.idle_time(self.clock.monotonic())
     }
 
-    /// Passes the responses to the cores. The work on them has begun at `begun`.
+    /// Passes the responses to the reactors. The work on them has begun at `begun`.
     fn send_responses(&mut self, begun: Duration) {
         if !self.responses.is_empty() {
             let sent = Sent::count(&self.responses);
@@ -184,8 +184,8 @@ impl WatchStage {
         #[cfg(feature = "failpoints")]
         reach_responses(&self.responses);
         let responses =
-            self.responses.drain(..).map(|response| (Token(response.stream).core(), response));
-        deliver_all(&self.inboxes, responses, CoreMessage::Watch);
+            self.responses.drain(..).map(|response| (Token(response.stream).reactor(), response));
+        deliver_all(&self.inboxes, responses, ReactorMessage::Watch);
     }
 }
 

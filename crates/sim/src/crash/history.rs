@@ -62,7 +62,7 @@ pub enum Target {
 
 /// A history with a name.
 #[derive(Clone, Copy, Debug)]
-pub struct History {
+pub struct CrashHistory {
     /// Its name.
     pub name: &'static str,
     /// The role of the member whose disk is examined.
@@ -77,13 +77,13 @@ pub struct History {
 
 use HistoryStep as S;
 
-const fn alone(name: &'static str, steps: &'static [HistoryStep]) -> History {
-    History { name, target: Target::Alone, snapshot_count: None, segment_bytes: None, steps }
+const fn alone(name: &'static str, steps: &'static [HistoryStep]) -> CrashHistory {
+    CrashHistory { name, target: Target::Alone, snapshot_count: None, segment_bytes: None, steps }
 }
 
 /// All histories.
 #[rustfmt::skip]
-pub const HISTORIES: &[History] = &[
+pub const HISTORIES: &[CrashHistory] = &[
     alone("first-start", &[S::Puts(2), S::Wait]),
     alone("puts", &[S::Puts(12), S::Pass(200), S::Deletes(4), S::Puts(8), S::Wait]),
     alone("txns-and-leases", &[S::Puts(3), S::Txns(6), S::Leases(6), S::Pass(150), S::Txns(3), S::Wait]),
@@ -91,10 +91,10 @@ pub const HISTORIES: &[History] = &[
     alone("defragmentations", &[
         S::Puts(6), S::Defragment, S::Deletes(3), S::Compact, S::Puts(3), S::Defragment, S::Wait, S::Pass(100),
     ]),
-    History { snapshot_count: Some(4), ..alone("snapshots", &[
+    CrashHistory { snapshot_count: Some(4), ..alone("snapshots", &[
         S::Puts(12), S::Wait, S::Purge, S::Puts(10), S::Wait, S::Purge, S::Puts(5), S::Wait, S::Purge,
     ]) },
-    History { segment_bytes: Some(1 << 10), snapshot_count: Some(10), ..alone("segments", &[
+    CrashHistory { segment_bytes: Some(1 << 10), snapshot_count: Some(10), ..alone("segments", &[
         S::LargePuts(3), S::Puts(8), S::Purge, S::LargePuts(3), S::Wait, S::Purge,
     ]) },
     alone("users", &[S::Puts(2), S::Users(8), S::Puts(2), S::Power, S::Users(6), S::Leases(2), S::Puts(2), S::Wait]),
@@ -105,13 +105,13 @@ pub const HISTORIES: &[History] = &[
     alone("members", &[
         S::Puts(2), S::AddLearner, S::Puts(2), S::Update, S::Kill, S::RemoveLearner, S::Puts(2), S::Wait,
     ]),
-    History { target: Target::Follower, ..alone("follower", &[
+    CrashHistory { target: Target::Follower, ..alone("follower", &[
         S::Puts(6), S::Elect, S::Puts(4), S::Kill, S::Puts(3), S::Elect, S::Puts(3), S::Wait, S::Pass(100),
     ]) },
-    History { target: Target::Learner, snapshot_count: Some(4), ..alone("joins-by-snapshot", &[
+    CrashHistory { target: Target::Learner, snapshot_count: Some(4), ..alone("joins-by-snapshot", &[
         S::Puts(12), S::Wait, S::Attach, S::Puts(4), S::Wait, S::Pass(300),
     ]) },
-    History { target: Target::Learner, snapshot_count: Some(4), ..alone("snapshots-of-the-leader", &[
+    CrashHistory { target: Target::Learner, snapshot_count: Some(4), ..alone("snapshots-of-the-leader", &[
         S::Attach, S::Puts(4), S::Wait, S::Detach, S::Puts(10), S::Compact, S::Wait, S::Attach, S::Puts(2),
         S::Wait, S::Pass(200), S::Detach, S::Puts(10), S::Wait, S::Attach, S::Puts(3), S::Wait, S::Pass(200),
         S::Purge,
@@ -120,7 +120,7 @@ pub const HISTORIES: &[History] = &[
 
 /// The settings of the members in a history. What the history does not set is drawn.
 #[must_use]
-pub fn settings(history: &History, rng: &mut Rng) -> Settings {
+pub fn settings(history: &CrashHistory, rng: &mut Rng) -> Settings {
     Settings {
         election_ticks: 10,
         tick: Duration::from_millis(100),

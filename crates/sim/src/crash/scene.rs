@@ -13,7 +13,7 @@ use prost::Message as _;
 use raft::{ConfChange, ConfChangeType, Message, MessageType, Peer, SnapshotStatus};
 use replica::{ConfProposal, Event, Proposal};
 
-use super::history::{History, HistoryStep, Target};
+use super::history::{CrashHistory, HistoryStep, Target};
 use crate::check::users::Users;
 use crate::observer::Observer;
 use crate::process::{Death, Identity, Output, Process, STAGES, Settings, Stage};
@@ -125,7 +125,7 @@ pub fn identities(target: Target) -> Vec<Identity> {
 impl Scene {
     /// The members of a history, none of which has started.
     #[must_use]
-    pub fn new(history: &History, settings: Settings, mut rng: Rng) -> Self {
+    pub fn new(history: &CrashHistory, settings: Settings, mut rng: Rng) -> Self {
         let seat = |identity| Seat { identity, disk: MemDisk::new(), process: None };
         let mut weights = [0; STAGES.len()];
         weights.fill_with(|| rng.between(1, 8));
@@ -199,7 +199,7 @@ impl Scene {
     ///
     /// # Errors
     /// If the process of a member ends by itself.
-    pub fn play(&mut self, history: &History) -> Result<(), Death> {
+    pub fn play(&mut self, history: &CrashHistory) -> Result<(), Death> {
         self.seats[TARGET].disk.record();
         if history.target == Target::Learner {
             self.boot(1)?;

@@ -185,7 +185,7 @@ impl World {
     }
 
     /// Sometimes ends a replacement between two steps, or within the next one.
-    pub(super) fn maybe_interrupt_admission(&mut self, site: usize) {
+    pub(super) fn maybe_interrupt_clearance(&mut self, site: usize) {
         if self.is_hostile && self.rng.chance(100_000) {
             self.count_fault("admission interrupted");
             let with_power = self.rng.chance(500_000);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use platform::File;
 use replica::heal::{self, Step};
 
-use super::survey::Round;
+use super::inquiry::Round;
 use super::{Task, url};
 use crate::world::{Site, World};
 
@@ -15,7 +15,7 @@ impl Site {
     /// The rows that it gives to others.
     fn rows(&self) -> Option<backend::Reader> {
         match &self.healer.task {
-            Some(Task::Admission { admission, .. }) => admission.rows(),
+            Some(Task::Clearance { clearance, .. }) => clearance.rows(),
             _ => Some(self.process.as_ref()?.reader.backend().clone()),
         }
     }
@@ -39,13 +39,13 @@ impl World {
         Ok(())
     }
 
-    /// Mends the pages of a member that waits for its admission.
+    /// Mends the pages of a member that waits for its clearance.
     pub(super) fn mend_waiting(&mut self, site: usize) -> io::Result<()> {
         let donors = self.donors(site);
-        let Some(Task::Admission { admission, .. }) = &mut self.sites[site].healer.task else {
+        let Some(Task::Clearance { clearance, .. }) = &mut self.sites[site].healer.task else {
             return Ok(());
         };
-        let mended = admission.mend(|url, question| {
+        let mended = clearance.mend(|url, question| {
             donors.iter().find(|(at, _)| at == url).map(|(_, rows)| rows.rows_for(&question))
         })?;
         self.note_mended(site, mended.len());
@@ -82,10 +82,10 @@ impl World {
         }
         let answers = self.answers(site, round, revision);
         self.maybe_interrupt_copy(site);
-        let Some(Task::Admission { admission, .. }) = &mut self.sites[site].healer.task else {
-            unreachable!("an admission has asked for the copy");
+        let Some(Task::Clearance { clearance, .. }) = &mut self.sites[site].healer.task else {
+            unreachable!("a clearance has asked for the copy");
         };
-        let step = admission.take_copy(&answers)?;
+        let step = clearance.take_copy(&answers)?;
         self.count_fault(if matches!(step, Step::Start(_)) {
             "database copied"
         } else {

@@ -24,7 +24,7 @@ impl World {
         let mut writes = volume::committed(&self.sites[site].disk);
         let rows = self.sites[site].process.as_deref().and_then(rows);
         writes.extend(rows.into_iter().flatten().map(|row| row.write));
-        writes.retain(|write| self.operator.ledger.is_acknowledged(*write));
+        writes.retain(|write| self.operator.receipts.is_acknowledged(*write));
         writes
     }
 
@@ -107,8 +107,8 @@ impl World {
         }
     }
 
-    /// Notes what a member holds when its admission begins.
-    pub(crate) fn note_admission(&mut self, site: usize) {
+    /// Notes what a member holds when its clearance begins.
+    pub(crate) fn note_clearance(&mut self, site: usize) {
         self.sites[site].machine.restarts_itself = false;
         if self.has_mistakes() {
             self.sites[site].machine.facts.held = self.own_writes(site);

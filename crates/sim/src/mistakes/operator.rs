@@ -8,7 +8,7 @@ use platform::MemDisk;
 use raft::ConfChangeType;
 
 use super::rule::Causes;
-use super::writes::{Ledger, Writes};
+use super::writes::{Receipts, Writes};
 use super::{Act, volume};
 use crate::healing::url;
 use crate::plan::MS;
@@ -22,7 +22,7 @@ const TRY_INTERVAL: u64 = 400 * MS;
 /// What the operator keeps outside of the machines, and what the simulator knows of the run.
 #[derive(Debug, Default)]
 pub struct Operator {
-    pub(super) ledger: Ledger,
+    pub(super) receipts: Receipts,
     /// The databases of the snapshots by number, each with the writes whose values were wrong in its source.
     backups: BTreeMap<usize, (Vec<u8>, Writes)>,
     /// The member that each removal was meant for, by the number of the act.
@@ -87,7 +87,7 @@ impl Machine {
 pub(super) struct VolumeFacts {
     /// The id under which it has last run; 0 if it has not.
     pub(super) id: u64,
-    /// The writes in its files when the admission began.
+    /// The writes in its files when the clearance began.
     pub(super) held: Writes,
     /// The writes that were moved aside, as long as no verified successor has them.
     pub(super) owed: Writes,

@@ -270,12 +270,12 @@ impl World {
         }
         self.run_until(self.now + PROBE_TIME);
         let asked = sites.into_iter().zip(first..);
-        let served = asked.filter(|(_, write)| self.operator.ledger.is_acknowledged(*write));
+        let served = asked.filter(|(_, write)| self.operator.receipts.is_acknowledged(*write));
         served.map(|(site, _)| site).collect()
     }
 
     fn outcome(&mut self, serving: BTreeSet<usize>) -> Outcome {
-        let mut acknowledged = self.operator.ledger.acknowledged();
+        let mut acknowledged = self.operator.receipts.acknowledged();
         acknowledged.retain(|write| *write < FIRST_PROBE);
         let mut unserved = acknowledged.clone();
         let mut unreal = BTreeSet::new();
@@ -290,7 +290,7 @@ impl World {
             }
             let Some(rows) = rows.filter(|_| place.serves()) else { continue };
             let is_wrong =
-                self.operator.ledger.is_mixed(&rows) || rows.iter().any(|it| !it.is_intact);
+                self.operator.receipts.is_mixed(&rows) || rows.iter().any(|it| !it.is_intact);
             unreal.extend((is_wrong && serving.contains(&site)).then_some(site));
             self.judge_state(site, &rows);
         }

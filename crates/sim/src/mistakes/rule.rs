@@ -93,7 +93,7 @@ impl World {
         let rotten = &self.sites[site].machine.facts.rotten;
         let wrong = rows.iter().find(|row| !row.is_intact && !rotten.contains(&row.write));
         let what = match wrong {
-            _ if self.operator.ledger.is_mixed(rows) => "it mixes two histories".to_owned(),
+            _ if self.operator.receipts.is_mixed(rows) => "it mixes two histories".to_owned(),
             Some(row) => format!("it has taken over a wrong value for {}", row.write),
             None => return,
         };

@@ -81,7 +81,7 @@ impl World {
         let Some(process) = &place.process else { return };
         place.identity.metadata.node_id = process.id;
         place.machine.facts.id = process.id;
-        // What it held at an admission is either aside by now, or in use again.
+        // What it held at a clearance is either aside by now, or in use again.
         place.machine.facts.held.clear();
         let is_replaced = place.machine.replaced.contains(&process.id);
         if !is_replaced && !place.machine.facts.is_copied {
@@ -93,7 +93,7 @@ impl World {
             self.judge_force(site, restarts_itself);
             self.note_loss(site);
             self.with_causes(|world| {
-                let dropped = &world.operator.ledger.asked() - &world.served_by(site);
+                let dropped = &world.operator.receipts.asked() - &world.served_by(site);
                 world.operator.causes.taken.extend(dropped);
                 world.operator.causes.has_forced = true;
             });

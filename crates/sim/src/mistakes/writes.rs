@@ -82,14 +82,14 @@ pub(super) fn rows(process: &Process) -> Option<Vec<Row>> {
 
 /// What clients have been told.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct Receipts {
     /// The site that each write was sent to, and its life.
     asked: BTreeMap<u64, (usize, u64)>,
     /// The revision of each acknowledged write, and the write before it if the member could read that.
     acknowledged: BTreeMap<u64, (i64, Option<u64>)>,
 }
 
-impl Ledger {
+impl Receipts {
     pub(super) fn acknowledged(&self) -> Writes {
         self.acknowledged.keys().copied().collect()
     }
@@ -125,7 +125,7 @@ impl World {
         value.resize(VALUE_BYTES, b'.');
         let key = format!("w{write:0DIGITS$}").into();
         let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
-        self.operator.ledger.asked.insert(write, (site, self.sites[site].life));
+        self.operator.receipts.asked.insert(write, (site, self.sites[site].life));
         self.request(site, write, OpRef::Put(&Message::encode_to_vec(&put)));
     }
 
@@ -146,16 +146,16 @@ impl World {
     pub(crate) fn note_reply(&mut self, site: usize, reply: &Reply) {
         let write = reply.id & ((1 << 48) - 1);
         let place = &self.sites[site];
-        let ledger = &mut self.operator.ledger;
+        let receipts = &mut self.operator.receipts;
         let (Ok(Outcome::Put(put)), Some(process)) = (&reply.result, &place.process) else {
             return;
         };
-        if ledger.asked.get(&write) != Some(&(site, place.life)) {
+        if receipts.asked.get(&write) != Some(&(site, place.life)) {
             return;
         }
         let rows = rows(process).unwrap_or_default();
         let before = rows.iter().rfind(|row| row.revision < put.revision).map(|row| row.write);
-        ledger.acknowledged.entry(write).or_insert((put.revision, before));
+        receipts.acknowledged.entry(write).or_insert((put.revision, before));
         self.judge_state(site, &rows);
         self.clients.answered += 1;
         let revision = put.revision;

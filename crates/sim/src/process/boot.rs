@@ -16,7 +16,7 @@ use wal::Wal;
 use wal::snap::Snapshotter;
 
 use super::renewals::Renewals;
-use super::{Death, Leadership, Process, SERVER_CORE, disk_error, invariants};
+use super::{Death, Leadership, Process, SERVER_REACTOR, disk_error, invariants};
 
 /// The identity of a member, which stays the same from its first start on.
 #[derive(Clone, Debug)]
@@ -214,7 +214,9 @@ impl Process {
             findings,
             checked_rows: invariants::CheckedRows::default(),
             replica,
-            untold: Untold::new(((identity.metadata.node_id & 0xffff) << 48) | (SERVER_CORE << 44)),
+            untold: Untold::new(
+                ((identity.metadata.node_id & 0xffff) << 48) | (SERVER_REACTOR << 44),
+            ),
             published: 0,
             awaits_applied: true,
             unwritten: Unwritten::default(),
@@ -291,7 +293,7 @@ fn apply_options(identity: &Identity, settings: &Settings, seed: u64) -> apply::
             name: identity.name.clone(),
             client_urls: vec![format!("http://{}:2379", identity.name)],
         },
-        first_request_id: ((id & 0xffff) << 48) | (SERVER_CORE << 44) | (seed & 0xfff_ffff_0000),
+        first_request_id: ((id & 0xffff) << 48) | (SERVER_REACTOR << 44) | (seed & 0xfff_ffff_0000),
         watch: crate::watchers::hub_options(settings, seed),
         ..apply::Options::default()
     }

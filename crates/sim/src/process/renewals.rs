@@ -7,7 +7,7 @@ use api::internal::InternalRequestRef;
 use apply::LeaseChange;
 use replica::{Effect, Event, LeaseQuestion};
 
-use super::{Process, SERVER_CORE};
+use super::{Process, SERVER_REACTOR};
 use crate::observer::Observer;
 
 /// When the last renewal of each lease has reached the consensus stage, on the member's own clock.
@@ -38,7 +38,7 @@ impl Process {
             let Some((LeaseChange::Revoke, ids)) = LeaseChange::of(entry) else { continue };
             let id = ids[0];
             let request = InternalRequestRef::decode(&entry.data).map_or(0, |request| request.id);
-            if (request >> 44) & 0xf == SERVER_CORE
+            if (request >> 44) & 0xf == SERVER_REACTOR
                 && let Some(lease) = self.applier.leases().table().get(id)
                 && let Some(&renewed_at) = self.renewals.0.get(&id)
                 && now < renewed_at + Duration::from_secs(lease.ttl.cast_unsigned())

@@ -6,9 +6,9 @@ use tokio::sync::Semaphore;
 use crate::error::{Code, Result};
 use crate::store::Store;
 
-/// `turn` has one permit, since an examination makes each member read its database.
-pub(crate) async fn examine(store: &Store, turn: &Semaphore) -> Result<Value> {
-    let _turn = turn.try_acquire().map_err(|_| {
+/// `permits` has one permit, since an examination makes each member read its database.
+pub(crate) async fn examine(store: &Store, permits: &Semaphore) -> Result<Value> {
+    let _permit = permits.try_acquire().map_err(|_| {
         Code::Busy.because("The cluster is being examined already. Try again in a moment.")
     })?;
     let options = doctor::Options { timeout: store.timeout, ..doctor::Options::default() };

@@ -75,7 +75,7 @@ pub(crate) struct Job {
     pub(super) on_conflict: OnConflict,
     pub(super) is_cancelled: Arc<AtomicBool>,
     pub(super) report: fn(&str),
-    pub(super) _turn: OwnedSemaphorePermit,
+    pub(super) _permit: OwnedSemaphorePermit,
 }
 
 impl Job {

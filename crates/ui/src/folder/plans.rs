@@ -39,13 +39,13 @@ struct State {
 pub(crate) struct Plans {
     state: Mutex<State>,
     /// Held by the running job.
-    turn: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     report: fn(&str),
 }
 
 impl Plans {
     pub(crate) fn new(report: fn(&str)) -> Self {
-        Self { state: Mutex::default(), turn: Arc::new(Semaphore::new(1)), report }
+        Self { state: Mutex::default(), permits: Arc::new(Semaphore::new(1)), report }
     }
 
     /// Keeps a previewed plan, and returns its id.
@@ -63,7 +63,7 @@ impl Plans {
     }
 
     pub(crate) fn start(&self, request: &ApplyRequest) -> Result<Job> {
-        let turn = Arc::clone(&self.turn).try_acquire_owned().map_err(|_| {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             Code::Busy.because("Another folder operation is running. Wait for it, or cancel it.")
         })?;
         let mut state = self.state.lock();
@@ -74,7 +74,7 @@ impl Plans {
         let is_cancelled = Arc::new(AtomicBool::new(false));
         state.started = Some((id, Arc::clone(&is_cancelled)));
         let on_conflict = request.on_conflict.unwrap_or(OnConflict::Stop);
-        Ok(Job { plan, on_conflict, is_cancelled, report: self.report, _turn: turn })
+        Ok(Job { plan, on_conflict, is_cancelled, report: self.report, _permit: permit })
     }
 
     pub(crate) fn cancel(&self, request: &CancelRequest) -> Value {
@@ -93,7 +93,7 @@ impl Plans {
         if let Some((_, is_cancelled)) = &self.state.lock().started {
             is_cancelled.store(true, Ordering::Relaxed);
         }
-        let _turn = self.turn.acquire().await;
-        self.turn.close();
+        let _permit = self.permits.acquire().await;
+        self.permits.close();
     }
 }

@@ -31,7 +31,7 @@ impl From<&Item> for Named {
 }
 
 /// The size of a plan.
-struct Survey {
+struct PlanSize {
     keys: u64,
     /// The action of every key, if it is known without looking at each.
     action: Option<Action>,
@@ -43,7 +43,7 @@ pub(crate) async fn preview(
     mut plan: Plan,
     sink: &Sink,
 ) -> Result<()> {
-    let Survey { keys, action } = survey(store, &mut plan).await?;
+    let PlanSize { keys, action } = measure(store, &mut plan).await?;
     let mut counts = Counts::default();
     let mut sample = Vec::new();
     let mut conflicts = Vec::new();
@@ -85,7 +85,7 @@ pub(crate) async fn preview(
 }
 
 /// Fixes the plan's revision, and counts its keys.
-async fn survey(store: &Store, plan: &mut Plan) -> Result<Survey> {
+async fn measure(store: &Store, plan: &mut Plan) -> Result<PlanSize> {
     let source = Span::of_prefix(&plan.source);
     let first = match &plan.file {
         Some(file) => file.entries.first().and_then(|entry| plan.target_of(&entry.key)),
@@ -101,16 +101,16 @@ async fn survey(store: &Store, plan: &mut Plan) -> Result<Survey> {
         (Some(file), target) => {
             let is_same_cluster = file.cluster_id == Some(Id(header.cluster_id));
             plan.is_round_trip = is_same_cluster && target.as_ref() == Some(&plan.source);
-            Survey { keys: file.entries.len() as u64, action: None }
+            PlanSize { keys: file.entries.len() as u64, action: None }
         }
         (None, Some(target)) => {
             let (keys, existing) = try_join(count(source), count(Span::of_prefix(target))).await?;
-            Survey { keys, action: (existing == 0).then_some(Action::Create) }
+            PlanSize { keys, action: (existing == 0).then_some(Action::Create) }
         }
         (None, None) => {
             let action =
                 if plan.operation == Operation::Export { Action::Export } else { Action::Delete };
-            Survey { keys: count(source).await?, action: Some(action) }
+            PlanSize { keys: count(source).await?, action: Some(action) }
         }
     })
 }

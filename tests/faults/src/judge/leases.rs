@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::History;
+use crate::history::CallHistory;
 use crate::history::leases::{LEASE_KEYS, LeaseCall, LeaseOperation};
 
 const SECOND: u64 = 1_000_000_000;
@@ -30,7 +30,7 @@ struct Hold<'a> {
 }
 
 /// Returns the breaches.
-pub(super) fn judge(history: &History) -> Vec<String> {
+pub(super) fn judge(history: &CallHistory) -> Vec<String> {
     let leases = collect(history);
     let mut breaches = Vec::new();
     for (id, lease) in &leases {
@@ -63,7 +63,7 @@ pub(super) fn judge(history: &History) -> Vec<String> {
     breaches
 }
 
-fn collect(history: &History) -> BTreeMap<i64, Lease<'_>> {
+fn collect(history: &CallHistory) -> BTreeMap<i64, Lease<'_>> {
     let mut leases: BTreeMap<i64, Lease<'_>> = BTreeMap::new();
     for call in &history.lease_calls {
         leases.entry(call.lease).or_default().calls.push(call);
@@ -96,7 +96,7 @@ impl<'a> Lease<'a> {
     }
 
     /// When a client first learned of the end: from a renewal, or from a revision at which the key was deleted.
-    fn ended(&self, history: &History) -> Option<u64> {
+    fn ended(&self, history: &CallHistory) -> Option<u64> {
         let renewals = self.calls.iter().filter(|call| call.operation == LeaseOperation::Renew);
         let refusals = renewals.filter_map(|call| call.answer).filter(|(_, ttl)| *ttl <= 0);
         let later_calls = history.calls.iter().filter(|call| {

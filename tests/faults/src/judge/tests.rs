@@ -25,7 +25,7 @@ fn small_histories_with_known_verdicts() {
         if history.starts_with("change") {
             cases += 1;
             after.push_str("----\n");
-            let history = History::parse(history).expect("a history");
+            let history = CallHistory::parse(history).expect("a history");
             for breach in judge(&history).breaches {
                 let _ = writeln!(after, "{breach}");
             }
@@ -43,9 +43,9 @@ fn small_histories_with_known_verdicts() {
 
 /// The beginnings of two recorded stories: one in which the leader is killed, and one in which it
 /// receives nothing.
-fn recorded() -> [History; 2] {
+fn recorded() -> [CallHistory; 2] {
     ["kill-leader.txt", "deaf-leader.txt"].map(|name| {
-        let history = History::parse(&text(name)).expect("a history");
+        let history = CallHistory::parse(&text(name)).expect("a history");
         assert!(history.calls.iter().any(|call| call.answer.is_none()), "{name}");
         history
     })
@@ -57,11 +57,11 @@ fn recorded_histories_are_good_and_read_back() {
         let verdict = judge(&history);
         assert_eq!(verdict.breaches, [""; 0]);
         assert!(verdict.answered > 100 && verdict.unknown > 0 && verdict.events > 200);
-        assert_eq!(History::parse(&history.write()), Ok(history));
+        assert_eq!(CallHistory::parse(&history.write()), Ok(history));
     }
 }
 
-fn is_refused(history: &History, what: &str) {
+fn is_refused(history: &CallHistory, what: &str) {
     assert!(!judge(history).breaches.is_empty(), "{what} is not noticed");
 }
 

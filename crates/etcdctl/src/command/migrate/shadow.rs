@@ -3,7 +3,7 @@
 //! The order of the steps leaves nothing unrecorded when the command is killed: the [`folder`] with its record comes
 //! first, then the [`learner`], then the [`server`]. At the end the learner goes first, and the folder last.
 
-mod admission;
+mod callers;
 mod folder;
 mod interrupts;
 mod learner;
@@ -108,7 +108,7 @@ async fn try_out(
     check_room(&roster.members, options)?;
     let voters = reach_voters(session, client, &roster.members, metrics_urls).await?;
     check_releases(session, client, &roster.members, &voters, metrics_urls).await?;
-    let admission = admission::flag(&roster.members, options, session.timeout()).await?;
+    let callers_flag = callers::flag(&roster.members, options, session.timeout()).await?;
     let login = Login::choose(client, session.access()).await?;
     let without_hashes = survey::too_large_to_hash(session, &voters);
     // While the port is taken, no other server can be the one that a learner with this URL was added for.
@@ -135,7 +135,7 @@ async fn try_out(
         learner::wait_until_known(&voters).await;
         drop(port);
         let server =
-            server.insert(Server::start(options, admission, &folder, &login, id, &members)?);
+            server.insert(Server::start(options, callers_flag, &folder, &login, id, &members)?);
         say(&format!("Started quorate as process {}.", server.process_id()));
         let voters = &voters;
         let login = &login;

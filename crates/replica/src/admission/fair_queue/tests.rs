@@ -59,7 +59,7 @@ fn a_modest_flow_comes_first_but_starves_no_other() {
 }
 
 #[test]
-fn an_item_that_does_not_fit_keeps_its_turn() {
+fn an_item_that_does_not_fit_keeps_its_place() {
     let mut queue = FairQueue::default();
     push(&mut queue, flow(1, 1), 0, 5, 1);
     push(&mut queue, flow(2, 1), 1, 6, 1);
@@ -77,7 +77,7 @@ fn a_flow_keeps_its_order_and_leaves_nothing_behind() {
         assert_eq!(queue.remove(tickets[gone]), None);
     }
     assert_eq!([0; 3].map(|_| pop(&mut queue).id), [1, 2, 4]);
-    assert!(queue.is_empty() && queue.turns.times.is_empty() && queue.turns.order.is_empty());
+    assert!(queue.is_empty() && queue.schedule.times.is_empty() && queue.schedule.order.is_empty());
 }
 
 #[test]

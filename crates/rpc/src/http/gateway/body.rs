@@ -69,7 +69,7 @@ impl HttpBody for Body {
             Self::Full(full) => Pin::new(full).poll_frame(cx),
             Self::Lines(lines) => lines.poll_line(cx).map(|line| Some(Ok(Frame::data(line?)))),
             Self::Parts(parts, has_produced) => {
-                // The other connections of the core have a turn between two parts.
+                // The other connections of the reactor have a turn between two parts.
                 if std::mem::take(has_produced) {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;

@@ -7,7 +7,7 @@ use api::{Code, Error, Status};
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::Turns;
+use super::Permits;
 use crate::task::claim::{Claim, TOO_MANY_INCOMPLETE};
 
 /// The body of a request, as it arrives.
@@ -18,13 +18,13 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// Counts the pieces as an incomplete request. A reader that does not keep all of them releases the others.
     fn claim(&self) -> &Claim;
 
-    /// The turns of the connection, if it can have many requests at a time.
-    fn turns(&self) -> Option<&Turns> {
+    /// The permits of the connection, if it can have many requests at a time.
+    fn permits(&self) -> Option<&Permits> {
         None
     }
 
-    /// Leaves a turn with the connection, which returns it when it has room for the response.
-    fn hand_over(&self, _turn: OwnedSemaphorePermit) {}
+    /// Leaves a permit with the connection, which returns it when it has room for the response.
+    fn hand_over(&self, _permit: OwnedSemaphorePermit) {}
 }
 
 /// Cuts a body into JSON values, and converts each to a message.

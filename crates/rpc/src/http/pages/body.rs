@@ -1,4 +1,4 @@
-//! The bodies of a request and of its response, over HTTP/1 or HTTP/2. Both count in the core's load.
+//! The bodies of a request and of its response, over HTTP/1 or HTTP/2. Both count in the reactor's load.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::io::Buffers;
-use crate::http::gateway::{Body, Source, Turns};
+use crate::http::gateway::{Body, Permits, Source};
 use crate::http::page_streams::Pieces;
 use crate::task::claim::Claim;
 
@@ -68,16 +68,16 @@ impl Source for RequestBody {
         &self.claim
     }
 
-    fn turns(&self) -> Option<&Turns> {
+    fn permits(&self) -> Option<&Permits> {
         match &self.input {
             Input::Http1(..) => None,
-            Input::Http2(pieces) => Some(&pieces.turns),
+            Input::Http2(pieces) => Some(&pieces.permits),
         }
     }
 
-    fn hand_over(&self, turn: OwnedSemaphorePermit) {
+    fn hand_over(&self, permit: OwnedSemaphorePermit) {
         if let Input::Http2(pieces) = &self.input {
-            pieces.hand_over(turn);
+            pieces.hand_over(permit);
         }
     }
 }

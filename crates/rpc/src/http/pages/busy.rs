@@ -35,7 +35,7 @@ pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote:
 
 async fn report(shared: &Shared) -> Result<Value, Error> {
     // One report at a time, so that many requests for it don't multiply the work of other threads.
-    let _turn = shared.busy_turn.lock().await;
+    let _guard = shared.busy_lock.lock().await;
     let activity = Arc::clone(&shared.activity);
     let hot_spots = tokio::task::spawn_blocking(move || hot_spots(&activity));
     let watchers = count_watchers(shared).await?;
@@ -106,7 +106,7 @@ async fn count_watchers(shared: &Shared) -> Result<PrefixCounts, Error> {
     Ok(counts)
 }
 
-/// Counts all keys with a lease, in steps that hold up neither apply nor this core's clients.
+/// Counts all keys with a lease, in steps that hold up neither apply nor this reactor's clients.
 async fn count_leases(shared: &Shared) -> PrefixCounts {
     const STEP_KEYS: usize = 1000;
     let mut counts = PrefixCounts::default();

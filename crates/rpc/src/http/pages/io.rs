@@ -13,7 +13,7 @@ use crate::transport::Transport;
 
 /// The most bytes that are read at once.
 const READ_BYTES: usize = 8 << 10;
-/// Buffers up to this size are part of what every connection costs, and do not count in the core's load.
+/// Buffers up to this size are part of what every connection costs, and do not count in the reactor's load.
 const FREE_BYTES: usize = 32 << 10;
 
 /// The memory in the buffers of an HTTP/1 connection or a WebSocket.
@@ -25,22 +25,22 @@ pub(super) struct Buffers {
     kept: Claim,
     /// The responses, as far as the socket has not accepted them.
     pub(super) output: Claim,
-    to_core: mpsc::UnboundedSender<TaskMessage>,
+    to_reactor: mpsc::UnboundedSender<TaskMessage>,
 }
 
 impl Buffers {
-    pub(super) fn new(to_core: &mpsc::UnboundedSender<TaskMessage>) -> Self {
+    pub(super) fn new(to_reactor: &mpsc::UnboundedSender<TaskMessage>) -> Self {
         Self {
-            input: Claim::new(Purpose::Request, FREE_BYTES, to_core),
-            kept: Claim::new(Purpose::Buffer, FREE_BYTES, to_core),
-            output: Claim::new(Purpose::Response, FREE_BYTES, to_core),
-            to_core: to_core.clone(),
+            input: Claim::new(Purpose::Request, FREE_BYTES, to_reactor),
+            kept: Claim::new(Purpose::Buffer, FREE_BYTES, to_reactor),
+            output: Claim::new(Purpose::Response, FREE_BYTES, to_reactor),
+            to_reactor: to_reactor.clone(),
         }
     }
 
     /// Makes the claim for the body of a request.
     pub(super) fn body_claim(&self) -> Claim {
-        Claim::new(Purpose::Request, FREE_BYTES, &self.to_core)
+        Claim::new(Purpose::Request, FREE_BYTES, &self.to_reactor)
     }
 
     /// Notes that the library has passed on what was read. `copies` is the number of buffers that may hold as much.
@@ -63,7 +63,7 @@ impl Buffers {
         self.kept.unless_ended(self.input.ended()).await;
     }
 
-    /// Runs `serving` until it ends, or until the core ends the connection because memory is short.
+    /// Runs `serving` until it ends, or until the reactor ends the connection because memory is short.
     pub(super) async fn unless_ended<T>(&self, serving: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;

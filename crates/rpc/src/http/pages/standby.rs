@@ -81,12 +81,12 @@ async fn read_question(shared: &Shared, body: RequestBody) -> Option<Question> {
 /// Checks a password against the users as this member last knew them.
 async fn check_login(shared: &Shared, standby: &Standby, login: Login) -> Verdict {
     let password = Zeroizing::new(login.password);
-    let turn = Arc::clone(&standby.password_turn).acquire_owned().await;
+    let permit = Arc::clone(&standby.password_permit).acquire_owned().await;
     let users = shared.state.auth.read().clone();
     let hash = |name: &str| users.password_hash(name).ok();
     let check = PasswordCheck::new(hash(&login.name), hash("root"), &shared.state.login);
     let comparing = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
+        let _permit = permit;
         check.accepts(&password)
     });
     if !comparing.await.unwrap_or(false) || !shared.state.login.takes_passwords() {

@@ -1,7 +1,7 @@
 //! The threads that hash passwords, which is expensive on purpose.
 //!
 //! A flood of logins cannot starve other requests, because these threads take at most half of the processors, or share
-//! the only one evenly. Their queue is limited, and clients take turns, so that a client that logs in 100,000 times at once
+//! the only one evenly. Their queue is limited, and clients are served round-robin, so that a client that logs in 100,000 times at once
 //! only delays itself. They have the usual priority: with a lower one, logins would time out on a busy machine.
 
 use std::collections::VecDeque;
@@ -27,16 +27,16 @@ const THREADS_MAX: usize = 32;
 /// Identifies the connection of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Client {
-    core: u8,
+    reactor: u8,
     connection: ConnectionKey,
     /// Tells the clients of the gateway apart, whose calls all have the same `connection`.
     flow: Flow,
 }
 
 impl Client {
-    /// The client of a call on the core with this number.
-    pub(crate) fn of(core: u8, call: &CallInfo) -> Self {
-        Self { core, connection: call.key.connection, flow: call.flow }
+    /// The client of a call on the reactor with this number.
+    pub(crate) fn of(reactor: u8, call: &CallInfo) -> Self {
+        Self { reactor, connection: call.key.connection, flow: call.flow }
     }
 }
 
@@ -54,8 +54,8 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     jobs: FxHashMap<Client, VecDeque<Job>>,
-    /// The order in which clients get their turns. Each client with a job is listed once.
-    turns: VecDeque<Client>,
+    /// The order in which clients are served. Each client with a job is listed once.
+    order: VecDeque<Client>,
     len: usize,
     is_closed: bool,
 }
@@ -68,7 +68,7 @@ impl Queue {
             return false;
         }
         if waiting == 0 {
-            self.turns.push_back(client);
+            self.order.push_back(client);
         }
         self.jobs.entry(client).or_default().push_back(job);
         self.len += 1;
@@ -76,13 +76,13 @@ impl Queue {
     }
 
     fn pop(&mut self) -> Option<Job> {
-        let client = self.turns.pop_front()?;
+        let client = self.order.pop_front()?;
         let jobs = self.jobs.get_mut(&client)?;
         let job = jobs.pop_front()?;
         if jobs.is_empty() {
             self.jobs.remove(&client);
         } else {
-            self.turns.push_back(client);
+            self.order.push_back(client);
         }
         self.len -= 1;
         Some(job)
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_take_turns_and_each_has_its_share() {
+    fn clients_are_served_round_robin_and_each_has_its_share() {
         let done = Arc::new(Mutex::new(Vec::new()));
         let job = |index: u32| -> Job {
             let done = Arc::clone(&done);
@@ -191,7 +191,7 @@ mod tests {
         while let Some(job) = queue.pop() {
             job();
         }
-        assert!(queue.jobs.is_empty() && queue.turns.is_empty() && queue.len == 0);
+        assert!(queue.jobs.is_empty() && queue.order.is_empty() && queue.len == 0);
         let taken = (0..100_000).filter(|index| queue.push(client(*index), job(0))).count();
         assert_eq!(taken, ALL_MAX);
     }

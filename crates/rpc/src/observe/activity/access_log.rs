@@ -27,7 +27,7 @@ const STALL_TIME: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct AccessLog {
     queue: Mutex<Queue>,
-    /// The length of the queue's text, which the cores read without the lock.
+    /// The length of the queue's text, which the reactors read without the lock.
     queued_bytes: AtomicUsize,
     budget: Mutex<Budget>,
 }

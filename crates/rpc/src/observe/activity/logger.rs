@@ -1,4 +1,4 @@
-//! Makes the lines of the access log for the calls of one core.
+//! Makes the lines of the access log for the calls of one reactor.
 //!
 //! A write that has run always gets a full line, which is made from what apply reports. Whether it has run is not taken
 //! from the status of its call: see [`OpenWrites`], and [`Logger::note_outcome`].
@@ -70,7 +70,7 @@ enum Occasion {
     LastChance,
 }
 
-/// The part of a core that writes to the access log.
+/// The part of a reactor that writes to the access log.
 #[derive(Debug)]
 pub(crate) struct Logger {
     log: Arc<AccessLog>,
@@ -239,7 +239,7 @@ impl Logger {
         self.writes = writes;
     }
 
-    /// Logs all writes whose outcome is still unknown, because the core ends.
+    /// Logs all writes whose outcome is still unknown, because the reactor ends.
     pub(crate) fn close(&mut self, now: Instant) {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {

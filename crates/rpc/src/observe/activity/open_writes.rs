@@ -1,4 +1,4 @@
-//! The writes that a core has handed to another part of the member, until their outcome comes.
+//! The writes that a reactor has handed to another part of the member, until their outcome comes.
 //!
 //! A write goes on when its call ends, whether the client has left, has sent garbage after its request, or has run out of
 //! time. The status of such a call says nothing about the write, so the request is kept here and logged with its outcome.
@@ -50,7 +50,7 @@ pub(super) struct OpenWrite {
     pub(super) abandoned: Option<Box<Abandoned>>,
 }
 
-/// The open writes of one core, by their calls.
+/// The open writes of one reactor, by their calls.
 #[derive(Debug, Default)]
 pub(super) struct OpenWrites {
     writes: FxHashMap<CallKey, OpenWrite>,

@@ -1,4 +1,4 @@
-//! Records the calls of one core.
+//! Records the calls of one reactor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,7 +118,7 @@ impl Recorder {
     pub(crate) fn new(activity: &Arc<Activity>, state: &Arc<State>, seed: u64) -> Self {
         Self {
             activity: Arc::clone(activity),
-            hot_spots: activity.add_core(),
+            hot_spots: activity.add_reactor(),
             samplers: [Sampler::new(Cost::Low, seed), Sampler::new(Cost::High, !seed)],
             slow_threshold: Duration::ZERO,
             quick: QuickCalls::new(activity.origin, Duration::ZERO),

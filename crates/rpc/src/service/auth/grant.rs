@@ -12,26 +12,26 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::call::CallInfo;
-use crate::core_state::{CoreState, ReadOp};
+use crate::reactor_state::{ReactorState, ReadOp};
 use crate::service::{Next, Result, ask, decode, decode_for_voter, spawn};
 use crate::task::internal_client::{InternalClient, Origin, is_step};
 
 /// Has a client's grant wait until this member knows the current permissions of the role.
-pub(crate) fn begin(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let _: pb::AuthRoleGrantPermissionRequest = decode_for_voter(core, request)?;
+pub(crate) fn begin(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let _: pb::AuthRoleGrantPermissionRequest = decode_for_voter(reactor, request)?;
     if is_step(call.key) {
-        return ask::propose(core, call, OpRef::AuthRoleGrantPermission(request));
+        return ask::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     }
-    Ok(ask::read_request(core, call, request, ReadOp::Again))
+    Ok(ask::read_request(reactor, call, request, ReadOp::Again))
 }
 
 /// Proposes the entries for a grant, once the state is fresh enough.
-pub(crate) fn propose(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let pb::AuthRoleGrantPermissionRequest { name, perm } = decode(request)?;
-    // The core's own reader may be from before the read index.
-    let plan = perm.as_ref().map(|perm| core.link.state.auth.read().plan_grant(&name, perm));
+    // The reactor's own reader may be from before the read index.
+    let plan = perm.as_ref().map(|perm| reactor.link.state.auth.read().plan_grant(&name, perm));
     let Some((perm, plan)) = perm.zip(plan).filter(|(_, plan)| *plan != GrantPlan::Alone) else {
-        return ask::propose(core, call, OpRef::AuthRoleGrantPermission(request));
+        return ask::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     };
     let revocation = pb::AuthRoleRevokePermissionRequest {
         role: name.clone(),
@@ -39,9 +39,9 @@ pub(crate) fn propose(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
         range_end: perm.range_end.clone(),
     };
     let request = Bytes::copy_from_slice(request);
-    let state = Arc::clone(&core.link.state);
+    let state = Arc::clone(&reactor.link.state);
     // The task goes on if the client leaves, so that the role does not stay without any permission for the range.
-    Ok(spawn::unary(core, call, |calls, _| async move {
+    Ok(spawn::unary(reactor, call, |calls, _| async move {
         if plan == GrantPlan::WithRevocation {
             // Steps that begin together are proposed in one batch, and as a rule take effect together.
             let (revoked, granted) =

@@ -1,10 +1,10 @@
-//! The tasks that wait for a thread of this member, as a client's call does, under a core number of their own.
+//! The tasks that wait for a thread of this member, as a client's call does, under a reactor number of their own.
 
 use std::collections::BTreeMap;
 
 use api::Error;
 use replica::LeaseAnswer;
-use rpc::{PEER_CORE, RequestIds, Token};
+use rpc::{PEER_REACTOR, RequestIds, Token};
 use tokio::sync::oneshot;
 
 use crate::shared::own_request_durations::OwnRequestDurations;
@@ -24,7 +24,7 @@ impl Waiting {
     pub(super) fn new(ids: RequestIds, own_requests: OwnRequestDurations) -> Self {
         Self {
             ids,
-            last_token: Token::start(PEER_CORE),
+            last_token: Token::start(PEER_REACTOR),
             reads: Waiters::default(),
             answers: Waiters::default(),
             leases: Waiters::default(),

@@ -121,7 +121,7 @@ fn a_short_entry_reads_no_page() {
 }
 
 #[test]
-fn long_entries_and_those_out_of_turn_are_not_short() {
+fn long_entries_and_those_out_of_order_are_not_short() {
     let mut applier = without_pages(false);
     let large = pb::PutRequest { value: vec![0; 1 << 20].into(), ..put("new") }.encode_to_vec();
     assert!(!apply_if_short(&mut applier, OpRef::Put(&large)));

@@ -144,11 +144,11 @@ fn log_event(event: &SpaceEvent, room: Room) {
             "member-ids" = ids.iter().map(|id| hex(*id)).collect::<Vec<_>>().join(","),
             "auto-free: other members keep NOSPACE raised; see \"If the alarm stays\" in docs/tasks/auto-free.md"
         ),
-        SpaceEvent::Survey(prefixes) => log_survey(prefixes, room),
+        SpaceEvent::Census(prefixes) => log_census(prefixes, room),
     }
 }
 
-fn log_survey(prefixes: &[PrefixSize], room: Room) {
+fn log_census(prefixes: &[PrefixSize], room: Room) {
     let current: u64 = prefixes.iter().map(|it| it.bytes).sum();
     // Pages can be half empty.
     let message = if current >= room.in_use * 2 / 5 {

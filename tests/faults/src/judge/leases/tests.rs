@@ -19,8 +19,8 @@ fn assert_breaches(lines: &[&str], expected: &[&str]) {
     let text = format!("{GRANT}{}", lines.join("\n"));
     let convert = |line: &str| line.split(' ').map(in_nanoseconds).collect::<Vec<_>>().join(" ");
     let text = text.lines().map(convert).collect::<Vec<_>>().join("\n");
-    let history = History::parse(&text).expect("a history");
-    assert_eq!(History::parse(&history.write()).as_ref(), Ok(&history));
+    let history = CallHistory::parse(&text).expect("a history");
+    assert_eq!(CallHistory::parse(&history.write()).as_ref(), Ok(&history));
     let breaches = crate::judge::judge(&history).breaches;
     assert_eq!(breaches.len(), expected.len(), "{breaches:?}");
     for (breach, text) in breaches.iter().zip(expected) {

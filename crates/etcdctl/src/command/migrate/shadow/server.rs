@@ -40,10 +40,10 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Starts the server as the learner `id` among `members`. `admission` is a further flag.
+    /// Starts the server as the learner `id` among `members`. `callers_flag` is a further flag.
     pub(super) fn start(
         options: &Options,
-        admission: Option<String>,
+        callers_flag: Option<String>,
         folder: &Folder,
         login: &Login,
         id: u64,
@@ -75,7 +75,7 @@ impl Server {
             format!("--max-learners={}", options.max_learners),
             "--log-level=warn".to_owned(),
         ]);
-        command.args(login.server_flags()).args(admission).args(&options.server_flags);
+        command.args(login.server_flags()).args(callers_flag).args(&options.server_flags);
         command.stdout(std::process::Stdio::null()).stderr(log_file);
         // Ctrl-C must reach only this command, which removes the learner before it ends the server.
         #[cfg(unix)]

@@ -1,0 +1,215 @@
+//! Decides when a member gets its *slot*, which is the right to defragment automatically.
+//!
+//! A compaction frees the same space on all members, so all want to defragment at once. Each member shows a [`SlotReport`], and
+//! one that wants a slot reads the reports of the others until none is in its way. No member holds anything for another, so a
+//! crash leaves nothing to clean up.
+//!
+//! - *One at a time.* A member first shows a claim, and then reads all reports again. It begins only if none has a claim or a
+//!   running slot. Of two members that claim together, at least one sees the other's claim.
+//! - *The leader last.* Waiting followers go in the order of their ids, and before the leader. The leader also waits for
+//!   followers that are still compacting, because they are about to want a slot.
+//! - *No member starves.* A member takes no second slot before those that it has left waiting have had theirs.
+
+mod report;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub use self::report::SlotReport;
+use self::report::Stage;
+use crate::auto_defrag::{DefragNeed, DefragState};
+
+/// A member that has not answered for this long counts as down.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A defragmentation holds up the other members for at most this long, because its disk may hang.
+const SLOT_MAX: Duration = Duration::from_secs(15 * 60);
+/// The time that the leader gives followers to find their free space, which shows only at a commit after the compaction.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+/// The leader waits for the compactions of followers for at most this long.
+const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// What a request for another member's report has brought.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SlotAnswer {
+    /// The member takes part.
+    Report(SlotReport),
+    /// The member takes no part: its process has ended, it runs another program, or automatic defragmentation is off there.
+    Absent,
+    /// The member has not answered. It may be in its slot.
+    Silent,
+}
+
+/// What a member does after it has read the reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlotStep {
+    /// Pause, and ask again if [`DefragSlots::is_waiting`]. Has the member that is in the way, if there is one.
+    Wait(Option<u64>),
+    /// Ask again at once. The questions must be sent after this result, so that the others can already see the claim.
+    Confirm,
+    /// Defragment, and then call [`DefragSlots::handle_finished`].
+    Begin,
+}
+
+/// One member's part in sharing the slots.
+#[derive(Debug)]
+pub struct DefragSlots {
+    own: SlotReport,
+    need: DefragNeed,
+    /// When the member began to want its slot.
+    wished_at: Duration,
+    /// When followers last had a reason not to want a slot yet.
+    unsettled_at: Duration,
+    /// When the running defragmentation began, whether it is a slot or a client's.
+    running_since: Option<Duration>,
+    silent_since: BTreeMap<u64, Duration>,
+}
+
+impl DefragSlots {
+    /// The part of the member `id`. Its wishes are numbered from `seed` on, which must differ at each start.
+    #[must_use]
+    pub fn new(id: u64, seed: u64) -> Self {
+        Self {
+            own: SlotReport::idle(id, seed),
+            need: DefragNeed::Off,
+            wished_at: Duration::ZERO,
+            unsettled_at: Duration::ZERO,
+            running_since: None,
+            silent_since: BTreeMap::new(),
+        }
+    }
+
+    /// Takes the current state of this member.
+    pub fn update(&mut self, now: Duration, state: DefragState, is_leader: bool) {
+        self.need = state.need;
+        self.own.is_leader = is_leader;
+        self.own.compact_revision = state.compact_revision;
+        if self.own.stage == Stage::Running {
+            return;
+        }
+        let is_running = state.need == DefragNeed::Running;
+        self.running_since = is_running.then(|| self.running_since.unwrap_or(now));
+        match state.need {
+            // A member keeps its place during the next compaction, or frequent compactions would starve it.
+            DefragNeed::Due | DefragNeed::Compacting if self.is_waiting() => {}
+            DefragNeed::Due => {
+                self.own.stage = Stage::Waiting;
+                self.own.wish = self.own.wish.wrapping_add(1);
+                self.wished_at = now;
+                self.unsettled_at = now;
+                self.silent_since.clear();
+            }
+            DefragNeed::Compacting => self.own.stage = Stage::Compacting,
+            DefragNeed::Off | DefragNeed::Nothing | DefragNeed::Running => {
+                self.own.stage = Stage::Idle;
+            }
+        }
+    }
+
+    /// What the other members are told; `None` if this member takes no part.
+    #[must_use]
+    pub fn report(&self, now: Duration) -> Option<SlotReport> {
+        if self.need == DefragNeed::Off && self.own.stage != Stage::Running {
+            return None;
+        }
+        let stage = match self.running_since {
+            Some(since) if now < since + SLOT_MAX => Stage::Running,
+            Some(_) => Stage::Idle,
+            None => self.own.stage,
+        };
+        Some(SlotReport { stage, ..self.own.clone() })
+    }
+
+    /// Whether the member wants a slot, and must ask the others for their reports.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.own.stage, Stage::Waiting | Stage::Claiming)
+    }
+
+    /// Takes the answers of all other members, by their ids. Only one round of questions may be open at a time.
+    pub fn handle_answers(
+        &mut self,
+        now: Duration,
+        answers: &BTreeMap<u64, SlotAnswer>,
+    ) -> SlotStep {
+        if !self.is_waiting() {
+            return SlotStep::Wait(None);
+        }
+        let reports: Vec<&SlotReport> = answers.values().filter_map(SlotAnswer::report).collect();
+        let silent = self.note_silence(now, answers);
+        self.own.passed.retain(|id, wish| {
+            let is_open = |other: &SlotReport| other.wish == *wish && other.stage.has_wish();
+            silent.contains(id) || answers.get(id).and_then(SlotAnswer::report).is_some_and(is_open)
+        });
+        let is_settling = self.waits_for_compactions(now, &reports);
+        let ahead = reports.iter().find(|other| self.comes_after(other)).map(|other| other.id);
+        let passed = self.own.passed.keys().next();
+        let in_the_way = ahead.or(passed.or(silent.first()).copied());
+        if in_the_way.is_some() || is_settling {
+            self.own.stage = Stage::Waiting;
+            return SlotStep::Wait(in_the_way);
+        }
+        if self.own.stage == Stage::Waiting {
+            self.own.stage = Stage::Claiming;
+            return SlotStep::Confirm;
+        }
+        let left_waiting = reports.iter().filter(|other| other.is_in_line());
+        self.own.passed = left_waiting.map(|other| (other.id, other.wish)).collect();
+        self.own.stage = Stage::Running;
+        self.running_since = Some(now);
+        SlotStep::Begin
+    }
+
+    /// Ends the slot, with or without success.
+    pub fn handle_finished(&mut self) {
+        self.own.stage = Stage::Idle;
+        self.running_since = None;
+    }
+
+    /// Returns the silent members that do not count as down yet.
+    fn note_silence(&mut self, now: Duration, answers: &BTreeMap<u64, SlotAnswer>) -> Vec<u64> {
+        let silent = answers.iter().filter(|(_, answer)| **answer == SlotAnswer::Silent);
+        let since = |id: &u64| self.silent_since.get(id).copied().unwrap_or(now);
+        self.silent_since = silent.map(|(id, _)| (*id, since(id))).collect();
+        let recent = self.silent_since.iter().filter(|(_, since)| now < **since + SILENCE_MAX);
+        recent.map(|(id, _)| *id).collect()
+    }
+
+    /// Whether this member leads, and followers may be about to want a slot.
+    fn waits_for_compactions(&mut self, now: Duration, reports: &[&SlotReport]) -> bool {
+        let is_compacting = |other: &&SlotReport| {
+            other.stage == Stage::Compacting || other.compact_revision < self.own.compact_revision
+        };
+        if now < self.wished_at + COMPACTION_WAIT_MAX && reports.iter().any(is_compacting) {
+            self.unsettled_at = now;
+        }
+        self.own.is_leader && !reports.is_empty() && now < self.unsettled_at + SETTLE_TIME
+    }
+
+    /// Whether this member must wait for the other.
+    fn comes_after(&self, other: &SlotReport) -> bool {
+        let own = &self.own;
+        match other.stage {
+            Stage::Idle | Stage::Compacting => false,
+            Stage::Claiming | Stage::Running => true,
+            Stage::Waiting if other.is_in_line() => {
+                (other.is_leader, other.id) < (own.is_leader, own.id)
+            }
+            // The other member lets those go first that it has passed. Followers do not wait for it, since that could form a cycle.
+            Stage::Waiting => {
+                own.is_leader && !other.is_leader && other.passed.get(&own.id) != Some(&own.wish)
+            }
+        }
+    }
+}
+
+impl SlotAnswer {
+    fn report(&self) -> Option<&SlotReport> {
+        match self {
+            Self::Report(report) => Some(report),
+            Self::Absent | Self::Silent => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

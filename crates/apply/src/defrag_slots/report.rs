@@ -1,0 +1,95 @@
+//! What a member tells the others about its automatic defragmentation, and the text in which it travels.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Where a member stands in sharing the slots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Idle,
+    /// The member may want a slot when its compaction has ended.
+    Compacting,
+    Waiting,
+    /// The member has found no other in its way, and checks that once more.
+    Claiming,
+    Running,
+}
+
+impl Stage {
+    const ALL: [Self; 5] =
+        [Self::Idle, Self::Compacting, Self::Waiting, Self::Claiming, Self::Running];
+
+    /// Whether the member wants a slot or has it.
+    pub(super) fn has_wish(self) -> bool {
+        matches!(self, Self::Waiting | Self::Claiming | Self::Running)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Idle => "idle",
+            Self::Compacting => "compacting",
+            Self::Waiting => "waiting",
+            Self::Claiming => "claiming",
+            Self::Running => "running",
+        }
+    }
+}
+
+/// The state of one member. Its text has a line `name=value` for each field; readers skip names that they do not know.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlotReport {
+    pub(super) id: u64,
+    pub(super) stage: Stage,
+    pub(super) is_leader: bool,
+    pub(super) compact_revision: i64,
+    /// The number of the member's latest wish for a slot.
+    pub(super) wish: u64,
+    /// The members that were waiting when this one began its last slot, with the numbers of their wishes.
+    pub(super) passed: BTreeMap<u64, u64>,
+}
+
+impl SlotReport {
+    pub(super) fn idle(id: u64, wish: u64) -> Self {
+        let passed = BTreeMap::new();
+        Self { id, stage: Stage::Idle, is_leader: false, compact_revision: 0, wish, passed }
+    }
+
+    /// Whether the member waits, and all members that it has passed have had their slots.
+    pub(super) fn is_in_line(&self) -> bool {
+        self.stage == Stage::Waiting && self.passed.is_empty()
+    }
+
+    /// Reads the report of the member `id`; `None` if the text is something else, like the report of another member.
+    #[must_use]
+    pub fn parse(text: &str, id: u64) -> Option<Self> {
+        let fields: BTreeMap<&str, &str> =
+            text.lines().filter_map(|line| line.split_once('=')).collect();
+        let field = |name: &str| fields.get(name).copied();
+        let passed = field("passed")?.split_whitespace().map(|pair| {
+            let (id, wish) = pair.split_once(':')?;
+            Some((u64::from_str_radix(id, 16).ok()?, wish.parse().ok()?))
+        });
+        let report = Self {
+            id: u64::from_str_radix(field("member")?, 16).ok()?,
+            stage: Stage::ALL.into_iter().find(|stage| Some(stage.name()) == field("stage"))?,
+            is_leader: field("leader")?.parse().ok()?,
+            compact_revision: field("compact-revision")?.parse().ok()?,
+            wish: field("wish")?.parse().ok()?,
+            passed: passed.collect::<Option<_>>()?,
+        };
+        (report.id == id).then_some(report)
+    }
+}
+
+impl fmt::Display for SlotReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let passed: Vec<String> =
+            self.passed.iter().map(|(id, wish)| format!("{id:x}:{wish}")).collect();
+        writeln!(f, "member={:x}", self.id)?;
+        writeln!(f, "stage={}", self.stage.name())?;
+        writeln!(f, "leader={}", self.is_leader)?;
+        writeln!(f, "compact-revision={}", self.compact_revision)?;
+        writeln!(f, "wish={}", self.wish)?;
+        writeln!(f, "passed={}", passed.join(" "))
+    }
+}

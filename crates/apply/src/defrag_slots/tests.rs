@@ -1,0 +1,301 @@
+//! Tests the slots in clusters whose questions, answers and slots interleave as a seed decides.
+
+use fastrand::Rng;
+
+use super::*;
+
+const SEEDS: u64 = 80;
+const STEPS: usize = 2_000;
+/// The time of one step.
+const STEP: Duration = Duration::from_millis(50);
+
+/// A member, and what the server does around its [`DefragSlots`].
+struct Member {
+    slots: DefragSlots,
+    need: DefragNeed,
+    /// The answers of the open round of questions.
+    answers: BTreeMap<u64, SlotAnswer>,
+    /// What the others get instead of a report. Such a member does nothing.
+    fault: Option<SlotAnswer>,
+    is_running: bool,
+    /// The steps at which the open round, the current wish and each slot began.
+    asked_at: usize,
+    wished_at: usize,
+    begun_at: Vec<usize>,
+}
+
+impl Member {
+    fn new(id: usize, seed: u64) -> Self {
+        Self {
+            slots: DefragSlots::new(id as u64, seed),
+            need: DefragNeed::Nothing,
+            answers: BTreeMap::new(),
+            fault: None,
+            is_running: false,
+            asked_at: 0,
+            wished_at: 0,
+            begun_at: Vec::new(),
+        }
+    }
+}
+
+struct World {
+    seed: u64,
+    rng: Rng,
+    members: Vec<Member>,
+    leader: usize,
+    step: usize,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        let members: Vec<_> = (0..rng.usize(2..=5)).map(|id| Member::new(id, 0)).collect();
+        Self { seed, leader: rng.usize(..members.len()), rng, members, step: 0 }
+    }
+
+    fn now(&self) -> Duration {
+        STEP * self.step as u32
+    }
+
+    fn any(&mut self) -> usize {
+        self.rng.usize(..self.members.len())
+    }
+
+    fn set_need(&mut self, id: usize, need: DefragNeed) {
+        let now = self.now();
+        let member = &mut self.members[id];
+        let was_waiting = member.slots.is_waiting();
+        member.need = need;
+        member.slots.update(now, state(need, 0), id == self.leader);
+        if !was_waiting {
+            member.wished_at = self.step;
+        }
+    }
+
+    /// Lets a member do one thing: end its slot, read one report, or decide. Returns whether its slot has begun.
+    fn advance(&mut self, id: usize) -> bool {
+        self.step += 1;
+        if self.members[id].fault.is_some() {
+            return false;
+        }
+        self.set_need(id, self.members[id].need);
+        if self.members[id].is_running {
+            if self.rng.u8(..4) == 0 {
+                self.members[id].is_running = false;
+                self.members[id].slots.handle_finished();
+                self.set_need(id, DefragNeed::Nothing);
+            }
+            return false;
+        }
+        let member = &self.members[id];
+        if member.answers.is_empty() && !member.slots.is_waiting() {
+            return false;
+        }
+        let is_open =
+            |other: &usize| *other != id && !member.answers.contains_key(&(*other as u64));
+        let open: Vec<usize> = (0..self.members.len()).filter(is_open).collect();
+        match self.rng.choice(open) {
+            Some(other) => self.read(id, other),
+            None => return self.decide(id),
+        }
+        false
+    }
+
+    fn read(&mut self, id: usize, other: usize) {
+        let asked = &self.members[other];
+        let through_text = |report: SlotReport| {
+            let parsed = SlotReport::parse(&report.to_string(), other as u64);
+            assert_eq!(parsed.as_ref(), Some(&report));
+            SlotAnswer::Report(report)
+        };
+        let report = || asked.slots.report(self.now()).map_or(SlotAnswer::Absent, through_text);
+        let answer = asked.fault.clone().unwrap_or_else(report);
+        let member = &mut self.members[id];
+        if member.answers.is_empty() {
+            member.asked_at = self.step;
+        }
+        member.answers.insert(other as u64, answer);
+    }
+
+    fn decide(&mut self, id: usize) -> bool {
+        let now = self.now();
+        let member = &mut self.members[id];
+        let answers = std::mem::take(&mut member.answers);
+        member.is_running = member.slots.handle_answers(now, &answers) == SlotStep::Begin;
+        member.begun_at.extend(member.is_running.then_some(self.step));
+        let running = self.members.iter().filter(|it| it.is_running && it.fault.is_none());
+        assert!(running.count() <= 1, "two at once with the seed {}", self.seed);
+        self.members[id].is_running
+    }
+
+    /// Changes a need or the leader, or restarts a member.
+    fn disturb(&mut self) {
+        use DefragNeed::{Compacting, Due, Nothing, Off};
+        let id = self.any();
+        match self.rng.u8(..100) {
+            0 => self.members[id] = Member::new(id, self.rng.u64(..)),
+            1..=3 => self.leader = id,
+            4..=5 => self.set_need(id, [Off, Nothing, Compacting][self.step % 3]),
+            6..=30 => self.set_need(id, Due),
+            _ => {}
+        }
+    }
+
+    /// Runs until each member without a fault has had one more slot. All want the next slot as soon as one has ended.
+    fn run_greedily(&mut self) {
+        let start = self.step;
+        let slots = |member: &Member| member.begun_at.iter().filter(|at| **at > start).count();
+        while self.members.iter().any(|member| member.fault.is_none() && slots(member) == 0) {
+            let id = self.any();
+            if self.members[id].fault.is_none() {
+                self.set_need(id, DefragNeed::Due);
+            }
+            self.advance(id);
+            assert!(self.step < start + 10 * STEPS, "a member starves with the seed {}", self.seed);
+        }
+    }
+}
+
+fn state(need: DefragNeed, compact_revision: i64) -> DefragState {
+    DefragState { need, compact_revision }
+}
+
+fn member(id: u64, need: DefragNeed, compact_revision: i64, is_leader: bool) -> DefragSlots {
+    let mut slots = DefragSlots::new(id, 0);
+    slots.update(Duration::ZERO, state(need, compact_revision), is_leader);
+    slots
+}
+
+/// The second at which `slots` begins, if it asks member 1 once a second.
+fn begins_at(mut slots: DefragSlots, answer: impl Fn(Duration) -> SlotAnswer) -> Duration {
+    let begins = |now: &Duration| {
+        let answers = BTreeMap::from([(1, answer(*now))]);
+        slots.handle_answers(*now, &answers) == SlotStep::Confirm
+            && slots.handle_answers(*now, &answers) == SlotStep::Begin
+    };
+    (0..3600).map(Duration::from_secs).find(begins).expect("a slot within an hour")
+}
+
+fn answer_of(slots: &DefragSlots, now: Duration) -> SlotAnswer {
+    slots.report(now).map_or(SlotAnswer::Absent, SlotAnswer::Report)
+}
+
+#[test]
+fn two_members_never_run_at_once_and_none_starves_afterwards() {
+    for seed in 0..SEEDS {
+        let mut world = World::new(seed);
+        while world.step < STEPS {
+            // Bursts let one member get far while the others stand between two answers.
+            let id = world.any();
+            for _ in 0..world.rng.usize(1..12) {
+                world.disturb();
+                world.advance(id);
+            }
+        }
+        world.run_greedily();
+    }
+}
+
+#[test]
+fn the_leader_passes_only_followers_that_have_had_a_slot_while_it_waited() {
+    for seed in 0..SEEDS {
+        let mut world = World::new(seed);
+        while world.step < STEPS {
+            let id = world.any();
+            let wanting = world.any();
+            if world.rng.u64(..=seed % 40) == 0 {
+                world.set_need(wanting, DefragNeed::Due);
+            }
+            if !world.advance(id) || id != world.leader {
+                continue;
+            }
+            let leader = &world.members[id];
+            for follower in world.members.iter().filter(|it| it.slots.is_waiting()) {
+                let is_late = follower.wished_at >= leader.asked_at;
+                let had_slot = follower.begun_at.last().is_some_and(|at| *at > leader.wished_at);
+                assert!(is_late || had_slot, "the leader is not last with the seed {seed}");
+            }
+        }
+        assert!(world.members.iter().any(|member| !member.begun_at.is_empty()));
+    }
+}
+
+#[test]
+fn members_that_want_one_slot_after_another_get_equal_shares() {
+    for seed in 0..SEEDS {
+        let mut world = World::new(seed);
+        (0..5).for_each(|_| world.run_greedily());
+        let counts = world.members.iter().map(|member| member.begun_at.len());
+        let least = counts.clone().min().expect("some");
+        let most = counts.max().expect("some");
+        assert!(most <= 2 * least + 1, "{least} and {most} slots with the seed {seed}");
+    }
+}
+
+#[test]
+fn members_that_crash_or_hang_at_any_stage_do_not_block_the_others() {
+    for seed in 0..SEEDS {
+        let mut world = World::new(seed);
+        for _ in 0..world.rng.usize(..300) {
+            let id = world.any();
+            world.set_need(id, DefragNeed::Due);
+            world.advance(id);
+        }
+        for fault in [SlotAnswer::Absent, SlotAnswer::Silent] {
+            let id = world.any();
+            world.members[id].fault = Some(fault);
+            world.run_greedily();
+        }
+    }
+}
+
+#[test]
+fn each_wait_for_another_member_has_a_limit() {
+    let follower = || member(2, DefragNeed::Due, 7, false);
+    assert_eq!(begins_at(follower(), |_| SlotAnswer::Absent), Duration::ZERO);
+    assert_eq!(begins_at(follower(), |_| SlotAnswer::Silent), SILENCE_MAX);
+
+    let for_client = member(1, DefragNeed::Running, 7, false);
+    assert_eq!(begins_at(follower(), |now| answer_of(&for_client, now)), SLOT_MAX);
+    let mut stuck = member(1, DefragNeed::Due, 7, false);
+    for step in [SlotStep::Confirm, SlotStep::Begin] {
+        assert_eq!(stuck.handle_answers(Duration::ZERO, &BTreeMap::new()), step);
+    }
+    assert_eq!(begins_at(follower(), |now| answer_of(&stuck, now)), SLOT_MAX);
+    let flaky = |now: Duration| match now.as_secs() % SILENCE_MAX.as_secs() {
+        0 => answer_of(&stuck, now),
+        _ => SlotAnswer::Silent,
+    };
+    assert_eq!(begins_at(follower(), flaky), SLOT_MAX, "each answer ends the silence");
+}
+
+#[test]
+fn the_leader_waits_for_followers_that_are_about_to_want_a_slot() {
+    let leader = || member(2, DefragNeed::Due, 7, true);
+    let idle = member(1, DefragNeed::Nothing, 7, false);
+    assert_eq!(begins_at(leader(), |_| SlotAnswer::Absent), Duration::ZERO);
+    assert_eq!(begins_at(leader(), |now| answer_of(&idle, now)), SETTLE_TIME);
+    for (need, compact_revision) in [(DefragNeed::Compacting, 7), (DefragNeed::Nothing, 6)] {
+        let late = member(1, need, compact_revision, false);
+        let until = |end: u64| {
+            let other = |now: Duration| if now.as_secs() <= end { &late } else { &idle };
+            begins_at(leader(), |now| answer_of(other(now), now))
+        };
+        assert_eq!(until(20), Duration::from_secs(20) + SETTLE_TIME);
+        assert!((COMPACTION_WAIT_MAX..=COMPACTION_WAIT_MAX + SETTLE_TIME).contains(&until(3600)));
+    }
+}
+
+#[test]
+fn only_the_complete_report_of_the_asked_member_counts() {
+    assert_eq!(member(1, DefragNeed::Off, 7, false).report(Duration::ZERO), None);
+    let report = member(1, DefragNeed::Due, 7, false).report(Duration::ZERO).expect("it is on");
+    let text = report.to_string();
+    assert_eq!(SlotReport::parse(&format!("later=field\n{text}"), 1), Some(report));
+    assert_eq!(SlotReport::parse(&text, 2), None);
+    for line in text.lines() {
+        assert_eq!(SlotReport::parse(&text.replace(line, ""), 1), None, "{line}");
+        assert_eq!(SlotReport::parse(&text.replace(line, &format!("{line}?")), 1), None, "{line}");
+    }
+}

@@ -1,0 +1,97 @@
+//! Finds where a base contradicts the segments. One of them then came from a damaged member.
+//!
+//! The *digest file* is a scratch file with a digest of each change in the segments. So the segments are read once for all bases, and
+//! memory does not grow with them.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::path::Path;
+
+use bolt::ReadTx;
+use mvcc::Rev;
+
+use crate::format::fingerprint;
+use crate::{Change, Result, Revision, base, hash, resident};
+
+pub(super) struct DigestFile {
+    /// A revision, a sub-revision and a digest for each change, in order.
+    file: BufWriter<File>,
+    last: i64,
+}
+
+impl DigestFile {
+    pub(super) fn new(work_dir: &Path) -> Result<Self> {
+        Ok(Self { file: BufWriter::new(base::scratch_file(work_dir)?), last: 0 })
+    }
+
+    /// Adds the revisions that are later than all before.
+    pub(super) fn append(&mut self, revisions: &[Revision]) -> Result {
+        for revision in revisions.iter().filter(|it| it.number > self.last) {
+            for (change, sub) in revision.changes.iter().zip(0..) {
+                let record = [revision.number, sub, digest(change)];
+                self.file.write_all(record.map(i64::to_le_bytes).as_flattened())?;
+            }
+        }
+        self.last = revisions.last().map_or(0, |it| it.number).max(self.last);
+        Ok(())
+    }
+
+    /// Decodes all rows of the database of a base at `revision`. Returns the first revision in which a change differs from
+    /// the digest file's, or is on one side only although no compaction explains that.
+    pub(super) fn contradiction(
+        &mut self,
+        database: &ReadTx,
+        revision: i64,
+    ) -> Result<Option<i64>> {
+        self.file.flush()?;
+        let mut records = BufReader::new(self.file.get_ref());
+        records.rewind()?;
+        let compact = hash::compact_revision(database)?;
+        let mut next = read(&mut records)?;
+        // The revision of the last record before `next`.
+        let mut passed = None;
+        let mut first = None;
+        resident::scan(database, |row| {
+            let Some(change) = row.change(database)? else { return Ok(()) };
+            // These changes are only in the segments.
+            while let Some((rev, _)) = next.filter(|(rev, _)| *rev < row.rev) {
+                if rev.main > compact {
+                    first.get_or_insert(rev.main);
+                }
+                passed = Some(rev.main);
+                next = read(&mut records)?;
+            }
+            let differs = match next.filter(|(rev, _)| *rev == row.rev) {
+                Some((rev, expected)) => {
+                    passed = Some(rev.main);
+                    next = read(&mut records)?;
+                    expected != digest(&change)
+                }
+                // The change is only in the base. That counts if the segments have its revision.
+                None => passed == Some(row.rev.main) && row.rev.main > compact,
+            };
+            if differs {
+                first.get_or_insert(row.rev.main);
+            }
+            Ok(())
+        })?;
+        let lacking =
+            next.map(|(rev, _)| rev.main).filter(|main| compact < *main && *main <= revision);
+        Ok(first.or(lacking))
+    }
+}
+
+fn read(records: &mut BufReader<&File>) -> Result<Option<(Rev, i64)>> {
+    if records.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let mut record = [[0; 8]; 3];
+    records.read_exact(record.as_flattened_mut())?;
+    let [main, sub, digest] = record.map(i64::from_le_bytes);
+    Ok(Some((Rev { main, sub }, digest)))
+}
+
+fn digest(change: &Change) -> i64 {
+    let fingerprint = fingerprint(std::slice::from_ref(change));
+    i64::from_le_bytes(*fingerprint.first_chunk().expect("a SHA-256"))
+}

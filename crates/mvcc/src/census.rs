@@ -1,0 +1,105 @@
+//! Finds the prefixes that fill the database, in one pass and with little memory.
+
+use std::cmp::Reverse;
+
+use api::key_value::KeyValueRef;
+
+use crate::live_keys::LiveKeys;
+use crate::{Error, Store};
+
+/// Folders with longer names count as part of their parents.
+const PREFIX_BYTES_MAX: usize = 256;
+/// About what a row takes in the file besides its key and value.
+const ROW_OVERHEAD: u64 = 48;
+
+/// The current keys below a prefix, without those that a longer prefix in the same list has.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PrefixSize {
+    /// Ends with a slash, or is empty.
+    pub prefix: Vec<u8>,
+    /// The number of keys.
+    pub keys: u64,
+    /// About what they take in the file.
+    pub bytes: u64,
+    /// The part of it in keys that were created after the revision given to [`Census::new`].
+    pub new_bytes: u64,
+}
+
+/// A pass over all current keys.
+#[derive(Debug)]
+pub struct Census {
+    keys: LiveKeys,
+    folders: Folders,
+}
+
+#[derive(Debug)]
+struct Folders {
+    since: i64,
+    bytes_min: u64,
+    /// The folders of the last key, from the empty prefix down.
+    open: Vec<PrefixSize>,
+    large: Vec<PrefixSize>,
+}
+
+impl Census {
+    /// Looks for folders with at least `bytes_min`. Keys that were created after the revision `since` count as new.
+    #[must_use]
+    pub fn new(since: i64, bytes_min: u64) -> Self {
+        let open = vec![PrefixSize::default()];
+        let folders = Folders { since, bytes_min, open, large: Vec::new() };
+        Self { keys: LiveKeys::below(b""), folders }
+    }
+
+    /// Reads some more keys. The last step returns prefixes that cover all keys, with the most new bytes first.
+    ///
+    /// # Errors
+    /// If the backend fails or is damaged.
+    pub fn step(&mut self, store: &Store) -> Result<Option<Vec<PrefixSize>>, Error> {
+        self.keys.step(&store.reader, |_, row| self.folders.add(row))?;
+        Ok(self.keys.is_done().then(|| self.folders.finish()))
+    }
+}
+
+impl Folders {
+    fn innermost(&mut self) -> &mut PrefixSize {
+        self.open.last_mut().expect("the empty prefix stays open")
+    }
+
+    fn add(&mut self, row: &KeyValueRef<'_>) {
+        self.close_before(row.key);
+        let unopened = self.innermost().prefix.len()..row.key.len().min(PREFIX_BYTES_MAX);
+        for slash in unopened.filter(|at| row.key[*at] == b'/') {
+            let prefix = row.key[..=slash].to_vec();
+            self.open.push(PrefixSize { prefix, ..PrefixSize::default() });
+        }
+        let bytes = (row.key.len() + row.value.len()) as u64 + ROW_OVERHEAD;
+        let is_new = row.create_revision > self.since;
+        let folder = self.innermost();
+        folder.keys += 1;
+        folder.bytes += bytes;
+        folder.new_bytes += if is_new { bytes } else { 0 };
+    }
+
+    /// Closes the folders that do not contain `key`. A small one becomes part of its parent.
+    fn close_before(&mut self, key: &[u8]) {
+        while let Some(folder) = self.open.pop_if(|folder| !key.starts_with(&folder.prefix)) {
+            if folder.bytes >= self.bytes_min {
+                self.large.push(folder);
+                continue;
+            }
+            let parent = self.innermost();
+            parent.keys += folder.keys;
+            parent.bytes += folder.bytes;
+            parent.new_bytes += folder.new_bytes;
+        }
+    }
+
+    fn finish(&mut self) -> Vec<PrefixSize> {
+        self.close_before(b"");
+        let mut found = std::mem::take(&mut self.large);
+        found.push(std::mem::take(self.innermost()));
+        found.retain(|folder| folder.keys > 0);
+        found.sort_by_key(|folder| Reverse((folder.new_bytes, folder.bytes)));
+        found
+    }
+}

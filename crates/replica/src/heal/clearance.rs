@@ -1,0 +1,653 @@
+//! Decides under which id a member may start, and repairs or replaces the member if it has lost data.
+
+mod first_start;
+mod join;
+mod proof;
+mod repair;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster::{Cluster, Member, PeerRelease, Version};
+use known_bugs::known_bug;
+use platform::Disk;
+use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
+
+use self::first_start::may_have_run;
+pub use self::join::Join;
+use self::repair::Repair;
+use super::audit::is_majority;
+use super::holdings::Holdings;
+use super::journal::{Journal, Notes, Stage};
+use super::vacancy::Vacancy;
+use super::{Files, History, Obstacle, Refusal, Replacement, Witness, successor};
+
+/// The pause before a repeated replacement begins at one second, and doubles this many times: to 17 minutes.
+const DOUBLINGS_MAX: u32 = 10;
+
+/// The member that wants to start, as its flags describe it.
+#[derive(Clone, Debug)]
+pub struct Applicant {
+    /// Its name.
+    pub name: String,
+    /// Its advertised peer URLs.
+    pub peer_urls: Vec<String>,
+    /// Whether it would found a cluster: `--initial-cluster-state=new`.
+    pub is_founder: bool,
+    /// The other members of the initial cluster. Only their URLs are used.
+    pub others: Vec<Member>,
+    /// Its `--max-learners`.
+    pub max_learners: usize,
+    /// How long a damaged member waits for its replacement before it starts on its own data. It must outlast an election.
+    pub patience: Duration,
+}
+
+/// What another member says when it is asked for the members.
+#[derive(Clone, Debug)]
+pub enum Answer {
+    /// It has no data, and waits to found the cluster.
+    Empty,
+    /// The members, none of which has served yet. The sender has data all the same, so it was restored from a backup.
+    Restored(Cluster),
+    /// The members, which may be outdated.
+    Stale(Cluster),
+    /// The members after a linearizable read.
+    Current(Cluster),
+}
+
+/// The answers to one round of questions.
+#[derive(Clone, Debug, Default)]
+pub struct Round {
+    /// The time since the clearance began.
+    pub elapsed: Duration,
+    /// The answers by URL.
+    pub answers: BTreeMap<String, Answer>,
+    /// By URL, what members say about [`Clearance::revision_to_compare`], if there is one.
+    pub witnesses: BTreeMap<String, Witness>,
+    /// The URLs at which quorate runs, if [`Clearance::needs_releases`].
+    pub quorate_urls: BTreeSet<String>,
+    /// The highest cluster version that a member has reported, if [`Clearance::needs_releases`].
+    pub cluster_version: Option<Version>,
+}
+
+/// How the member starts.
+#[derive(Clone, Debug)]
+pub enum Start {
+    /// On its data, as without self-healing.
+    Ordinary,
+    /// On its data, as the only member of a new cluster.
+    Forced,
+    /// On its data, without checking the pages, because it cannot be replaced for this reason.
+    Damaged(String),
+    /// For the first time, as a founder.
+    Founder,
+    /// For the first time, and only under this id.
+    First(u64),
+    /// As the local member of this cluster, with data from the others. The flags about the initial cluster do not count.
+    Successor(Cluster),
+}
+
+/// What the owner of a [`Clearance`] does next.
+#[derive(Debug)]
+pub enum Step {
+    /// Start the member.
+    Start(Start),
+    /// Send a proposal to another member, and ask again. The proposal may be lost or repeated.
+    Propose {
+        /// The peer URL of the receiver.
+        url: String,
+        /// The id of the cluster.
+        cluster_id: u64,
+        /// What the proposal does, for the log.
+        purpose: String,
+        /// The proposal.
+        message: Box<Message>,
+    },
+    /// Fetch the database of the member at this URL into [`Files::receive_copy`], and call [`Clearance::take_copy`].
+    Copy(String),
+    /// Ask again later.
+    Wait(Obstacle),
+    /// Give up.
+    Refuse(Refusal),
+}
+
+/// The clearance of a member without usable data. Its owner asks all of [`Clearance::urls`] for the members, passes the
+/// answers to [`Clearance::step`], and repeats this until the member may start.
+#[derive(Debug)]
+pub struct Clearance<D> {
+    files: Files<D>,
+    journal: Journal,
+    applicant: Applicant,
+    /// Set if the member may add itself to a cluster that does not know it.
+    join: Option<Join>,
+    /// The data of the member's own that a replacement would give up.
+    holdings: Option<Holdings>,
+    /// A copy from the leader that was never verified. It needs no proof, but the others may have lost their data since.
+    unverified_copy: Option<Holdings>,
+    repair: Repair,
+    /// Whether a quorum of the others has shown that it has all of the holdings.
+    is_proven: bool,
+    /// Whether the member starts on its damaged data if it cannot be replaced.
+    may_resume: bool,
+    /// Whether the cluster has not listed the member, so that the others must be heard about vacancies.
+    is_unlisted: bool,
+    /// Since when other members have run without a quorum.
+    needed_since: Option<Duration>,
+    /// The peer URLs in the last answers.
+    learned_urls: BTreeSet<String>,
+    /// For each member that has dialed this process, the id that it wanted to reach.
+    dialed_ids: BTreeMap<u64, u64>,
+}
+
+impl<D: Disk> Clearance<D> {
+    /// How a member with usable data starts; `None` if it needs a clearance. `wants_force` is `--force-new-cluster`.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn resume(files: &Files<D>, wants_force: bool) -> io::Result<Option<Start>> {
+        if !files.has_log()? {
+            return Ok(None);
+        }
+        let mut journal = files.load()?;
+        let is_sound = matches!(journal.stage, Stage::New | Stage::Sound);
+        // If the flag was there before the member stopped itself, it says nothing about the data that is damaged now.
+        let is_left_over = journal.notes.was_forced && !is_sound && !known_bug!("heal-force");
+        if wants_force && !is_left_over && !journal.notes.is_provisional {
+            journal.stage = Stage::Sound;
+            journal.notes.history = History::default();
+            journal.notes.was_forced = true;
+            files.save(&journal)?;
+            return Ok(Some(Start::Forced));
+        }
+        if is_sound && journal.notes.was_forced {
+            journal.notes.was_forced = false;
+            files.save(&journal)?;
+        }
+        Ok(match journal.stage {
+            Stage::Verifying { id } => Some(start_as(id, &journal)),
+            _ => is_sound.then_some(Start::Ordinary),
+        })
+    }
+
+    /// Begins or continues the clearance of a member that cannot [resume](Clearance::resume). It reads all of its data.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn new(files: Files<D>, applicant: Applicant) -> io::Result<Self> {
+        let mut journal = files.load()?;
+        let may_resume =
+            journal.stage == Stage::Damaged && !journal.notes.is_provisional && files.has_log()?;
+        if journal.stage == Stage::Resuming {
+            // The operator may repair the files before the next start.
+            journal.stage = Stage::Damaged;
+            files.save(&journal)?;
+        }
+        let mut holdings = Holdings::read(&files, &journal.notes.history)?;
+        let unverified_copy = if journal.notes.is_provisional { holdings.take() } else { None };
+        let file = bolt::open_to_mend(&files.disk, &files.database_path()).ok();
+        let has_log = holdings.as_ref().is_some_and(|it| it.log.is_some());
+        let may_mend = journal.stage == Stage::Damaged && has_log;
+        Ok(Self {
+            repair: Repair::new(file, may_mend),
+            files,
+            journal,
+            applicant,
+            join: None,
+            is_proven: holdings.is_none(),
+            holdings,
+            unverified_copy,
+            may_resume,
+            is_unlisted: false,
+            needed_since: None,
+            learned_urls: BTreeSet::new(),
+            dialed_ids: BTreeMap::new(),
+        })
+    }
+
+    /// Whether this member gives [`Answer::Empty`] to others that ask.
+    pub fn is_empty_founder(&self) -> bool {
+        self.is_new() && self.applicant.is_founder
+    }
+
+    fn is_new(&self) -> bool {
+        self.journal.stage == Stage::New && self.holdings.is_none()
+    }
+
+    /// Notes that the member `from` has dialed this process to reach the member `to`. `peer_urls` are the caller's.
+    pub fn on_call(&mut self, from: u64, to: u64, peer_urls: Vec<String>) {
+        /// More than any cluster has members. Any process can call.
+        const CALLERS_MAX: usize = 256;
+        if self.dialed_ids.len() == CALLERS_MAX {
+            self.dialed_ids.clear();
+        }
+        self.dialed_ids.insert(from, to);
+        // The cluster has grown since this member founded it alone.
+        if !self.knows_others() {
+            self.applicant.others.push(Member { peer_urls, ..Member::default() });
+        }
+    }
+
+    /// Whether the flags, the journal or a caller have named another member.
+    pub fn knows_others(&self) -> bool {
+        self.urls().iter().any(|url| !self.applicant.peer_urls.contains(url))
+    }
+
+    /// The peer URLs to ask. The member's own are among them, since another process may run under its name.
+    pub fn urls(&self) -> BTreeSet<String> {
+        let known = self.applicant.others.iter().chain(&self.journal.members);
+        let others = known.flat_map(|member| &member.peer_urls).chain(&self.learned_urls);
+        let own = &self.applicant.peer_urls;
+        let mut urls: BTreeSet<_> = others.filter(|url| !own.contains(url)).cloned().collect();
+        if !urls.is_empty() {
+            urls.extend(own.iter().cloned());
+        }
+        urls
+    }
+
+    /// The revision for which each member that answers must also be heard as a [`Witness`].
+    pub fn revision_to_compare(&self) -> Option<i64> {
+        let holdings = self.holdings.as_ref().filter(|_| !self.is_proven);
+        let revision = holdings.or(self.unverified_copy.as_ref()).map(|holdings| holdings.revision);
+        let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
+        // Without data to compare, the witnesses are still asked for their vacancies and histories. Any revision does for that.
+        let needs_testimonies = self.is_unlisted || is_replacing;
+        revision.or(needs_testimonies.then_some(1))
+    }
+
+    /// Whether a round needs [`Round::quorate_urls`] and [`Round::cluster_version`], because this member may be a second learner.
+    pub fn needs_releases(&self, round: &Round) -> bool {
+        let lists = round.answers.values().filter_map(|answer| self.list_in(answer));
+        self.applicant.max_learners > 1
+            && lists.flat_map(Cluster::members).any(|it| it.is_learner && !self.is_local(it))
+    }
+
+    /// Takes the answers of one round, and returns the next step.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn step(&mut self, round: &Round) -> io::Result<Step> {
+        if self.stays_removed() {
+            return Ok(Step::Refuse(Refusal::Removed));
+        }
+        if self.repair.is_mended() {
+            return self.start_repaired();
+        }
+        if let Stage::Yielding { id } = self.journal.stage {
+            return self.yield_backup(id);
+        }
+        let step = self.decide(round)?;
+        // The others may lose their data, too, so each step of a replacement needs a proof of its own.
+        let uses_up_proof = matches!(
+            step,
+            Step::Propose { .. }
+                | Step::Copy(_)
+                | Step::Wait(Obstacle::NoQuorum | Obstacle::NoCopy)
+        );
+        if uses_up_proof {
+            self.is_proven = self.holdings.is_none();
+        }
+        let is_needed = matches!(step, Step::Wait(Obstacle::NoQuorum | Obstacle::Overtaken))
+            && round.answers.values().any(|answer| self.list_in(answer).is_some());
+        self.needed_since = is_needed.then(|| self.needed_since.unwrap_or(round.elapsed));
+        self.resume_if_stuck(step, round)
+    }
+
+    /// Starts the member on its own data if it may, and `step` shows that the others cannot heal it. Otherwise returns `step`, in
+    /// which a more precise obstacle may replace a general one.
+    fn resume_if_stuck(&mut self, step: Step, round: &Round) -> io::Result<Step> {
+        let reason = match &step {
+            Step::Wait(Obstacle::NoQuorum)
+                if self.is_rolled_back() && self.is_next_to_return(round) =>
+            {
+                Obstacle::Needed.to_string()
+            }
+            Step::Wait(Obstacle::NoQuorum | Obstacle::Unanswered) if self.waits_to_join(round) => {
+                return Ok(Step::Wait(Obstacle::NoQuorumToJoin));
+            }
+            Step::Wait(Obstacle::NoQuorum) if !self.may_resume && self.is_damaged() => {
+                return Ok(Step::Wait(Obstacle::NoSource));
+            }
+            Step::Wait(Obstacle::OtherHistory) if !self.may_resume && self.is_restored() => {
+                return Ok(Step::Wait(Obstacle::Restored));
+            }
+            _ if !self.may_resume => return Ok(step),
+            Step::Refuse(refusal) => refusal.to_string(),
+            Step::Wait(Obstacle::Pause) => return Ok(step),
+            // Like a sound member, it stays away from a majority with which raft would mix its data.
+            Step::Wait(Obstacle::OtherHistory) if self.is_ahead(round) => return Ok(step),
+            Step::Wait(Obstacle::OtherHistory) => Obstacle::OtherHistory.to_string(),
+            Step::Wait(_) if round.elapsed < self.applicant.patience => return Ok(step),
+            Step::Wait(Obstacle::NoQuorum) => Obstacle::Needed.to_string(),
+            Step::Wait(obstacle) => obstacle.to_string(),
+            Step::Start(_) | Step::Propose { .. } | Step::Copy(_) => return Ok(step),
+        };
+        self.set_stage(Stage::Resuming)?;
+        Ok(Step::Start(Start::Damaged(reason)))
+    }
+
+    fn is_rolled_back(&self) -> bool {
+        self.journal.stage == Stage::Lost && self.holdings.is_some()
+    }
+
+    fn is_restored(&self) -> bool {
+        self.holdings.as_ref().is_some_and(Holdings::is_restored)
+    }
+
+    /// Whether the member has stopped for damage, and still has its log.
+    fn is_damaged(&self) -> bool {
+        self.journal.stage == Stage::Damaged && self.intact_log().is_some()
+    }
+
+    /// Whether a member whose log has gone back may vote again, because the others cannot replace it. Without self-healing it
+    /// would do so at once. Here such members return one at a time, and only beside a running member. The first quorum then
+    /// includes that member, and so elects no leader with a shorter log than its own.
+    fn is_next_to_return(&self, round: &Round) -> bool {
+        let Some(list) = round.answers.values().find_map(|answer| self.list_in(answer)) else {
+            return false;
+        };
+        let Some(place) = list.voters().position(|voter| self.is_local(voter)) else {
+            return false;
+        };
+        let Some(since) = self.needed_since else { return false };
+        let wait = self.applicant.patience / 2 * (place as u32 + 2);
+        round.elapsed.saturating_sub(since) >= wait
+    }
+
+    fn decide(&mut self, round: &Round) -> io::Result<Step> {
+        let lists = round.answers.values().filter_map(|answer| self.list_in(answer));
+        self.learned_urls = lists.flat_map(Cluster::peer_urls).collect();
+        for url in &self.applicant.peer_urls {
+            let answer = round.answers.get(url).filter(|_| !known_bug!("heal-copy"));
+            if answer.is_some_and(|answer| self.list_in(answer).is_some()) {
+                return Ok(Step::Refuse(Refusal::Running(url.clone())));
+            }
+        }
+        let contact = self.contact(round);
+        if let Some(step) = self.compare_histories(round, contact.as_ref())? {
+            return Ok(step);
+        }
+        Ok(match contact {
+            Some(contact) => self.with_contact(&contact, round)?,
+            None if self.is_new() => self.first_start_without_quorum(round)?,
+            None if !self.knows_others() => Step::Refuse(Refusal::Alone),
+            None => Step::Wait(Obstacle::NoQuorum),
+        })
+    }
+
+    /// The members in an answer, unless they are of another cluster or the sender knows none yet.
+    fn list_in<'a>(&self, answer: &'a Answer) -> Option<&'a Cluster> {
+        let (Answer::Restored(cluster) | Answer::Stale(cluster) | Answer::Current(cluster)) =
+            answer
+        else {
+            return None;
+        };
+        let own_id = self.journal.cluster_id;
+        let is_ours = own_id == 0 || own_id == cluster.id();
+        (is_ours && cluster.members().len() > 0).then_some(cluster)
+    }
+
+    fn is_local(&self, member: &Member) -> bool {
+        member.peer_urls.iter().any(|url| self.applicant.peer_urls.contains(url))
+    }
+
+    fn contact<'a>(&self, round: &'a Round) -> Option<Contact<'a>> {
+        round.answers.iter().find_map(|(url, answer)| {
+            let cluster = self.list_in(answer).filter(|_| matches!(answer, Answer::Current(_)))?;
+            let member = cluster.members().find(|member| member.peer_urls.contains(url))?;
+            Some(Contact { url, id: member.id, cluster })
+        })
+    }
+
+    /// Whether a majority of the voters, not counting this member, has given a current answer and meets a condition.
+    fn has_quorum(
+        &self,
+        cluster: &Cluster,
+        round: &Round,
+        condition: impl Fn(&Member, &str) -> bool,
+    ) -> bool {
+        let is_current = |url: &String| match round.answers.get(url) {
+            Some(Answer::Current(theirs)) => theirs.id() == cluster.id(),
+            _ => false,
+        };
+        let others = cluster.voters().filter(|voter| !self.is_local(voter));
+        let counted = others.filter(|voter| {
+            voter.peer_urls.iter().any(|url| is_current(url) && condition(voter, url))
+        });
+        is_majority(counted.count(), cluster)
+    }
+
+    /// Decides the next step if another member has given a current answer.
+    fn with_contact(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
+        if let Some(step) = self.withdraw(contact, round) {
+            return Ok(step);
+        }
+        let cluster = contact.cluster;
+        let listed = cluster.members().find(|member| self.is_local(member));
+        let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
+        let vacancy = self.vacancy(round);
+        let was_unlisted = self.is_unlisted;
+        self.is_unlisted = listed.is_none() && !is_replacing;
+        let has_no_place = self.is_unlisted && vacancy.is_none();
+
+        if let Some(member) = listed {
+            if self.is_new() && !may_have_run(member, cluster) {
+                return Ok(Step::Start(Start::First(member.id)));
+            }
+            if member.is_started() && member.name != self.applicant.name {
+                return Ok(Step::Refuse(Refusal::OtherName(member.name.clone())));
+            }
+        }
+        if has_no_place && !was_unlisted {
+            // The next round asks the others for their vacancies.
+            return Ok(Step::Wait(Obstacle::Unlisted));
+        }
+        if has_no_place && !self.may_join() {
+            return Ok(Step::Refuse(Refusal::NotListed));
+        }
+        if !self.has_quorum(cluster, round, |_, _| true) {
+            return Ok(Step::Wait(Obstacle::NoQuorum));
+        }
+        if !self.is_proven {
+            return Ok(Step::Wait(Obstacle::Unproven));
+        }
+
+        if let Stage::Replacing { old, new } = self.journal.stage
+            && listed.is_some_and(|member| member.id == new && !member.is_published())
+        {
+            return self.start_successor(Vacancy { old, new }, contact, round);
+        }
+        if let Some(step) = listed.and_then(|member| self.plan_copy(member, contact, round)) {
+            return Ok(step);
+        }
+        if !self.has_room(cluster, round) {
+            return Ok(Step::Wait(Obstacle::NoRoom));
+        }
+        Ok(match (self.journal.stage, listed) {
+            (_, Some(member)) => self.remove(member, contact, round)?,
+            (_, None) if has_no_place || self.is_joining() => self.join(contact, round)?,
+            (Stage::Replacing { new, .. }, None) => self.add(new, contact),
+            (_, None) => {
+                let Vacancy { old, new } = vacancy.expect("others were refused");
+                let peer_urls = self.own_urls();
+                self.begin_replacement(old, new, cluster)?;
+                self.journal.members.push(Member { id: old, peer_urls, ..Member::default() });
+                self.files.save(&self.journal)?;
+                self.add(new, contact)
+            }
+        })
+    }
+
+    /// Gives up the member's files, and starts it as the successor that the cluster has added.
+    fn start_successor(
+        &mut self,
+        Vacancy { old, new }: Vacancy,
+        contact: &Contact<'_>,
+        round: &Round,
+    ) -> io::Result<Step> {
+        // A second process with this member's configuration can come this far, too, if it has found the vacancy.
+        let is_dialed = self.dialed_ids.values().any(|id| [old, new].contains(id));
+        if !is_dialed {
+            return Ok(Step::Wait(Obstacle::NotCalled));
+        }
+        if self.journal.notes.is_provisional {
+            self.files.discard_data()?;
+        } else {
+            self.files.set_aside()?;
+        }
+        let source = round.witnesses.get(contact.url).and_then(|it| it.testimony.as_ref());
+        self.take_data_from(contact.cluster, new, source.map(|it| &it.history))
+    }
+
+    /// Whether the cluster takes this member as a learner. Members of quorate are expected to have this one's `--max-learners`.
+    fn has_room(&self, cluster: &Cluster, round: &Round) -> bool {
+        let max_learners = self.applicant.max_learners;
+        let others = cluster.members().filter(|member| !self.is_local(member)).map(|member| {
+            let is_quorate = member.peer_urls.iter().any(|url| round.quorate_urls.contains(url));
+            (member, is_quorate.then_some(PeerRelease::Quorate { max_learners }))
+        });
+        let limit = cluster::learner_limit(round.cluster_version, max_learners);
+        cluster::check_room_for_learner(limit, others).is_ok()
+    }
+
+    /// The place that a current member keeps for this one's successor.
+    fn vacancy(&self, round: &Round) -> Option<Vacancy> {
+        let urls = self.own_urls();
+        let current = round.witnesses.values().filter(|witness| witness.is_current);
+        current.filter_map(|it| it.testimony.as_ref()?.history.vacancies.find(&urls)).next()
+    }
+
+    /// The member's URLs as the cluster has last listed them, or else as the flags give them.
+    fn own_urls(&self) -> Vec<String> {
+        match self.journal.members.iter().find(|member| self.is_local(member)) {
+            Some(member) => member.peer_urls.clone(),
+            None => BTreeSet::from_iter(self.applicant.peer_urls.clone()).into_iter().collect(),
+        }
+    }
+
+    /// Removes the old member. That cannot cost the quorum: a majority is there without the member, and dials this process
+    /// in its place, so it is not connected to another one.
+    fn remove(&mut self, old: &Member, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
+        let has_called = |voter: &Member, _: &str| self.dialed_ids.get(&voter.id) == Some(&old.id);
+        if !self.has_quorum(contact.cluster, round, has_called) && !known_bug!("heal-copy") {
+            return Ok(Step::Wait(Obstacle::NotCalled));
+        }
+        let new = successor::id_after(old);
+        let stage = Stage::Replacing { old: old.id, new };
+        if self.journal.stage != stage {
+            if round.elapsed < self.pause() {
+                return Ok(Step::Wait(Obstacle::Pause));
+            }
+            self.begin_replacement(old.id, new, contact.cluster)?;
+            self.files.save(&self.journal)?;
+        }
+        let change = Vacancy { old: old.id, new }.removal();
+        Ok(contact.propose(new, &change, format!("remove the member {:x}", old.id)))
+    }
+
+    /// How long a replacement waits, so that a bad disk does not keep the cluster busy with them.
+    fn pause(&self) -> Duration {
+        match (self.journal.stage, self.journal.attempts) {
+            (Stage::Replacing { .. }, _) | (_, 0) => Duration::ZERO,
+            (_, attempts) => Duration::from_secs(1 << (attempts - 1).min(DOUBLINGS_MAX)),
+        }
+    }
+
+    fn begin_replacement(&mut self, old_id: u64, new_id: u64, cluster: &Cluster) -> io::Result<()> {
+        if known_bug!("heal-aside") {
+            self.files.discard_aside()?;
+        }
+        self.prepare_to_set_aside()?;
+        let notes = &mut self.journal.notes;
+        let mut reason = std::mem::take(&mut notes.reason);
+        if reason.is_empty() {
+            reason.push_str("the log or the whole data directory was gone");
+        }
+        notes.last_replacement = Some(Replacement { old_id, new_id, reason, verified_at: None });
+        notes.replacements = notes.replacements.saturating_add(1);
+        self.journal.attempts = self.journal.attempts.saturating_add(1);
+        self.journal.advance(Stage::Replacing { old: old_id, new: new_id }, cluster);
+        self.may_resume = false;
+        Ok(())
+    }
+
+    /// Deletes the files that an earlier replacement has kept aside, and notes the history of the holdings in the journal.
+    fn prepare_to_set_aside(&mut self) -> io::Result<()> {
+        let Some(holdings) = &self.holdings else { return Ok(()) };
+        if !matches!(self.journal.stage, Stage::Replacing { .. }) {
+            // These files belong to a predecessor of verified data.
+            self.files.discard_aside()?;
+        }
+        // With these notes, the proof can be repeated after a crash that has left only some of the files in place.
+        self.journal.notes.history = holdings.history.clone();
+        self.journal.notes.has_known_origin = true;
+        Ok(())
+    }
+
+    /// Adds the successor as a learner, with the URLs of the old member.
+    fn add(&self, new: u64, contact: &Contact<'_>) -> Step {
+        let peer_urls = self.own_urls();
+        let member = Member { id: new, peer_urls, is_learner: true, ..Member::default() };
+        let change = ConfChange {
+            change_type: ConfChangeType::AddLearnerNode,
+            node_id: new,
+            context: Bytes::from(member.to_json()),
+            ..ConfChange::default()
+        };
+        contact.propose(new, &change, format!("add the learner {new:x}"))
+    }
+
+    /// Starts the member without data, as the member `id` of `cluster`, whose history is `source`.
+    fn take_data_from(
+        &mut self,
+        cluster: &Cluster,
+        id: u64,
+        source: Option<&History>,
+    ) -> io::Result<Step> {
+        let Notes { was_forced, repairs, replacements, last_replacement, .. } =
+            self.journal.notes.clone();
+        self.journal.notes = Notes {
+            history: source.map(History::awaiting).unwrap_or_default(),
+            is_provisional: true,
+            was_forced,
+            repairs,
+            replacements,
+            last_replacement,
+            ..Notes::default()
+        };
+        self.journal.advance(Stage::Verifying { id }, cluster);
+        self.files.save(&self.journal)?;
+        Ok(Step::Start(start_as(id, &self.journal)))
+    }
+
+    fn set_stage(&mut self, stage: Stage) -> io::Result<()> {
+        self.journal.stage = stage;
+        self.files.save(&self.journal)
+    }
+}
+
+/// A member that has given a current answer.
+struct Contact<'a> {
+    url: &'a str,
+    id: u64,
+    cluster: &'a Cluster,
+}
+
+impl Contact<'_> {
+    /// Makes the message with which a follower forwards a change. Every member accepts it, and passes it on to the leader.
+    fn propose(&self, from: u64, change: &ConfChange, purpose: String) -> Step {
+        let data = Bytes::from(change.encode_to_vec());
+        let entries = vec![Entry { entry_type: EntryType::ConfChange, data, ..Entry::default() }];
+        let msg_type = MessageType::Prop;
+        let message =
+            Box::new(Message { msg_type, from, to: self.id, entries, ..Message::default() });
+        Step::Propose { url: self.url.to_owned(), cluster_id: self.cluster.id(), purpose, message }
+    }
+}
+
+fn start_as(id: u64, journal: &Journal) -> Start {
+    let mut cluster = Cluster::from_members(journal.cluster_id, journal.members.iter().cloned());
+    cluster.set_ids(id, journal.cluster_id);
+    Start::Successor(cluster)
+}

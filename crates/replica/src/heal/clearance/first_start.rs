@@ -1,0 +1,69 @@
+//! Tells the first start of a member from one on an emptied disk.
+
+use std::io;
+
+use cluster::{Cluster, Member};
+use known_bugs::known_bug;
+use platform::Disk;
+
+use super::{Answer, Clearance, Round, Start, Step};
+use crate::heal::Obstacle;
+use crate::heal::audit::is_majority;
+use crate::heal::successor::Role;
+
+impl<D: Disk> Clearance<D> {
+    /// A new cluster has no quorum yet, and neither has one that grows to two voters. Then every other member must confirm
+    /// that this one has never run. A majority is not enough, because it may consist of emptied members.
+    ///
+    /// A member that an operator has added to a cluster that has served waits for all only for a while, since the quorum may
+    /// need it.
+    pub(super) fn first_start_without_quorum(&mut self, round: &Round) -> io::Result<Step> {
+        let answers = &round.answers;
+        let lists: Vec<&Cluster> = answers.values().filter_map(|it| self.list_in(it)).collect();
+        let (local, others): (Vec<&Member>, Vec<&Member>) =
+            lists.iter().flat_map(|list| list.members()).partition(|member| self.is_local(member));
+        let shows_earlier_run =
+            |list: &&Cluster| local.iter().any(|member| may_have_run(member, list));
+        if lists.iter().any(shows_earlier_run) {
+            return Ok(Step::Wait(Obstacle::NoQuorum));
+        }
+        let is_valid = |it: &Answer| matches!(it, Answer::Empty) || self.list_in(it).is_some();
+        let has_answered = |member: &Member| {
+            member.peer_urls.iter().any(|url| answers.get(url).is_some_and(is_valid))
+        };
+        let is_in_all_lists = local.len() == lists.len();
+        let is_unanimous =
+            is_in_all_lists && others.into_iter().chain(&self.applicant.others).all(has_answered);
+        let is_needed = |list: &&Cluster| {
+            let present = list.voters().filter(|it| self.is_local(it) || has_answered(it));
+            list.members().any(Member::is_published) && is_majority(present.count(), list)
+        };
+        let is_added = is_in_all_lists
+            && local.iter().all(|member| member.id == local[0].id)
+            && lists.iter().all(is_needed);
+        if let Some(member) = local.first()
+            && is_added
+            && round.elapsed >= self.applicant.patience
+        {
+            return Ok(Step::Start(Start::First(member.id)));
+        }
+        let restored = answers.values().find(|answer| matches!(answer, Answer::Restored(_)));
+        let restored = restored.filter(|_| !known_bug!("heal-founders"));
+        Ok(match (local.first(), restored.and_then(|answer| self.list_in(answer))) {
+            _ if !is_unanimous => Step::Wait(Obstacle::Unanswered),
+            // A founder would have the same log as the restored member, but not its data. Without a log it gets a snapshot.
+            (Some(member), Some(cluster)) => self.take_data_from(cluster, member.id, None)?,
+            (Some(member), None) => Step::Start(Start::First(member.id)),
+            (None, _) if self.applicant.is_founder => Step::Start(Start::Founder),
+            (None, _) => Step::Wait(Obstacle::Unanswered),
+        })
+    }
+}
+
+/// Whether a member may have voted or stored entries, which it does before it publishes its URLs. So this holds for every
+/// founder once any member has served, and for a successor, which starts as soon as it is added. A member that an operator has
+/// added has no name until it has run.
+pub(super) fn may_have_run(member: &Member, cluster: &Cluster) -> bool {
+    let has_served = cluster.members().any(Member::is_published);
+    (member.is_started() && has_served) || Role::of(member.id).is_some()
+}

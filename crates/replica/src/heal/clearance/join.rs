@@ -1,0 +1,136 @@
+//! `--join`: a member that the cluster does not know adds itself, as a successor without a predecessor.
+
+use std::io;
+
+use cluster::{Cluster, Member, cluster_id, member_id};
+use platform::Disk;
+use raft::{ConfChange, ConfChangeType};
+
+use super::{Clearance, Contact, Round, Step};
+use crate::heal::journal::Stage;
+use crate::heal::successor::Role;
+use crate::heal::{Obstacle, Refusal, successor};
+
+/// The old id in [`Stage::Replacing`] for a member that joins. No member has it.
+const NO_PREDECESSOR: u64 = 0;
+/// The founders are looked for among this many members.
+const CANDIDATES_MAX: usize = 9;
+
+/// What a member needs to add itself to a cluster.
+#[derive(Clone, Debug)]
+pub struct Join {
+    /// A text that stays the same while a supervisor only restarts the member. A removed member stays out until it changes.
+    /// Otherwise it would return between its removal and the end of its pod, and the quorum would count on it.
+    pub incarnation: String,
+    /// Whether the initial cluster names the member. One that was dropped from there does not join.
+    pub is_wanted: bool,
+    /// A number that differs at each start. The cluster never takes an id twice, and does not show the removed ones.
+    pub seed: u64,
+    /// Its `--initial-cluster-token`, unless that is the default.
+    pub token: Option<String>,
+    /// Whether it has `--standby`, and so stays a learner.
+    pub is_standby: bool,
+}
+
+impl<D: Disk> Clearance<D> {
+    /// Lets the member add itself if the cluster does not list it.
+    #[must_use]
+    pub fn with_join(self, join: Join) -> Self {
+        Self { join: Some(join), ..self }
+    }
+
+    /// The incarnation in which the member has learned of its removal.
+    fn removed_in(&self) -> Option<&String> {
+        self.journal.notes.removed_in.as_ref().filter(|_| self.journal.stage == Stage::Removed)
+    }
+
+    pub(super) fn stays_removed(&self) -> bool {
+        self.join.as_ref().is_some_and(|join| self.removed_in() == Some(&join.incarnation))
+    }
+
+    /// Whether the member may add itself: it has no data, or that of a member which was removed in an earlier incarnation.
+    pub(super) fn may_join(&self) -> bool {
+        let is_empty = self.holdings.is_none() && self.unverified_copy.is_none();
+        self.join.as_ref().is_some_and(|join| join.is_wanted)
+            && (is_empty || self.removed_in().is_some())
+    }
+
+    pub(super) fn is_joining(&self) -> bool {
+        matches!(self.journal.stage, Stage::Replacing { old: NO_PREDECESSOR, .. })
+    }
+
+    /// Whether a cluster that has served answers, and does not count on this member.
+    pub(super) fn waits_to_join(&self, round: &Round) -> bool {
+        let lists = || round.answers.values().filter_map(|answer| self.list_in(answer));
+        let members = || lists().flat_map(|list| list.members());
+        (self.may_join() || self.is_joining())
+            && members().any(Member::is_published)
+            && !members().any(|member| self.is_local(member))
+    }
+
+    /// Removes the learner that this member has added under other peer URLs, and has never run as. It would count against
+    /// `--max-learners`.
+    pub(super) fn withdraw(&self, contact: &Contact<'_>, round: &Round) -> Option<Step> {
+        let Stage::Replacing { old: NO_PREDECESSOR, new } = self.journal.stage else { return None };
+        let learner = contact.cluster.member(new).filter(|it| it.is_learner && !it.is_started())?;
+        let is_running = learner.peer_urls.iter().any(|url| round.answers.contains_key(url));
+        if self.is_local(learner) || is_running {
+            return None;
+        }
+        let change_type = ConfChangeType::RemoveNode;
+        let change = ConfChange { change_type, node_id: new, ..ConfChange::default() };
+        let purpose =
+            format!("remove the learner {new:x}, which has this member's former peer URLs");
+        Some(contact.propose(new, &change, purpose))
+    }
+
+    /// Whether the cluster seems to have another token. A token shows only in the ids of founders, which may have been replaced.
+    /// So a member that is meant to join an existing cluster stays out only if all founders are still members, and none has it.
+    fn has_other_token(&self, cluster: &Cluster) -> bool {
+        let Some(token) = self.join.as_ref().and_then(|join| join.token.as_ref()) else {
+            return false;
+        };
+        let is_founder = |member: &Member| member.id == member_id(&member.peer_urls, token);
+        !cluster.members().any(is_founder)
+            && (self.applicant.is_founder || has_all_founders(cluster))
+    }
+
+    /// Adds the member as a learner. The caller has checked that the voters have a quorum, all of the member's data, and room.
+    pub(super) fn join(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
+        let cluster = contact.cluster;
+        let Some(&Join { seed, is_standby, .. }) = self.join.as_ref().filter(|join| join.is_wanted)
+        else {
+            return Ok(Step::Refuse(Refusal::NotListed));
+        };
+        if let Some(namesake) = cluster.member_by_name(&self.applicant.name) {
+            return Ok(Step::Refuse(Refusal::NameTaken(namesake.peer_urls.clone())));
+        }
+        if self.has_other_token(cluster) {
+            return Ok(Step::Refuse(Refusal::OtherToken(contact.url.to_owned())));
+        }
+        // Only the witnesses show whether a place is kept for this member.
+        let is_heard = |_: &Member, url: &str| round.witnesses.contains_key(url);
+        if !self.is_joining() && !self.has_quorum(cluster, round, is_heard) {
+            return Ok(Step::Wait(Obstacle::Unlisted));
+        }
+        let role = if is_standby { Role::Learner } else { Role::Voter };
+        // The id of an earlier start is not tried again, because an operator may have removed it since.
+        let new = successor::id_to_join(&self.applicant.peer_urls, seed, role);
+        let stage = Stage::Replacing { old: NO_PREDECESSOR, new };
+        if self.journal.stage != stage {
+            self.prepare_to_set_aside()?;
+            self.journal.advance(stage, cluster);
+            self.files.save(&self.journal)?;
+        }
+        Ok(self.add(new, contact))
+    }
+}
+
+/// Whether the id of a cluster follows from those of some of its members.
+fn has_all_founders(cluster: &Cluster) -> bool {
+    let ids: Vec<u64> = cluster.members().map(|member| member.id).take(CANDIDATES_MAX).collect();
+    (1..1_u32 << ids.len()).any(|subset| {
+        let chosen = ids.iter().zip(0..).filter(|(_, bit)| (subset >> bit) & 1 == 1);
+        cluster_id(chosen.map(|(id, _)| *id)) == cluster.id()
+    })
+}

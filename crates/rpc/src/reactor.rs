@@ -1,0 +1,425 @@
+//! One reactor of the front door: a thread with its connections.
+
+mod call_owner;
+mod connection;
+mod connection_table;
+mod handshake;
+mod internal_calls;
+mod messages;
+mod ready;
+mod response_writer;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use platform::Yielder;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, Sleep};
+
+use crate::call::ConnectionKey;
+use crate::http::pages::Pages;
+use crate::member::load_board::Reporter;
+use crate::reactor_state::{Failure, ReactorState};
+use crate::service;
+use crate::task::{TaskMessage, Tasks};
+use crate::transport::Transport;
+use crate::{ConnectionPermit, Handshake, Inbox, Link, Port, ReactorMessage, RequestIds, Socket};
+use connection::{Connection, NextAction};
+use connection_table::Connections;
+use internal_calls::InternalCalls;
+use ready::ReadyList;
+
+/// How often deadlines are checked while calls wait for other parts of the member.
+const TICK_SHORT: Duration = Duration::from_millis(100);
+/// How often deadlines are checked while proposals wait for a leader.
+const TICK_LEADERLESS: Duration = Duration::from_millis(10);
+/// How often deadlines are checked otherwise. Keep-alive and the deadlines of streams are always checked at this
+/// interval.
+const TICK_LONG: Duration = Duration::from_secs(1);
+/// The size of the buffer that all sockets are read into.
+const READ_BYTES: usize = 64 << 10;
+/// The most worker threads for hashes, snapshots and large ranges.
+const WORKERS_MAX: usize = 8;
+
+/// One thread of the front door, with its connections and their calls.
+#[derive(Debug)]
+pub struct Reactor {
+    link: Link,
+    ids: RequestIds,
+    inbox: Arc<Inbox>,
+}
+
+impl Reactor {
+    /// A reactor that takes its sockets and answers from `inbox`; `ids` says which reactor it is.
+    #[must_use]
+    pub fn new(link: Link, ids: RequestIds, inbox: Arc<Inbox>) -> Self {
+        Self { link, ids, inbox }
+    }
+
+    /// Serves connections until [`crate::ReactorMessage::Shutdown`] has come and the open calls are done. Blocks the
+    /// thread.
+    ///
+    /// # Errors
+    /// If the runtime cannot be created.
+    pub fn run(self) -> std::io::Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .enable_time()
+            .max_blocking_threads(WORKERS_MAX)
+            .build()?;
+        runtime.block_on(self.inbox.reactor.clone().run(self.serve()));
+        // This ends pages and snapshots that are still under way.
+        runtime.shutdown_background();
+        Ok(())
+    }
+
+    /// Does what [`Self::run`] does, on a runtime of the caller that has one thread, I/O and time. One poll is one
+    /// turn.
+    pub async fn serve(self) {
+        let mut event_loop = EventLoop::new(self);
+        tokio::task::coop::unconstrained(std::future::poll_fn(|cx| event_loop.poll(cx))).await;
+        event_loop.abandon_all();
+    }
+}
+
+/// The state of a running reactor. One poll is one turn.
+struct EventLoop {
+    inbox: Arc<Inbox>,
+    reactor: ReactorState,
+    reporter: Reporter,
+    connections: Connections,
+    internal_calls: InternalCalls,
+    ready: Arc<ReadyList>,
+    pages: Pages,
+    task_messages: mpsc::UnboundedReceiver<TaskMessage>,
+    timer: Pin<Box<Sleep>>,
+    /// Whether the timer is registered to wake this reactor.
+    is_timer_armed: bool,
+    next_long_tick: Instant,
+    /// When the reactor stops even if calls are still open.
+    stop_at: Option<Instant>,
+    buffer: Vec<u8>,
+    /// Connections with output, which is written at the end of the turn.
+    dirty: Vec<ConnectionKey>,
+    /// Connections that write their output in the next turn, so that one write does for both turns.
+    dirty_next_turn: Vec<ConnectionKey>,
+    /// Interrupts a run of turns that write long responses.
+    yielder: Yielder,
+    // These two are emptied in each turn, and keep their memory.
+    ready_connections: Vec<u32>,
+    messages: Vec<ReactorMessage>,
+}
+
+impl EventLoop {
+    fn new(Reactor { link, ids, inbox }: Reactor) -> Self {
+        let now = Instant::now();
+        let (tasks, task_messages) = Tasks::new();
+        let reporter = Reporter::open(&link.state.load_board, &inbox);
+        let pages = Pages::new(&link, &tasks);
+        let reactor = ReactorState::new(link, ids, tasks, now);
+        Self {
+            inbox,
+            reactor,
+            reporter,
+            connections: Connections::default(),
+            internal_calls: InternalCalls::default(),
+            ready: Arc::new(ReadyList::default()),
+            pages,
+            task_messages,
+            timer: Box::pin(tokio::time::sleep(TICK_LONG)),
+            is_timer_armed: false,
+            next_long_tick: now + TICK_LONG,
+            stop_at: None,
+            buffer: vec![0; READ_BYTES],
+            dirty: Vec::new(),
+            dirty_next_turn: Vec::new(),
+            yielder: Yielder::default(),
+            ready_connections: Vec::new(),
+            messages: Vec::new(),
+        }
+    }
+
+    /// One turn: takes answers and requests, handles them, and sends what has come of it.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.reactor.begin_turn(Instant::now());
+        self.reactor.is_visited = self.inbox.reactor.is_visited();
+        self.take_messages(cx);
+        self.take_task_messages(cx);
+        if self.reactor.pending.has_failures() {
+            self.end_failed_calls();
+        }
+        self.read_connections(cx);
+        self.tick_if_due();
+        self.end_turn();
+        if !self.ready_connections.is_empty() && self.reactor.pending.is_waiting() {
+            // The next turn follows at once, and the threads for which calls wait may need this processor.
+            self.yielder.yield_if_due();
+        }
+        self.arm_timer(cx);
+        if self.is_finished() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Handles the messages of other threads: replies, read indexes, watch responses, new connections.
+    fn take_messages(&mut self, cx: &Context<'_>) {
+        self.inbox.take(&mut self.messages, cx.waker());
+        // This comes after the inbox was emptied and before the messages are handled: a client that learns from one
+        // of them that a permission was revoked must find it revoked on this reactor.
+        self.reactor.users.refresh(self.reactor.now);
+        if self.reporter.has_news() {
+            self.reactor.load.others = self.reporter.read(&self.reactor.link.limits);
+        }
+        if self.messages.is_empty() {
+            return;
+        }
+        let mut messages = std::mem::take(&mut self.messages);
+        for message in messages.drain(..) {
+            self.on_message(message);
+        }
+        self.messages = messages;
+    }
+
+    /// Handles the messages of this reactor's own tasks and worker threads.
+    fn take_task_messages(&mut self, cx: &mut Context<'_>) {
+        while let Poll::Ready(Some(message)) = self.task_messages.poll_recv(cx) {
+            self.on_task_message(message);
+        }
+    }
+
+    /// Takes an accepted socket. With TLS the handshake comes first.
+    fn accept(
+        &mut self,
+        socket: Socket,
+        permit: ConnectionPermit,
+        port: Port,
+        first: Option<Handshake>,
+    ) {
+        if self.reactor.is_draining {
+            return;
+        }
+        match (Transport::new(socket, permit), first) {
+            (Ok(transport), None) => self.add(transport, port),
+            (Ok(transport), Some(first)) => {
+                let done = self.reactor.tasks.to_reactor.clone();
+                tokio::spawn(handshake::run(transport, first, move |transport| {
+                    let _ = done.send(TaskMessage::Secured(transport, port));
+                }));
+            }
+            (Err(error), _) => tracing::warn!(%error, "failed to take a client's connection"),
+        }
+    }
+
+    /// Begins to serve a connection.
+    fn add(&mut self, transport: Transport, port: Port) {
+        if self.reactor.is_draining {
+            return;
+        }
+        let key = self.connections.insert(|key| {
+            let waker = ready::waker(&self.ready, key.index);
+            Connection::new(key, waker, transport, port, &self.pages, &self.reactor)
+        });
+        self.ready_connections.push(key.index);
+    }
+
+    fn shut_down(&mut self) {
+        if self.stop_at.is_some() {
+            return;
+        }
+        self.reactor.is_draining = true;
+        self.stop_at = Some(self.reactor.now + self.reactor.link.limits.drain_timeout);
+        self.reactor.pending.stop_leaderless(&self.reactor.link, &mut self.reactor.observer);
+        self.internal_calls.drain(&mut self.reactor);
+        self.for_all(Connection::drain);
+    }
+
+    /// Reads the connections that have input. Their requests go to the handlers at once.
+    fn read_connections(&mut self, cx: &Context<'_>) {
+        self.ready.take(&mut self.ready_connections, cx.waker());
+        if self.ready_connections.is_empty() {
+            return;
+        }
+        let mut ready = std::mem::take(&mut self.ready_connections);
+        for index in ready.drain(..) {
+            let Some(connection) = self.connections.at(index) else { continue };
+            let action = connection.read(&mut self.buffer, &mut self.reactor);
+            let key = connection.key;
+            self.mark_dirty(key);
+            self.perform(key, action);
+        }
+        // This keeps the connections that `perform` has added meanwhile, and the larger allocation.
+        ready.append(&mut self.ready_connections);
+        self.ready_connections = ready;
+    }
+
+    fn tick_if_due(&mut self) {
+        if self.reactor.now < self.timer.deadline() {
+            return;
+        }
+        self.reactor.pending.tick(&self.reactor.link, self.reactor.now, &mut self.reactor.observer);
+        self.end_failed_calls();
+        for call in self.reactor.pending.leader.take_transferred() {
+            let result = service::maintenance::on_leader_moved(&mut self.reactor);
+            self.complete(call, result, None);
+        }
+        if self.reactor.now >= self.next_long_tick {
+            self.next_long_tick = self.reactor.now + TICK_LONG;
+            self.reactor.observer.tick();
+            self.internal_calls.tick(&mut self.reactor);
+            self.for_all(Connection::tick);
+            self.reactor.load.end_stalled_claims(&self.reactor.link.limits, self.reactor.now);
+            self.reporter.report(self.reactor.load.usage());
+        }
+        self.timer.as_mut().reset(self.reactor.now + TICK_LONG);
+        self.is_timer_armed = false;
+    }
+
+    /// Sends the turn's requests to the other threads, and writes the turn's responses to the sockets.
+    fn end_turn(&mut self) {
+        self.end_incomplete();
+        self.reactor.hand_over();
+        if self.reactor.pending.has_failures() {
+            self.end_failed_calls();
+        }
+        if !self.dirty_next_turn.is_empty() {
+            let mut dirty_next_turn = std::mem::take(&mut self.dirty_next_turn);
+            for key in dirty_next_turn.drain(..) {
+                self.mark_dirty(key);
+            }
+            self.dirty_next_turn = dirty_next_turn;
+        }
+        let mut dirty = std::mem::take(&mut self.dirty);
+        for key in dirty.drain(..) {
+            let Some(connection) = self.connections.get(key) else { continue };
+            connection.is_dirty = false;
+            let action = connection.write(&mut self.reactor);
+            self.perform(key, action);
+        }
+        dirty.append(&mut self.dirty);
+        self.dirty = dirty;
+        self.internal_calls.acknowledge(&mut self.reactor);
+        self.reactor.frame.give_back();
+        // Writing can cause new requests, such as acknowledgements for the watch hub.
+        self.reactor.hand_over();
+        if !self.reactor.pending.has_failures() {
+            self.reactor.observer.forget_ended_requests();
+        }
+        let load = &self.reactor.load;
+        if self.reporter.is_report_due(load.calls, load.incomplete_bytes, load.unwritten_bytes) {
+            self.reporter.report(load.usage());
+        }
+    }
+
+    /// Ends the calls that have failed. Only their failures still have their requests, so nothing else may end them first.
+    fn end_failed_calls(&mut self) {
+        for Failure { call, status, request } in self.reactor.pending.take_failures() {
+            self.complete(call, Err(status), request);
+        }
+    }
+
+    /// Ends the oldest incomplete requests if all of them together hold too much memory.
+    fn end_incomplete(&mut self) {
+        let Self { connections, reactor, .. } = self;
+        reactor.load.prune(|call| {
+            let http2 = connections.get(call.connection).and_then(Connection::http2);
+            http2.is_some_and(|http2| http2.is_incomplete(call.stream))
+        });
+        if reactor.load.is_incomplete_too_much(&reactor.link.limits) {
+            self.end_oldest_incomplete();
+        }
+    }
+
+    /// Ends incomplete requests as long as this reactor has the oldest of the member, and then wakes the reactor that has.
+    #[cold]
+    fn end_oldest_incomplete(&mut self) {
+        self.reactor.load.others = self.reporter.read(&self.reactor.link.limits);
+        while let Some(call) = self.reactor.load.next_to_end(&self.reactor.link.limits) {
+            let http2 = self.connections.get(call.connection).and_then(Connection::http2);
+            if let Some(http2) = http2
+                && http2.is_incomplete(call.stream)
+            {
+                http2.end_incomplete(call.stream, &mut self.reactor);
+                self.mark_dirty(call.connection);
+            }
+        }
+        let load = &self.reactor.load;
+        let limits = &self.reactor.link.limits;
+        self.reporter.report(load.usage());
+        if load.is_incomplete_too_much(limits) {
+            load.wake_next_to_end(&self.reporter, limits);
+        }
+    }
+
+    /// Makes sure that there is a next turn if there is something left to do.
+    fn arm_timer(&mut self, cx: &mut Context<'_>) {
+        let is_unfinished = !self.ready_connections.is_empty() || !self.dirty.is_empty();
+        if is_unfinished || self.reactor.pending.has_failures() {
+            cx.waker().wake_by_ref();
+        }
+        let waits_for_leader = self.reactor.pending.proposals.waits_for_leader();
+        let soon = self.reactor.now + if waits_for_leader { TICK_LEADERLESS } else { TICK_SHORT };
+        let is_busy = self.reactor.pending.is_waiting() || self.stop_at.is_some();
+        if is_busy && self.timer.deadline() > soon {
+            self.timer.as_mut().reset(soon);
+            self.is_timer_armed = false;
+        }
+        if !std::mem::replace(&mut self.is_timer_armed, true)
+            && self.timer.as_mut().poll(cx).is_ready()
+        {
+            cx.waker().wake_by_ref();
+        }
+    }
+
+    /// Ends the calls that are still open when the reactor ends, so that the access log has their writes.
+    fn abandon_all(&mut self) {
+        self.for_all(|_, _| NextAction::Close);
+        self.internal_calls.abandon(&mut self.reactor);
+        self.reactor.observer.close();
+    }
+
+    fn is_finished(&self) -> bool {
+        let Some(stop_at) = self.stop_at else { return false };
+        let is_idle = self.connections.is_empty()
+            && self.internal_calls.is_empty()
+            && self.reactor.pending.is_idle();
+        self.reactor.now >= stop_at || is_idle
+    }
+
+    fn for_all(&mut self, mut act: impl FnMut(&mut Connection, &mut ReactorState) -> NextAction) {
+        for index in 0..self.connections.places() {
+            let Some(connection) = self.connections.at(index) else { continue };
+            let action = act(connection, &mut self.reactor);
+            let key = connection.key;
+            self.mark_dirty(key);
+            self.perform(key, action);
+        }
+    }
+
+    fn mark_dirty(&mut self, key: ConnectionKey) {
+        if let Some(connection) = self.connections.get(key)
+            && !std::mem::replace(&mut connection.is_dirty, true)
+        {
+            self.dirty.push(key);
+        }
+    }
+
+    /// Does what a connection has asked for.
+    fn perform(&mut self, key: ConnectionKey, action: NextAction) {
+        match action {
+            NextAction::Wait => {}
+            NextAction::Continue => self.ready_connections.push(key.index),
+            NextAction::WriteNextTurn => self.dirty_next_turn.push(key),
+            NextAction::Close => {
+                if let Some(mut connection) = self.connections.remove(key) {
+                    connection.abandon(&mut self.reactor);
+                }
+            }
+            NextAction::ServeHttp1(prefix) => {
+                if let Some(connection) = self.connections.remove(key) {
+                    let port = connection.port;
+                    self.pages.serve(connection.into_transport(), prefix, port);
+                }
+            }
+        }
+    }
+}

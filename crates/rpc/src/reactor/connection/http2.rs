@@ -1,0 +1,248 @@
+//! An HTTP/2 connection with its calls.
+//!
+//! The engine of crate `http2` turns bytes into events (`events`). These open calls and bring requests, which go to the
+//! handlers (`requests`). What the handlers have written is sent at once or when the call's answer comes (`responses`),
+//! and on watch streams as the hub produces it (`watch_streams`). A client that does not read its responses gets no new
+//! ones (`back_pressure`). `closing` ends calls and connections.
+
+mod back_pressure;
+mod call;
+mod closing;
+mod events;
+mod requests;
+mod responses;
+mod watch_streams;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::net::SocketAddr;
+
+use bytes::Buf as _;
+use grpc::server::{Keepalive, KeepalivePolicy};
+use http2::{Output, Server, StreamId};
+use rustc_hash::FxHashMap;
+use tokio::time::Instant;
+
+use crate::Limits;
+use crate::call::ConnectionKey;
+use crate::call::users::ConnectionCredentials;
+use crate::http::page_streams::PageStreams;
+use crate::reactor_state::ReactorState;
+use crate::transport::Remote;
+use call::Call;
+
+/// A stream with more unsent bytes than this gets no new responses, or its further requests are held back.
+const UNSENT_MAX: usize = mvcc::watch::Unsent::STREAM_MAX;
+
+/// The largest header list of a request in bytes, as in grpc-go.
+const HEADER_LIST_MAX: u32 = 16 << 20;
+
+/// The size of a PING frame.
+const PING_BYTES: usize = 17;
+
+fn keepalive_policy(limits: &Limits) -> KeepalivePolicy {
+    KeepalivePolicy {
+        min_time: limits.keepalive_min_time,
+        interval: limits.keepalive_interval,
+        timeout: limits.keepalive_timeout,
+    }
+}
+
+/// An HTTP/2 connection.
+#[derive(Debug)]
+pub(crate) struct Http2 {
+    key: ConnectionKey,
+    remote: Remote,
+    /// The server's address, if it is needed for traces.
+    local: Option<SocketAddr>,
+    /// Requests that are not gRPC calls; `None` if this connection serves gRPC only.
+    pages: Option<PageStreams>,
+    engine: Server,
+    calls: FxHashMap<StreamId, Call>,
+    credentials: ConnectionCredentials,
+    keepalive: Keepalive<Instant>,
+
+    // Back-pressure: what waits until the client has read more, or until another thread keeps up.
+    /// Watch streams to continue when output was written: more responses may be sent on them, or the watch hub must be
+    /// told what was sent. A stream with more than [`UNSENT_MAX`] unsent is taken off the list until the client has
+    /// read enough.
+    ready_watch_streams: Vec<StreamId>,
+    /// Watch streams that get no more flow-control window until the watch hub's queue has room.
+    blocked_watch_streams: Vec<StreamId>,
+    /// The streams of requests that wait until the client has read enough of the earlier responses, oldest first.
+    queued_calls: VecDeque<StreamId>,
+    /// Range streams that have proved large. They wait for more responses, and must not hold up the other requests.
+    paused_streams: VecDeque<StreamId>,
+    /// The streams of jobs that wait for room for their responses, or for the end of other jobs.
+    queued_jobs: BTreeSet<StreamId>,
+    /// Those of `queued_jobs` whose responses may be small.
+    untried_jobs: BTreeSet<StreamId>,
+    /// The streams whose jobs were started. Some may have ended since.
+    running_jobs: Vec<StreamId>,
+    /// The stream of a response that exceeds the limit for all responses by itself. It does not count against that
+    /// limit, so that small calls need not wait for its end.
+    oversized_response: Option<StreamId>,
+    /// Streams whose responses borrow memory of the database file, which must be given back at the end of the turn.
+    borrowed_responses: Vec<StreamId>,
+    is_read_paused: bool,
+
+    // Memory that this connection uses, as it is counted in the reactor's load.
+    /// Whether the connection is counted.
+    is_counted: bool,
+    /// Bytes of incomplete and queued requests.
+    incomplete_bytes: usize,
+    /// Bytes of an incomplete header block.
+    header_block_bytes: usize,
+    /// Bytes that wait to be written.
+    unwritten_bytes: usize,
+
+    /// PINGs received in this turn.
+    pings_this_turn: usize,
+    /// Whether a request of this turn waits for another part of the member.
+    has_pending_request: bool,
+    /// When the socket last accepted output.
+    last_written: Instant,
+    /// When the client's first SETTINGS must have arrived; `None` once they have.
+    settings_deadline: Option<Instant>,
+    drain_deadline: Option<Instant>,
+    /// When a closing connection is dropped even if its output is not written.
+    close_deadline: Option<Instant>,
+}
+
+impl Http2 {
+    /// Creates the state of a connection whose client must have sent its first SETTINGS by `deadline`.
+    pub(super) fn new(
+        key: ConnectionKey,
+        remote: Remote,
+        local: Option<SocketAddr>,
+        pages: Option<PageStreams>,
+        deadline: Instant,
+        reactor: &mut ReactorState,
+    ) -> Self {
+        reactor.load.connections += 1;
+        let config = http2::Config {
+            max_concurrent_streams: reactor.link.limits.max_concurrent_streams,
+            max_header_list: HEADER_LIST_MAX,
+            writable_mark: UNSENT_MAX,
+            ..http2::Config::default()
+        };
+        let mut engine = Server::new(&config);
+        if reactor.is_draining {
+            engine.drain();
+        }
+        Self {
+            key,
+            remote,
+            local,
+            pages,
+            engine,
+            calls: FxHashMap::default(),
+            credentials: ConnectionCredentials::default(),
+            keepalive: Keepalive::new(reactor.now),
+            ready_watch_streams: Vec::new(),
+            blocked_watch_streams: Vec::new(),
+            queued_calls: VecDeque::new(),
+            paused_streams: VecDeque::new(),
+            queued_jobs: BTreeSet::new(),
+            untried_jobs: BTreeSet::new(),
+            running_jobs: Vec::new(),
+            oversized_response: None,
+            borrowed_responses: Vec::new(),
+            is_read_paused: false,
+            is_counted: true,
+            incomplete_bytes: 0,
+            header_block_bytes: 0,
+            unwritten_bytes: 0,
+            pings_this_turn: 0,
+            has_pending_request: false,
+            last_written: reactor.now,
+            settings_deadline: Some(deadline),
+            drain_deadline: None,
+            close_deadline: None,
+        }
+    }
+
+    /// Notes the common name in the client's verified certificate. If the member is configured so, it names the user
+    /// of calls without a token.
+    pub(crate) fn on_certificate_name(&mut self, name: &str, reactor: &mut ReactorState) {
+        self.credentials.on_certificate_name(name, &mut reactor.users);
+    }
+
+    /// Processes bytes that the client has sent.
+    pub(crate) fn receive(&mut self, data: &[u8], reactor: &mut ReactorState) {
+        self.keepalive.on_read(reactor.now);
+        self.engine.limit_streams(reactor.load.streams_max(&reactor.link.limits));
+        self.handle_events(data, reactor);
+        self.count_header_block(reactor);
+    }
+
+    /// Resumes what waited for output to be written: events of the engine, queued requests and watch streams.
+    pub(crate) fn refill(&mut self, reactor: &mut ReactorState) {
+        self.handle_events(&[], reactor);
+        if !self.queued_calls.is_empty() {
+            self.resume_queued_calls(reactor);
+        }
+        if !self.paused_streams.is_empty() {
+            self.resume_paused_streams(reactor);
+        }
+        if !self.queued_jobs.is_empty() {
+            self.start_queued_jobs(reactor);
+        }
+        if self.pages.as_ref().is_some_and(PageStreams::has_used_permits) {
+            self.resume_gateway_reads(reactor);
+        }
+        if !self.ready_watch_streams.is_empty() {
+            self.continue_watch_streams(reactor);
+        }
+        if !self.blocked_watch_streams.is_empty() && reactor.pending.watches.has_room() {
+            for stream in std::mem::take(&mut self.blocked_watch_streams) {
+                self.release_window(stream);
+            }
+        }
+    }
+
+    /// Whether reading must pause because too much output waits. The answer is kept for [`Self::resumes_reading`].
+    pub(crate) fn pauses_reading(&mut self) -> bool {
+        self.is_read_paused = self.engine.is_congested();
+        self.is_read_paused
+    }
+
+    /// Whether reading was paused and may resume.
+    pub(crate) fn resumes_reading(&mut self) -> bool {
+        self.is_read_paused && !self.pauses_reading()
+    }
+
+    /// The bytes to write to the socket.
+    pub(crate) fn output(&mut self) -> &mut Output {
+        let queued = self.engine.unsent_total();
+        // Queued data is sent when the client opens its window. The keep-alive policy must know, because clients send
+        // PINGs to measure how fast such data arrives.
+        if queued > 0 {
+            self.engine.output();
+            if self.engine.unsent_total() < queued {
+                self.keepalive.on_send();
+            }
+        }
+        self.engine.output()
+    }
+
+    /// Notes that the socket has accepted output.
+    pub(crate) fn on_written(&mut self, reactor: &ReactorState) {
+        self.last_written = reactor.now;
+    }
+
+    /// Whether writing may wait for the next turn: the only output is answers to this turn's PINGs, and a request that
+    /// came with them is about to be answered, so that one write does for both. Must be called once in each turn.
+    pub(crate) fn may_write_later(&mut self, reactor: &ReactorState) -> bool {
+        let pings = std::mem::take(&mut self.pings_this_turn);
+        let has_asked = std::mem::take(&mut self.has_pending_request);
+        has_asked
+            && reactor.pending.is_waiting()
+            && pings > 0
+            && self.output().remaining() == pings * PING_BYTES
+    }
+
+    /// Whether the connection closes once all output is written.
+    pub(crate) fn wants_close(&self) -> bool {
+        self.engine.wants_close()
+    }
+}

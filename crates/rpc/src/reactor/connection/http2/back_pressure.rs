@@ -1,0 +1,291 @@
+//! Limits what a client can make this member keep in memory: incomplete requests, requests whose responses have no room
+//! yet, and responses that it does not read.
+//!
+//! Unsent large ranges hold up only further large ranges. Since only its response shows the size of a range, a congested
+//! connection gives each range a *trial*: it is read until it exceeds [`Account::SMALL_BYTES_MAX`]. If it does, it waits
+//! for room and is read again.
+
+use api::service::Rpc;
+use http2::{Account, ErrorCode, Server, StreamId};
+
+use super::Http2;
+use super::call::QueuedRequest;
+use crate::call::{CallInfo, CallKey};
+use crate::reactor::call_owner::CallOwner as _;
+use crate::reactor_state::ReactorState;
+use crate::service::{self, CallState, CallStream};
+use crate::task::Job;
+use crate::task::claim::TOO_MANY_INCOMPLETE;
+
+/// The most bytes of incomplete and queued requests that one connection may hold.
+const INCOMPLETE_BYTES_MAX: usize = 128 << 20;
+
+/// Once this many response bytes are queued on a connection (not counting one oversized response), new requests are
+/// queued, so that a client that stops reading cannot exhaust memory.
+pub(super) const RESPONSES_MAX: usize = 32 << 20;
+
+/// The most jobs of one connection on worker threads. Their responses count against [`RESPONSES_MAX`] only when they are
+/// complete, and other connections need workers, too.
+const JOBS_MAX: usize = 4;
+
+/// The stream id under which an incomplete header block is counted as an incomplete request; no stream has it.
+const UNFINISHED_HEAD: StreamId = StreamId(0);
+
+/// The requests for whose responses a connection has room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Room {
+    All,
+    /// All but ranges that prove large.
+    Small,
+    Nothing,
+}
+
+/// Prepares a call that begins with [`Room::Small`]. What it sends counts as small, even if it is a range stream:
+/// otherwise nothing would limit the number of such calls.
+#[cold]
+pub(super) fn begin_congested(engine: &mut Server, call: &mut CallInfo) {
+    call.is_congested = true;
+    if call.rpc == Rpc::KvRangeStream {
+        engine.set_account(call.key.stream, Account::Calls);
+    }
+}
+
+impl Http2 {
+    /// Whether new requests of this account must wait until more responses are sent. If memory is short, all responses
+    /// count. Otherwise one oversized response does not.
+    fn is_full(&self, account: Account, reactor: &ReactorState) -> bool {
+        let max = reactor.load.unwritten_max(&reactor.link.limits, RESPONSES_MAX);
+        let total = self.engine.unsent_total();
+        if total <= max || max < RESPONSES_MAX {
+            return total > max;
+        }
+        let free = self.oversized_response.filter(|_| account == Account::Bulk);
+        self.engine.unsent_up_to(account)
+            > max + free.map_or(0, |stream| self.engine.unsent(stream))
+    }
+
+    /// Which new requests may begin.
+    pub(super) fn room(&self, reactor: &ReactorState) -> Room {
+        match self.is_full(Account::Bulk, reactor) {
+            false => Room::All,
+            true if self.is_full(Account::Calls, reactor) => Room::Nothing,
+            true => Room::Small,
+        }
+    }
+
+    /// Keeps a request until there is room for a small response.
+    pub(super) fn queue_call(
+        &mut self,
+        stream: StreamId,
+        request: QueuedRequest,
+        reactor: &mut ReactorState,
+    ) {
+        self.queued_calls.push_back(stream);
+        self.keep_queued(stream, request, reactor);
+    }
+
+    /// Keeps a request in its call, with which it is dropped, and counts its bytes. That may end the call.
+    fn keep_queued(
+        &mut self,
+        stream: StreamId,
+        request: QueuedRequest,
+        reactor: &mut ReactorState,
+    ) {
+        let Some(call) = self.calls.get_mut(&stream) else { return };
+        call.queued_request = Some(request);
+        self.count_incomplete(stream, reactor);
+    }
+
+    /// Takes the queued request of a call; `None` if the call has ended.
+    fn take_queued(
+        &mut self,
+        stream: StreamId,
+        reactor: &mut ReactorState,
+    ) -> Option<QueuedRequest> {
+        let call = self.calls.get_mut(&stream)?;
+        let request = call.queued_request.take()?;
+        self.incomplete_bytes -= call.uncount(reactor);
+        Some(request)
+    }
+
+    /// Resumes queued requests as long as there is room for small responses.
+    pub(super) fn resume_queued_calls(&mut self, reactor: &mut ReactorState) {
+        while let room @ (Room::All | Room::Small) = self.room(reactor)
+            && let Some(stream) = self.queued_calls.pop_front()
+        {
+            match (self.take_queued(stream, reactor), self.calls.get_mut(&stream)) {
+                (Some(QueuedRequest::Read(read, request)), _) => {
+                    self.on_read_ready(stream, read, &request, reactor);
+                }
+                (Some(QueuedRequest::Request(request)), Some(call)) => {
+                    if room == Room::Small {
+                        begin_congested(&mut self.engine, &mut call.info);
+                    }
+                    let result = service::dispatch(reactor, &call.info, &request);
+                    self.on_result(stream, result, reactor);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Keeps a range stream that has proved large until there is room for it.
+    pub(super) fn queue_paused_stream(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        let Some((_, CallState::Stream(CallStream::Range(range)))) = self.call(stream) else {
+            return;
+        };
+        let request = QueuedRequest::Stream(range.request_bytes());
+        self.paused_streams.push_back(stream);
+        self.keep_queued(stream, request, reactor);
+        self.resume_paused_streams(reactor);
+    }
+
+    /// Resumes range streams as long as there is room for large responses.
+    pub(super) fn resume_paused_streams(&mut self, reactor: &mut ReactorState) {
+        while !self.is_full(Account::Bulk, reactor)
+            && let Some(stream) = self.paused_streams.pop_front()
+        {
+            self.take_queued(stream, reactor);
+            if let Some((_, CallState::Stream(CallStream::Range(range)))) = self.call(stream) {
+                range.resume();
+                self.engine.set_account(stream, Account::Bulk);
+                self.send_stream(stream, reactor);
+            }
+        }
+    }
+
+    /// Lets further reads of the gateway begin if there is room for responses.
+    pub(super) fn resume_gateway_reads(&mut self, reactor: &ReactorState) {
+        if !self.is_full(Account::Calls, reactor)
+            && let Some(pages) = &mut self.pages
+        {
+            pages.return_permits();
+        }
+    }
+
+    /// Starts a job, or queues it if it must wait.
+    pub(super) fn start_or_queue_job(
+        &mut self,
+        stream: StreamId,
+        job: Job,
+        reactor: &mut ReactorState,
+    ) {
+        // The call is among the running ones if its trial has just ended.
+        self.running_jobs.retain(|it| *it != stream && self.calls.contains_key(it));
+        if self.queued_jobs.is_empty()
+            && self.running_jobs.len() < JOBS_MAX
+            && !self.is_full(Account::Bulk, reactor)
+        {
+            self.running_jobs.push(stream);
+            return job.start();
+        }
+        self.queued_jobs.insert(stream);
+        if job.proven_bytes.is_none() {
+            self.untried_jobs.insert(stream);
+        }
+        self.keep_queued(stream, QueuedRequest::Job(job), reactor);
+        self.start_queued_jobs(reactor);
+    }
+
+    /// Starts the oldest jobs as long as there is room for responses, or their trials if there is room only for small ones.
+    pub(super) fn start_queued_jobs(&mut self, reactor: &mut ReactorState) {
+        self.running_jobs.retain(|stream| self.calls.contains_key(stream));
+        while self.running_jobs.len() < JOBS_MAX {
+            let (oldest, start): (_, fn(Job)) = match self.room(reactor) {
+                Room::All => (self.queued_jobs.first(), Job::start),
+                Room::Small => (self.untried_jobs.first(), Job::start_trial),
+                Room::Nothing => return,
+            };
+            let Some(&stream) = oldest else { return };
+            self.unqueue_job(stream);
+            if let Some(QueuedRequest::Job(job)) = self.take_queued(stream, reactor) {
+                self.running_jobs.push(stream);
+                start(job);
+            }
+        }
+    }
+
+    pub(super) fn unqueue_job(&mut self, stream: StreamId) {
+        if self.queued_jobs.remove(&stream) {
+            self.untried_jobs.remove(&stream);
+        }
+    }
+
+    /// Whether output refers to memory of the database file, and is copied unless it is written in this turn.
+    pub(crate) fn has_borrowed_responses(&self) -> bool {
+        !self.borrowed_responses.is_empty()
+    }
+
+    /// Returns flow-control window to the client for requests that were handled.
+    pub(super) fn release_window(&mut self, stream: StreamId) {
+        let Some(call) = self.calls.get_mut(&stream) else { return };
+        let held = std::mem::take(&mut call.unreleased_window_bytes);
+        self.engine.release(stream, held);
+    }
+
+    /// Counts the bytes of an incomplete or queued request, and ends the call if the connection holds more than
+    /// [`INCOMPLETE_BYTES_MAX`].
+    pub(super) fn count_incomplete(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        let Some(call) = self.calls.get_mut(&stream) else { return };
+        let pending =
+            call.input.pending() + call.queued_request.as_ref().map_or(0, QueuedRequest::len);
+        let before = std::mem::replace(&mut call.incomplete_bytes, pending);
+        self.incomplete_bytes = self.incomplete_bytes + pending - before;
+        reactor.load.count_incomplete(call.info.key, before, pending);
+        if self.incomplete_bytes > INCOMPLETE_BYTES_MAX {
+            self.end_incomplete(stream, reactor);
+        }
+    }
+
+    /// Updates the size of an incomplete header block in the reactor's load.
+    pub(super) fn count_header_block(&mut self, reactor: &mut ReactorState) {
+        let now = self.engine.unfinished_block();
+        let before = std::mem::replace(&mut self.header_block_bytes, now);
+        if now != before {
+            let key = CallKey { connection: self.key, stream: UNFINISHED_HEAD };
+            reactor.load.count_incomplete(key, before, now);
+        }
+    }
+
+    /// Whether a request has not arrived in full, or is queued.
+    pub(crate) fn is_incomplete(&self, stream: StreamId) -> bool {
+        if stream == UNFINISHED_HEAD {
+            return self.header_block_bytes > 0;
+        }
+        self.calls.get(&stream).is_some_and(|call| call.incomplete_bytes > 0)
+    }
+
+    /// Ends an incomplete request because such requests hold too much memory. If it is an incomplete header block,
+    /// the whole connection ends.
+    pub(crate) fn end_incomplete(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        if stream == UNFINISHED_HEAD {
+            self.engine.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too many incomplete requests");
+            return self.count_header_block(reactor);
+        }
+        self.finish(stream, TOO_MANY_INCOMPLETE, reactor);
+    }
+
+    /// Copies unwritten response data out of memory that is borrowed from the database file. Otherwise a client that
+    /// does not read would keep pages of the file from being reused.
+    pub(crate) fn copy_borrowed_responses(&mut self) {
+        if !self.borrowed_responses.is_empty() {
+            self.engine.own_unwritten(self.borrowed_responses.drain(..));
+        }
+    }
+
+    /// Updates in the reactor's load how many bytes wait to be written.
+    pub(crate) fn count_unwritten(&mut self, reactor: &mut ReactorState) {
+        let now = self.engine.unwritten();
+        let before = std::mem::replace(&mut self.unwritten_bytes, now);
+        reactor.load.unwritten_bytes = reactor.load.unwritten_bytes + now - before;
+    }
+
+    /// Whether the client has stopped reading while unwritten responses use too much memory, and more than its share
+    /// of them is for this client.
+    pub(super) fn is_stalled(&self, reactor: &ReactorState) -> bool {
+        let limits = &reactor.link.limits;
+        reactor.load.is_unwritten_too_much(limits)
+            && self.unwritten_bytes > reactor.load.unwritten_max(limits, usize::MAX)
+            && self.last_written + limits.stall_timeout <= reactor.now
+    }
+}

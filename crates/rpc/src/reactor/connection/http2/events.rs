@@ -1,0 +1,163 @@
+//! Events of the HTTP/2 engine: heads and data of requests, resets, PINGs and free windows.
+
+use api::service::Rpc;
+use daemon::log::HTTP2_FIELDS_TARGET;
+use http2::{ErrorCode, Event, HeaderList, Name, StreamId};
+
+use super::back_pressure::RESPONSES_MAX;
+use super::{Http2, keepalive_policy};
+use crate::call::{CANCELED, CallKey};
+use crate::http::page_streams::PageStreams;
+use crate::observe::trace::Context;
+use crate::reactor::call_owner::CallOwner as _;
+use crate::reactor_state::ReactorState;
+#[cfg(feature = "interop")]
+use crate::service;
+use crate::task::page_part::PagePart;
+
+impl Http2 {
+    /// Handles `input`, and events that have waited for output to be written.
+    pub(super) fn handle_events(&mut self, mut input: &[u8], reactor: &mut ReactorState) {
+        let now_ms = reactor.now_ms;
+        loop {
+            let event = match self.engine.receive(now_ms, &mut input) {
+                Ok(Some(event)) => event,
+                Ok(None) => return,
+                Err(error) => {
+                    tracing::debug!(%error, "closing a client's connection");
+                    return;
+                }
+            };
+            match event {
+                Event::Headers { stream, head, end } => {
+                    log_fields(head);
+                    if self.pages.as_ref().is_some_and(|pages| pages.wants(head)) {
+                        let head = head.clone();
+                        self.open_page(stream, &head, end, reactor);
+                        continue;
+                    }
+                    let reflects = reactor.link.limits.enable_reflection;
+                    let is_served = |rpc| reflects || rpc != Rpc::ServerReflectionInfo;
+                    let accepted = match grpc::server::accept(head, is_served) {
+                        Ok(accepted) => accepted,
+                        Err(refusal) => {
+                            self.refuse(stream, &refusal, reactor);
+                            continue;
+                        }
+                    };
+                    let key = CallKey { connection: self.key, stream };
+                    reactor
+                        .observer
+                        .begin_call(key, accepted.rpc, self.local, || trace_parent(head));
+                    let admitted = reactor.admit(&accepted, head.get(Name::ClientApiVersion));
+                    let credentials = self.credentials.of_call(head, &mut reactor.users);
+                    #[cfg(feature = "interop")]
+                    let echo = service::interop::Echo::of(head);
+                    self.open(stream, &accepted, credentials, admitted, end, reactor);
+                    #[cfg(feature = "interop")]
+                    if let Some(call) = self.calls.get_mut(&stream) {
+                        call.response.echo = echo;
+                    }
+                }
+                Event::Data { stream, data, end } => match self.page_of(stream) {
+                    Some(pages) => pages.data(stream, data, end),
+                    None => self.on_data(stream, data, end, reactor),
+                },
+                Event::Trailers { stream, .. } => match self.page_of(stream) {
+                    Some(pages) => pages.data(stream, &[], true),
+                    None => self.on_data(stream, &[], true, reactor),
+                },
+                Event::Reset { stream, .. } => {
+                    if self.pages.as_mut().is_some_and(|pages| pages.forget(stream)) {
+                        reactor.load.calls -= 1;
+                    }
+                    self.forget(stream, &CANCELED, reactor);
+                }
+                Event::Writable { stream } => {
+                    if let Some(pages) = &mut self.pages {
+                        pages.on_writable(&self.engine, stream);
+                    }
+                    if !self.mark_watch_ready(stream) {
+                        self.send_stream(stream, reactor);
+                    }
+                }
+                Event::Ping { .. } => self.on_ping(reactor),
+                Event::Drained | Event::PingAck { .. } | Event::GoAway { .. } => {}
+            }
+        }
+    }
+
+    fn on_ping(&mut self, reactor: &ReactorState) {
+        self.pings_this_turn += 1;
+        let has_calls = self.engine.open_streams() > 0;
+        if self.keepalive.on_ping(reactor.now, has_calls, &keepalive_policy(&reactor.link.limits)) {
+            self.engine.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too_many_pings");
+        }
+    }
+
+    /// The page requests of this connection, if `stream` is one of them.
+    fn page_of(&mut self, stream: StreamId) -> Option<&mut PageStreams> {
+        self.pages.as_mut().filter(|pages| pages.has(stream))
+    }
+
+    /// Begins a request that is not a gRPC call.
+    fn open_page(
+        &mut self,
+        stream: StreamId,
+        head: &HeaderList,
+        end: bool,
+        reactor: &mut ReactorState,
+    ) {
+        let Some(pages) = &mut self.pages else { return };
+        if !pages.open(&mut self.engine, stream, head, &reactor.tasks.to_reactor) {
+            self.keepalive.on_send();
+            return self.engine.send_headers(stream, 400, &[], true);
+        }
+        reactor.load.calls += 1;
+        if end {
+            pages.data(stream, &[], true);
+        }
+        self.engine.limit_streams(reactor.load.streams_max(&reactor.link.limits));
+    }
+
+    /// Handles progress of a task that answers a page request.
+    pub(crate) fn on_page_part(&mut self, part: PagePart, reactor: &mut ReactorState) {
+        self.keepalive.on_send();
+        let max = reactor.load.unwritten_max(&reactor.link.limits, RESPONSES_MAX);
+        if self.pages.as_mut().is_some_and(|pages| pages.on_part(&mut self.engine, part, max)) {
+            reactor.load.calls -= 1;
+            self.resume_gateway_reads(reactor);
+        }
+    }
+}
+
+/// The client's span, to which a call belongs.
+fn trace_parent(head: &HeaderList) -> Option<Context> {
+    Context::from_metadata(|wanted| {
+        head.fields().find_map(|(_, name, value)| (name == wanted).then_some(value))
+    })
+}
+
+/// Logs header fields in the words of Go's HTTP/2 library, without secrets.
+fn log_fields(head: &HeaderList) {
+    if !tracing::enabled!(target: HTTP2_FIELDS_TARGET, tracing::Level::TRACE) {
+        return;
+    }
+    let pseudo = [
+        (":method", head.method()),
+        (":scheme", head.scheme()),
+        (":path", head.path()),
+        (":authority", head.authority()),
+    ];
+    let fields = head.fields().map(|(known, name, value)| match known {
+        Name::Token | Name::Authorization => (name, b"(secret)".as_slice()),
+        _ => (name, value),
+    });
+    for (name, value) in pseudo.into_iter().chain(fields) {
+        let value = String::from_utf8_lossy(value);
+        tracing::trace!(
+            target: HTTP2_FIELDS_TARGET,
+            "http2: decoded hpack field header field {name:?} = {value:?}"
+        );
+    }
+}

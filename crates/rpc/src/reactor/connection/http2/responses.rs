@@ -1,0 +1,246 @@
+//! The responses of a connection: sends what handlers and streams have written into the reactor's frame.
+
+use api::service::{Kind, Rpc};
+use api::{Code, Status};
+use grpc::server::StatusFields;
+use http2::{Account, Field, StreamId};
+use mvcc::watch::Response;
+
+use super::back_pressure::{RESPONSES_MAX, Room, begin_congested};
+use super::call::{Call, QueuedRequest};
+use super::{Http2, UNSENT_MAX};
+use crate::call::CallInfo;
+use crate::observe::{EndedCall, Kept, Source};
+use crate::reactor::call_owner::CallOwner;
+use crate::reactor_state::{PendingRead, ReactorState};
+use crate::service::{self, CallState, CallStream, Next};
+use crate::task::Job;
+use crate::transport::Remote;
+
+impl CallOwner for Http2 {
+    type Id = StreamId;
+
+    fn call(&mut self, stream: StreamId) -> Option<(&CallInfo, &mut CallState)> {
+        let call = self.calls.get_mut(&stream)?;
+        Some((&call.info, &mut call.state))
+    }
+
+    fn remote(&self, _: StreamId) -> Option<&Remote> {
+        Some(&self.remote)
+    }
+
+    fn answer(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        self.answer_request(stream, &[][..], reactor);
+    }
+
+    fn on_outcome(
+        &mut self,
+        stream: StreamId,
+        result: Result<Next, Status>,
+        request: impl AsRef<[u8]>,
+        reactor: &mut ReactorState,
+    ) {
+        if matches!(result, Ok(Next::Answer)) {
+            return self.answer_request(stream, request, reactor);
+        }
+        self.replace_place(stream, request.as_ref(), reactor);
+        self.on_result(stream, result, reactor);
+    }
+
+    fn send(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        let Some(call) = self.calls.get_mut(&stream) else { return };
+        reactor.observer.on_sent(call.info.rpc, &reactor.frame, call.kept.as_mut());
+        self.send_frame(stream, reactor);
+    }
+
+    fn finish(&mut self, stream: StreamId, status: Status, reactor: &mut ReactorState) {
+        let Some(call) = self.forget(stream, &status, reactor) else { return };
+        self.keepalive.on_send();
+        if call.head_sent {
+            if status.code == Code::Ok {
+                return call.response.send_end(&mut self.engine, stream);
+            }
+            let status = StatusFields::new(&status);
+            let fields: Vec<Field<'_>> = status.fields().collect();
+            return self.engine.send_trailers(stream, &fields);
+        }
+        let status = StatusFields::new(&status);
+        let content_type = call.response.content_type();
+        let fields: Vec<Field<'_>> = std::iter::once(content_type).chain(status.fields()).collect();
+        self.engine.send_headers(stream, 200, &fields, true);
+    }
+
+    fn takes_responses(&self, stream: StreamId) -> bool {
+        self.engine.unsent(stream) <= UNSENT_MAX
+    }
+
+    fn allow_requests(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        let Some(call) = self.calls.get(&stream) else { return };
+        let unsent = self.engine.unsent(stream);
+        match &call.state {
+            CallState::Stream(CallStream::Watch(_)) if !reactor.pending.watches.has_room() => {
+                self.blocked_watch_streams.push(stream);
+            }
+            CallState::Stream(CallStream::LeaseKeepAlive(keep_alive))
+                if keep_alive.is_behind() || unsent > UNSENT_MAX => {}
+            CallState::Stream(CallStream::Reflection(_)) if unsent > UNSENT_MAX => {}
+            #[cfg(feature = "interop")]
+            CallState::Stream(CallStream::Interop(duplex)) if duplex.is_behind() => {}
+            CallState::Stream(_) => self.release_window(stream),
+            CallState::Request | CallState::Waiting | CallState::Task(_) | CallState::Work(_) => {}
+        }
+    }
+
+    fn on_read_ready(
+        &mut self,
+        stream: StreamId,
+        mut read: PendingRead,
+        arena: &[u8],
+        reactor: &mut ReactorState,
+    ) {
+        if !self.calls.contains_key(&stream) {
+            return;
+        }
+        let request = read.range_request(arena);
+        match self.room(reactor) {
+            Room::All => {}
+            // A call can queue only one request. A stream of requests is held back by its window instead.
+            Room::Nothing if read.call.rpc.method().kind == Kind::Bidi => {}
+            Room::Small => begin_congested(&mut self.engine, &mut read.call),
+            Room::Nothing => {
+                self.replace_place(stream, request.unwrap_or_default(), reactor);
+                let (read, request) = read.detach(arena);
+                return self.queue_call(stream, QueuedRequest::Read(read, request), reactor);
+            }
+        }
+        let result = service::read_ready(reactor, read, arena);
+        match request {
+            Some(request) => self.on_outcome(stream, result, request, reactor),
+            None => self.on_result(stream, result, reactor),
+        }
+    }
+
+    fn start_job(&mut self, stream: StreamId, job: Job, reactor: &mut ReactorState) {
+        self.start_or_queue_job(stream, job, reactor);
+    }
+
+    fn on_stream_paused(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        self.queue_paused_stream(stream, reactor);
+    }
+
+    fn on_watch_responses(
+        &mut self,
+        stream: StreamId,
+        responses: &[Response],
+        reactor: &mut ReactorState,
+    ) {
+        self.send_or_keep_events(stream, responses, reactor);
+    }
+}
+
+impl Http2 {
+    /// Sends the reactor's frame as the response of a unary call. `request` is only used if the call has kept just its place.
+    fn answer_request(
+        &mut self,
+        stream: StreamId,
+        request: impl AsRef<[u8]>,
+        reactor: &mut ReactorState,
+    ) {
+        let Some(call) = self.calls.remove(&stream) else { return };
+        let ended = EndedCall {
+            info: &call.info,
+            remote: &self.remote,
+            source: Source::Connection,
+            stage: call.state.stage(),
+            kept: call.kept,
+        };
+        reactor.observer.end_with_response(ended, request, &reactor.frame, &mut reactor.users);
+        reactor.load.calls -= 1;
+        reactor.users.release(call.info.credentials);
+        self.keepalive.on_send();
+        if reactor.frame.message_len() > Account::SMALL_BYTES_MAX {
+            self.on_large_response(stream, call.info.rpc, reactor.frame.message_len());
+        }
+        call.response.send_head(&mut self.engine, stream);
+        if reactor.frame.is_borrowed() {
+            self.borrowed_responses.push(stream);
+        }
+        call.response.send_message(&mut self.engine, stream, &mut reactor.frame);
+        call.response.send_end(&mut self.engine, stream);
+        if self.engine.unsent_total() > 0 {
+            self.count_unwritten(reactor);
+        }
+    }
+
+    /// Chooses the account of a large response. Only ranges can be put off when they prove large, so the responses of
+    /// other calls must hold up those calls.
+    fn on_large_response(&mut self, stream: StreamId, rpc: Rpc, bytes: usize) {
+        let is_oversized = bytes > RESPONSES_MAX
+            && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0);
+        if is_oversized {
+            self.oversized_response = Some(stream);
+        }
+        if is_oversized || rpc == Rpc::KvRange {
+            self.engine.set_account(stream, Account::Bulk);
+        }
+    }
+
+    /// Keeps a call's request if the call has kept only its place, which the request has left now.
+    fn replace_place(&mut self, stream: StreamId, request: &[u8], reactor: &mut ReactorState) {
+        if let Some(call) = self.calls.get_mut(&stream)
+            && matches!(call.kept, Some(Kept::Place(..)))
+        {
+            call.kept =
+                reactor.observer.keep(&call.info, request, &mut reactor.users, &reactor.pending);
+        }
+    }
+
+    /// Sends the reactor's frame on a stream, after the response's head if that was not sent yet.
+    pub(super) fn send_frame(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        let Some(call) = self.calls.get_mut(&stream) else { return };
+        self.keepalive.on_send();
+        if !std::mem::replace(&mut call.head_sent, true) {
+            call.response.send_head(&mut self.engine, stream);
+        }
+        if reactor.frame.is_borrowed() {
+            self.borrowed_responses.push(stream);
+        }
+        call.response.send_message(&mut self.engine, stream, &mut reactor.frame);
+    }
+
+    /// Drops a call that has ended with this status, or that the client has cancelled.
+    pub(super) fn forget(
+        &mut self,
+        stream: StreamId,
+        status: &Status,
+        reactor: &mut ReactorState,
+    ) -> Option<Call> {
+        let mut call = self.calls.remove(&stream)?;
+        self.incomplete_bytes -= call.uncount(reactor);
+        let ended = EndedCall {
+            info: &call.info,
+            remote: &self.remote,
+            source: Source::Connection,
+            stage: call.state.stage(),
+            kept: call.kept.take(),
+        };
+        reactor.observer.end_with_status(ended, status, &mut reactor.users, &reactor.pending);
+        reactor.load.calls -= 1;
+        reactor.users.release(call.info.credentials);
+        match &call.state {
+            CallState::Stream(CallStream::Watch(watch)) => {
+                reactor.pending.watches.close(watch.outbox.stream())
+            }
+            CallState::Waiting | CallState::Work(_) => {
+                self.unqueue_job(stream);
+                reactor.pending.proposals.withdraw(
+                    call.info.key,
+                    &reactor.link,
+                    &mut reactor.observer,
+                );
+            }
+            CallState::Request | CallState::Task(_) | CallState::Stream(_) => {}
+        }
+        Some(call)
+    }
+}

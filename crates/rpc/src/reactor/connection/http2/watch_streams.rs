@@ -1,0 +1,108 @@
+//! Watch streams: sends the events of the watch hub as fast as the client reads them, and acknowledges them to the hub.
+
+use http2::{Account, StreamId};
+use mvcc::watch::{Kind, Response, Unsent};
+
+use super::Http2;
+use crate::reactor::call_owner::CallOwner as _;
+use crate::reactor_state::ReactorState;
+use crate::service::{CallState, CallStream, watch};
+
+/// Watch responses of a stream are gathered up to this many bytes and sent together. With one more response they
+/// usually still fit into one DATA frame.
+const GATHERED_MAX: usize = 15 << 10;
+
+impl Http2 {
+    /// Sends responses of the watch hub, after those that wait already. What the client has no room for waits, too.
+    pub(super) fn send_or_keep_events(
+        &mut self,
+        stream: StreamId,
+        responses: &[Response],
+        reactor: &mut ReactorState,
+    ) {
+        self.mark_watch_ready(stream);
+        self.send_events(stream, responses, reactor);
+    }
+
+    /// Sends waiting responses on watch streams whose client keeps up, and acknowledges to the watch hub what was sent.
+    pub(super) fn continue_watch_streams(&mut self, reactor: &mut ReactorState) {
+        let connection = self.engine.unsent_up_to(Account::Events);
+        if (Unsent { stream: 0, connection }).is_connection_full() {
+            return;
+        }
+        for stream in std::mem::take(&mut self.ready_watch_streams) {
+            self.send_events(stream, &[], reactor);
+            let unsent = self.unsent_events(stream);
+            let Some(watch) = self.watch(stream) else { continue };
+            let has_room = watch.outbox.acknowledge(unsent, &mut reactor.pending.watches.commands);
+            // The engine reports when a stream is below its own limit again, but not when the connection is.
+            watch.is_listed = !has_room && unsent.stream <= Unsent::STREAM_MAX;
+            if watch.is_listed {
+                self.ready_watch_streams.push(stream);
+            }
+        }
+    }
+
+    fn watch(&mut self, stream: StreamId) -> Option<&mut watch::WatchStream> {
+        match &mut self.calls.get_mut(&stream)?.state {
+            CallState::Stream(CallStream::Watch(watch)) => Some(watch),
+            _ => None,
+        }
+    }
+
+    /// Puts a watch stream on the list for [`Self::continue_watch_streams`]. Returns whether it is one.
+    pub(super) fn mark_watch_ready(&mut self, stream: StreamId) -> bool {
+        let Some(watch) = self.watch(stream) else { return false };
+        if !std::mem::replace(&mut watch.is_listed, true) {
+            self.ready_watch_streams.push(stream);
+        }
+        true
+    }
+
+    fn unsent_events(&self, stream: StreamId) -> Unsent {
+        let connection = self.engine.unsent_up_to(Account::Events);
+        Unsent { stream: self.engine.unsent(stream), connection }
+    }
+
+    /// Encodes the waiting responses and then the new ones, and sends them in groups, as far as the outbox lets them go.
+    fn send_events(&mut self, stream: StreamId, new: &[Response], reactor: &mut ReactorState) {
+        reactor.frame.clear();
+        let mut new = new.iter();
+        let mut unsent = self.unsent_events(stream);
+        while let Some(watch) = self.watch(stream) {
+            let waiting = watch.outbox.pop(unsent);
+            let offered = || new.find(|response| watch.outbox.offer(response, unsent));
+            let Some(response) = waiting.as_ref().or_else(offered) else { break };
+            if let Err(status) =
+                watch::respond(reactor, response, |reactor| self.gather(stream, reactor))
+            {
+                self.send_gathered(stream, reactor);
+                return self.finish(stream, status, reactor);
+            }
+            // The frame is empty after it was sent. Fragments may have been sent before those that it holds.
+            if reactor.frame.len() == 0
+                || matches!(response.kind, Kind::Events { fragment: true, .. })
+            {
+                unsent = self.unsent_events(stream);
+            }
+        }
+        self.send_gathered(stream, reactor);
+    }
+
+    /// Counts the last response in the reactor's frame, and sends the frame if it holds enough. Compressed responses are
+    /// sent one by one.
+    fn gather(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        let Some(call) = self.calls.get(&stream) else { return };
+        reactor.observer.on_sent(call.info.rpc, &reactor.frame, None);
+        if call.response.compresses() || reactor.frame.len() >= GATHERED_MAX {
+            self.send_frame(stream, reactor);
+            reactor.frame.clear();
+        }
+    }
+
+    fn send_gathered(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        if reactor.frame.len() > 0 {
+            self.send_frame(stream, reactor);
+        }
+    }
+}

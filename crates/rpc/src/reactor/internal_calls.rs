@@ -1,0 +1,402 @@
+//! Internal calls, which tasks of this reactor make for requests of the JSON gateway and for the steps of locks and
+//! elections. They go to the same handlers as the calls of connections.
+
+use api::service::Rpc;
+use api::{Code, Error, Status};
+use bytes::Bytes;
+use grpc::server::Head;
+use mvcc::watch::{Response, Unsent};
+use rustc_hash::FxHashMap;
+use tokio::sync::{mpsc, oneshot};
+
+use super::call_owner::CallOwner;
+use crate::call::users::CredentialsId;
+use crate::call::{CANCELED, CallInfo, CallKey};
+use crate::message::Frame;
+use crate::observe::{EndedCall, Kept, Source, Stage};
+use crate::reactor_state::{PendingRead, ReactorState};
+use crate::service::{self, CallState, CallStream, watch};
+use crate::task::Job;
+use crate::task::internal_client::{InternalCallCommand, Origin};
+use crate::transport::Remote;
+
+/// While a task has more response bytes than this to take, its call produces no new responses.
+const UNTAKEN_MAX: usize = 64 << 10;
+
+/// The internal calls of one reactor.
+#[derive(Debug, Default)]
+pub(crate) struct InternalCalls {
+    calls: FxHashMap<CallKey, InternalCall>,
+    /// Watch streams with responses that were not acknowledged to the watch hub yet.
+    unacked: Vec<CallKey>,
+}
+
+#[derive(Debug)]
+struct InternalCall {
+    info: CallInfo,
+    state: CallState,
+    responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
+    remote: Remote,
+    source: Source,
+    /// The method of the client's call of which this is a step, if the access log is on.
+    step_of: Option<Rpc>,
+    /// What is recorded when the call ends; `None` until the one request has arrived.
+    kept: Option<Kept>,
+    /// Bytes of responses that the task has not taken.
+    untaken: usize,
+    /// Tells the task that there is room for another request.
+    room: Option<oneshot::Sender<()>>,
+    trial: Option<Trial>,
+}
+
+/// The state of a range whose connection had room only for a small response.
+#[derive(Debug)]
+enum Trial {
+    /// Its size is not known. The sender tells the task that it has proved large.
+    Running(oneshot::Sender<()>),
+    /// It has proved large, and the job waits for room.
+    PutOff(Job),
+}
+
+impl InternalCall {
+    /// Gives the message in the frame to the task.
+    fn pass_response(&mut self, frame: &mut Frame) {
+        self.untaken += frame.message_len();
+        if self.source == Source::Gateway && self.info.rpc == Rpc::KvRange {
+            // See `InternalClient::range`.
+            for piece in frame.take_message_pieces() {
+                let _ = self.responses.send(Ok(piece));
+            }
+        } else {
+            let _ = self.responses.send(Ok(frame.take_message()));
+        }
+    }
+
+    /// The state of a watch stream, and what its task has not taken.
+    fn watch(&mut self) -> Option<(&mut watch::WatchStream, Unsent)> {
+        let CallState::Stream(CallStream::Watch(watch)) = &mut self.state else { return None };
+        Some((watch, Unsent { stream: self.untaken, connection: 0 }))
+    }
+
+    /// What the observer needs to end the call.
+    fn end(&mut self) -> EndedCall<'_> {
+        EndedCall {
+            info: &self.info,
+            remote: &self.remote,
+            source: self.source,
+            stage: self.state.stage(),
+            kept: self.kept.take(),
+        }
+    }
+
+    /// Gives back what a call that has ended holds in the reactor.
+    fn release(self, reactor: &mut ReactorState) {
+        reactor.pending.proposals.withdraw(self.info.key, &reactor.link, &mut reactor.observer);
+        reactor.users.release(self.info.credentials);
+        if let CallState::Stream(CallStream::Watch(watch)) = &self.state {
+            reactor.pending.watches.close(watch.outbox.stream());
+        }
+    }
+}
+
+impl InternalCalls {
+    /// Carries out what a task asks for.
+    pub(crate) fn on_command(&mut self, command: InternalCallCommand, reactor: &mut ReactorState) {
+        match command {
+            InternalCallCommand::Open {
+                call,
+                origin,
+                credentials,
+                step_of,
+                request,
+                responses,
+            } => {
+                let task = step_of.and_then(|parent| reactor.observer.begin_step(call, parent));
+                let credentials =
+                    credentials.map_or(CredentialsId::NONE, |shown| reactor.users.add(shown));
+                self.open(call, *origin, task, credentials, responses, reactor);
+                if let Some(request) = request {
+                    self.on_request(call, &request, reactor);
+                }
+            }
+            InternalCallCommand::Try { call: key, request, is_large } => {
+                let Some(call) = self.calls.get_mut(&key) else { return };
+                call.info.is_congested = true;
+                call.trial = Some(Trial::Running(is_large));
+                self.on_request(key, &request, reactor);
+            }
+            InternalCallCommand::Resume { call } => {
+                let trial = self.calls.get_mut(&call).and_then(|call| call.trial.take());
+                if let Some(Trial::PutOff(job)) = trial {
+                    job.start();
+                }
+            }
+            InternalCallCommand::Request { call: key, request, room } => {
+                let Some(call) = self.calls.get_mut(&key) else { return };
+                call.room = Some(room);
+                self.on_request(key, &request, reactor);
+                self.allow_requests(key, reactor);
+            }
+            InternalCallCommand::HalfClose { call } => self.on_half_close(call, reactor),
+            InternalCallCommand::Fail { call, status } => self.finish(call, status, reactor),
+            InternalCallCommand::Taken { call: key, bytes } => {
+                let Some(call) = self.calls.get_mut(&key) else { return };
+                call.untaken = call.untaken.saturating_sub(bytes);
+                self.send_waiting_events(key, reactor);
+                self.send_stream(key, reactor);
+                self.allow_requests(key, reactor);
+            }
+            InternalCallCommand::Close { call } => self.forget(call, &CANCELED, reactor),
+        }
+    }
+
+    /// Begins a call. `task` is the method and the client of the call of which it is a step, if the access log is on.
+    fn open(
+        &mut self,
+        key: CallKey,
+        origin: Origin,
+        task: Option<(Rpc, Remote)>,
+        credentials: CredentialsId,
+        responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
+        reactor: &mut ReactorState,
+    ) {
+        let source = match origin {
+            Origin::Client { .. } => Source::Gateway,
+            Origin::Internal(_) => Source::Server,
+        };
+        let (step_of, client) = task.unzip();
+        let (head, remote, admitted) = match origin {
+            Origin::Client { head, api_version, remote, trace_parent, .. } => {
+                reactor.observer.begin_call(key, head.rpc, None, || trace_parent);
+                let admitted = reactor.admit(&head, api_version.as_deref());
+                (head, remote, admitted)
+            }
+            Origin::Internal(rpc) => (Head::new(rpc), client.unwrap_or_default(), Ok(())),
+        };
+        let call = InternalCall {
+            info: CallInfo::new(key, &head, credentials, remote.flow(), reactor.now),
+            state: CallState::new(reactor, key, head.rpc),
+            responses,
+            remote,
+            source,
+            step_of,
+            kept: None,
+            untaken: 0,
+            room: None,
+            trial: None,
+        };
+        self.calls.insert(key, call);
+        if let Err(error) = admitted {
+            self.finish(key, error.into(), reactor);
+        }
+    }
+
+    fn on_request(&mut self, key: CallKey, request: &[u8], reactor: &mut ReactorState) {
+        let max = reactor.link.limits.max_receive_bytes();
+        let Some(call) = self.calls.get_mut(&key) else { return };
+        if request.len() > max {
+            let len = request.len() as u64;
+            let max = max as u64;
+            let status = api::error::transport::received_message_larger_than_max(len, max);
+            return self.finish(key, status, reactor);
+        }
+        let ReactorState { observer, users, pending, .. } = reactor;
+        if call.source == Source::Gateway {
+            let stage = call.state.stage();
+            observer.on_received(&call.info, &call.remote, stage, request, users);
+            if stage == Stage::Opened {
+                call.kept = observer.keep(&call.info, request, users, pending);
+            }
+        } else if let Some(of) = call.step_of {
+            call.kept = observer.keep_step(&call.info, request, of, users);
+        }
+        let result = match &mut call.state {
+            CallState::Request => Some(service::dispatch(reactor, &call.info, request)),
+            CallState::Stream(stream) => stream.on_request(reactor, &call.info, request),
+            CallState::Waiting | CallState::Task(_) | CallState::Work(_) => None,
+        };
+        if let Some(result) = result {
+            self.on_result(key, result, reactor);
+        }
+    }
+
+    fn on_half_close(&mut self, key: CallKey, reactor: &mut ReactorState) {
+        if let Some((_, CallState::Stream(stream))) = self.call(key)
+            && stream.on_half_close()
+        {
+            self.finish(key, Status::OK, reactor);
+        }
+    }
+
+    fn forget(&mut self, key: CallKey, status: &Status, reactor: &mut ReactorState) {
+        let Some(mut call) = self.calls.remove(&key) else { return };
+        reactor.observer.end_with_status(call.end(), status, &mut reactor.users, &reactor.pending);
+        call.release(reactor);
+    }
+
+    fn watch(&mut self, key: CallKey) -> Option<(&mut watch::WatchStream, Unsent)> {
+        self.calls.get_mut(&key)?.watch()
+    }
+
+    /// Encodes the responses of the watch hub that have waited, as far as the task has room. Until then all watchers
+    /// share their events, so a client that does not read costs little memory.
+    fn send_waiting_events(&mut self, key: CallKey, reactor: &mut ReactorState) {
+        while let Some((watch, unsent)) = self.watch(key)
+            && let Some(response) = watch.outbox.pop(unsent)
+        {
+            self.send_event(key, &response, reactor);
+        }
+    }
+
+    fn send_event(&mut self, key: CallKey, response: &Response, reactor: &mut ReactorState) {
+        let Some((watch, _)) = self.watch(key) else { return };
+        if !std::mem::replace(&mut watch.is_listed, true) {
+            self.unacked.push(key);
+        }
+        reactor.frame.clear();
+        if let Err(status) = watch::respond(reactor, response, |reactor| self.send(key, reactor)) {
+            self.finish(key, status, reactor);
+        }
+    }
+
+    /// Acknowledges responses to the watch hub, for streams whose task keeps up.
+    pub(crate) fn acknowledge(&mut self, reactor: &mut ReactorState) {
+        let calls = &mut self.calls;
+        self.unacked.retain(|key| {
+            let watch = calls.get_mut(key).and_then(InternalCall::watch);
+            let Some((watch, unsent)) = watch else { return false };
+            watch.is_listed =
+                !watch.outbox.acknowledge(unsent, &mut reactor.pending.watches.commands);
+            watch.is_listed
+        });
+    }
+
+    /// Checks deadlines and whether the leader is lost. Called about once a second.
+    pub(crate) fn tick(&mut self, reactor: &mut ReactorState) {
+        let ended = |(key, call): (&CallKey, &InternalCall)| {
+            Some((*key, reactor.reason_to_end(&call.info)?))
+        };
+        let ended: Vec<(CallKey, Error)> = self.calls.iter().filter_map(ended).collect();
+        for (key, error) in ended {
+            self.finish(key, error.into(), reactor);
+        }
+        let keys: Vec<CallKey> = self.calls.keys().copied().collect();
+        for key in keys {
+            self.allow_requests(key, reactor);
+        }
+    }
+
+    /// Ends streams, which would never end by themselves.
+    pub(crate) fn drain(&mut self, reactor: &mut ReactorState) {
+        let endless = |call: &&InternalCall| !call.info.is_unary();
+        let keys: Vec<CallKey> =
+            self.calls.values().filter(endless).map(|call| call.info.key).collect();
+        for key in keys {
+            self.finish(key, Error::Stopped.into(), reactor);
+        }
+    }
+
+    /// Drops all calls, because the reactor ends.
+    pub(crate) fn abandon(&mut self, reactor: &mut ReactorState) {
+        for key in self.calls.keys().copied().collect::<Vec<_>>() {
+            self.forget(key, &CANCELED, reactor);
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.calls.is_empty()
+    }
+}
+
+impl CallOwner for InternalCalls {
+    type Id = CallKey;
+
+    fn call(&mut self, key: CallKey) -> Option<(&CallInfo, &mut CallState)> {
+        let call = self.calls.get_mut(&key)?;
+        Some((&call.info, &mut call.state))
+    }
+
+    fn remote(&self, key: CallKey) -> Option<&Remote> {
+        self.calls.get(&key).map(|call| &call.remote)
+    }
+
+    fn answer(&mut self, key: CallKey, reactor: &mut ReactorState) {
+        let Some(mut call) = self.calls.remove(&key) else { return };
+        reactor.observer.end_with_response(call.end(), &[][..], &reactor.frame, &mut reactor.users);
+        call.pass_response(&mut reactor.frame);
+        call.release(reactor);
+    }
+
+    fn send(&mut self, key: CallKey, reactor: &mut ReactorState) {
+        let Some(call) = self.calls.get_mut(&key) else { return };
+        if call.source == Source::Gateway {
+            reactor.observer.on_sent(call.info.rpc, &reactor.frame, call.kept.as_mut());
+        }
+        call.pass_response(&mut reactor.frame);
+    }
+
+    fn finish(&mut self, key: CallKey, status: Status, reactor: &mut ReactorState) {
+        let Some(call) = self.calls.get(&key) else { return };
+        if status.code != Code::Ok {
+            let _ = call.responses.send(Err(status.clone()));
+        }
+        self.forget(key, &status, reactor);
+    }
+
+    fn takes_responses(&self, key: CallKey) -> bool {
+        self.calls.get(&key).is_some_and(|call| call.untaken <= UNTAKEN_MAX)
+    }
+
+    fn allow_requests(&mut self, key: CallKey, reactor: &mut ReactorState) {
+        let Some(call) = self.calls.get_mut(&key) else { return };
+        let has_room = match &call.state {
+            CallState::Stream(CallStream::Watch(_)) => reactor.pending.watches.has_room(),
+            CallState::Stream(CallStream::LeaseKeepAlive(keep_alive)) => !keep_alive.is_behind(),
+            _ => true,
+        };
+        if has_room
+            && call.untaken <= UNTAKEN_MAX
+            && let Some(room) = call.room.take()
+        {
+            let _ = room.send(());
+        }
+    }
+
+    fn on_read_ready(
+        &mut self,
+        key: CallKey,
+        read: PendingRead,
+        arena: &[u8],
+        reactor: &mut ReactorState,
+    ) {
+        if self.calls.contains_key(&key) {
+            let result = service::read_ready(reactor, read, arena);
+            self.on_result(key, result, reactor);
+        }
+    }
+
+    fn start_job(&mut self, key: CallKey, job: Job, _: &mut ReactorState) {
+        let Some(call) = self.calls.get_mut(&key) else { return };
+        if call.trial.is_none() {
+            job.start();
+        } else if job.proven_bytes.is_none() {
+            job.start_trial();
+        } else if let Some(Trial::Running(is_large)) = call.trial.replace(Trial::PutOff(job)) {
+            let _ = is_large.send(());
+        }
+    }
+
+    fn on_watch_responses(
+        &mut self,
+        key: CallKey,
+        responses: &[Response],
+        reactor: &mut ReactorState,
+    ) {
+        for response in responses {
+            let Some((watch, unsent)) = self.watch(key) else { return };
+            if watch.outbox.offer(response, unsent) {
+                self.send_event(key, response, reactor);
+            }
+        }
+    }
+}

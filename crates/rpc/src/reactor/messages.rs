@@ -1,0 +1,305 @@
+//! What other threads and tasks answer to this reactor, and the calls that continue with it.
+
+use api::service::Rpc;
+use api::{Error, Status};
+use apply::SideEffect;
+
+use super::EventLoop;
+use super::call_owner::{CallEvent, CallOwner as _};
+use super::connection::Connection;
+use crate::call::CallKey;
+use crate::message::Frame;
+use crate::observe::{KeptMessage, ProposalFailure, Reply};
+use crate::reactor_state::{PendingCommand, PendingProposal, ReadBatch};
+use crate::service::{self, Next};
+use crate::task::internal_client::is_internal;
+use crate::task::{TaskMessage, WorkerResult};
+use crate::{LeaderAnswer, ReactorMessage};
+
+impl EventLoop {
+    /// Handles a message of another thread.
+    pub(super) fn on_message(&mut self, message: ReactorMessage) {
+        match message {
+            ReactorMessage::Replies(replies) => self.on_replies(replies),
+            ReactorMessage::Refused(ids, error) => self.on_refused(&ids, error),
+            ReactorMessage::Lost(ids) => self.on_lost(&ids),
+            ReactorMessage::InDoubt(ids) => self.on_doubt(&ids),
+            ReactorMessage::ReadReady { id, result } => self.on_read_index(id, result),
+            ReactorMessage::Watch(responses) => {
+                for responses in responses.chunk_by(|a, b| a.stream == b.stream) {
+                    let call = responses
+                        .first()
+                        .and_then(|it| self.reactor.pending.watches.call_of(it.stream));
+                    let Some(call) = call else { continue };
+                    self.reactor.observer.on_watch_responses(call, responses);
+                    self.continue_call(call, CallEvent::Watch(responses));
+                }
+            }
+            ReactorMessage::Limits(limits) => self.reactor.set_limits(limits),
+            ReactorMessage::Answer { token, answer } => self.on_answer(token, answer),
+            ReactorMessage::Restored(reader) => {
+                self.pages.handle_restore(reader.clone());
+                self.reactor.link.reader = reader;
+            }
+            ReactorMessage::Leader { token, result } => self.on_leader_answer(token, result),
+            ReactorMessage::Socket(socket, permit, port) => self.accept(socket, permit, port, None),
+            ReactorMessage::SecureSocket(socket, permit, port, handshake) => {
+                self.accept(socket, permit, port, Some(handshake));
+            }
+            ReactorMessage::Shutdown => self.shut_down(),
+        }
+    }
+
+    /// Answers the calls whose proposals were applied.
+    fn on_replies(&mut self, replies: Vec<apply::Reply>) {
+        let mut counted = 0;
+        let may_have_orphans = self.reactor.pending.proposals.may_have_orphans();
+        for apply::Reply { id, result, side_effect, took } in replies {
+            let Some(mut proposal) = self.reactor.pending.proposals.take(id) else {
+                self.reactor.observer.on_late_result(id, result, side_effect);
+                continue;
+            };
+            self.reactor.pending.proposals.on_applied(&proposal, took, self.reactor.now);
+            let call = proposal.call;
+            counted += i64::from(proposal.is_counted());
+            // As in etcd, a proposal has failed if its client has given up, even if it takes effect.
+            if may_have_orphans && proposal.is_counted() && !self.is_open(call.key) {
+                self.reactor.link.metrics.server_proposals_failed_total.inc();
+            }
+            let next = match &result {
+                Ok(outcome) => service::outcome::respond(&mut self.reactor, &mut proposal, outcome),
+                Err(error) => {
+                    service::cluster::on_failed(&self.reactor, &call, *error);
+                    Err((*error).into())
+                }
+            };
+            let is_over_quota = matches!(side_effect.as_deref(), Some(SideEffect::OverQuota(_)));
+            let reply = Reply { outcome: result.ok(), side_effect, is_answered: next.is_ok() };
+            self.reactor.observer.end_proposal(&call, &proposal.data, reply, &self.reactor.frame);
+            let request = Some(KeptMessage::Entry(proposal.data));
+            if is_over_quota {
+                // Apply has proposed the alarm.
+                self.reactor.pending.no_space.add(
+                    &call,
+                    request,
+                    &self.reactor.link,
+                    self.reactor.now,
+                );
+            } else {
+                self.complete(call.key, next, request);
+            }
+        }
+        self.reactor.link.metrics.server_proposals_pending.sub(counted);
+        self.reactor.pending.proposals.forget_orphans();
+    }
+
+    /// Whether a call has not ended yet.
+    fn is_open(&mut self, call: CallKey) -> bool {
+        if is_internal(call) {
+            return self.internal_calls.call(call).is_some();
+        }
+        let http2 = self.connections.get(call.connection).and_then(|it| it.http2());
+        http2.is_some_and(|http2| http2.call(call.stream).is_some())
+    }
+
+    /// Ends the calls whose proposals did not enter the log.
+    fn on_refused(&mut self, ids: &[u64], error: Error) {
+        for id in ids {
+            match self.reactor.pending.proposals.take(*id) {
+                Some(proposal) => self.refuse(proposal, error),
+                None => self.reactor.observer.on_late_result(*id, Err(error), None),
+            }
+        }
+    }
+
+    fn refuse(&mut self, proposal: PendingProposal, error: Error) {
+        proposal.report(ProposalFailure::Refused, &self.reactor.link, &mut self.reactor.observer);
+        let call = proposal.call;
+        service::cluster::on_failed(&self.reactor, &call, error);
+        self.complete(call.key, Err(error.into()), Some(KeptMessage::Entry(proposal.data)));
+    }
+
+    /// Proposes again what a former leader has lost, for the calls that still wait.
+    fn on_lost(&mut self, ids: &[u64]) {
+        let error = Error::ContextDeadlineExceeded;
+        for &id in ids {
+            let Some(call) = self.reactor.pending.proposals.call_of(id) else {
+                self.reactor.observer.on_late_result(id, Err(error), None);
+                continue;
+            };
+            let is_open = self.is_open(call);
+            let reactor = &mut self.reactor;
+            if let Some(ended) =
+                reactor.pending.proposals.on_lost(id, is_open, &reactor.link, reactor.now)
+            {
+                self.refuse(ended, error);
+            }
+        }
+    }
+
+    /// Lets other writes take the place of proposals that will most likely get no reply.
+    fn on_doubt(&mut self, ids: &[u64]) {
+        for &id in ids {
+            let Some(call) = self.reactor.pending.proposals.call_of(id) else { continue };
+            let is_open = self.is_open(call);
+            let reactor = &mut self.reactor;
+            reactor.pending.proposals.on_doubt(id, is_open, &reactor.link, &mut reactor.observer);
+        }
+    }
+
+    /// Serves the reads that have waited for this read index.
+    fn on_read_index(&mut self, id: u64, result: Result<(), Error>) {
+        let Some(mut batch) = self.reactor.pending.reads.take(id) else { return };
+        if let Err(error) = result {
+            return self.reactor.pending.refuse_reads(batch, error, &mut self.reactor.observer);
+        }
+        let ReadBatch { arena, waiters, pages, .. } = &mut batch;
+        for page in pages.drain(..) {
+            let _ = page.send(Ok(()));
+        }
+        for read in waiters.drain(..) {
+            self.continue_call(read.call.key, CallEvent::ReadReady(read, arena));
+        }
+        self.reactor.pending.reads.recycle(batch);
+    }
+
+    /// The call that waits for this answer. If users or roles have changed since the
+    /// user's permissions were checked, the call ends.
+    fn take_pending_command(&mut self, token: u64) -> Option<PendingCommand> {
+        let waiter = self.reactor.pending.commands.take(token)?;
+        if waiter.checked_at.is_some_and(|revision| self.reactor.users.has_changed_since(revision))
+        {
+            self.complete(waiter.call.key, Err(Error::AuthOldRevision.into()), None);
+            return None;
+        }
+        Some(waiter)
+    }
+
+    /// Passes the apply thread's answer to a command on to the handler.
+    fn on_answer(&mut self, token: u64, answer: apply::Answer) {
+        let Some(waiter) = self.take_pending_command(token) else { return };
+        let PendingCommand { call, attachment, .. } = waiter;
+        let is_open = self.is_open(call.key);
+        let reactor = &mut self.reactor;
+        let result = match answer {
+            apply::Answer::View(view) => service::maintenance::on_view(reactor, &call, view),
+            apply::Answer::Defragmented(result) => {
+                service::maintenance::on_defragmented(reactor, result)
+            }
+            apply::Answer::Leases(ids) => service::lease::on_listed(reactor, &call, ids),
+            // The client has given up, and the access log has its call as one without an effect.
+            apply::Answer::Prepared(_) if !is_open => return,
+            apply::Answer::Prepared(draft) => {
+                service::on_prepared(reactor, &call, draft, attachment)
+            }
+            apply::Answer::Tables { .. } | apply::Answer::KeysOfLease(_) => {
+                unreachable!("no reactor asks for these")
+            }
+        };
+        self.complete(call.key, result, None);
+    }
+
+    /// The same for the answer of the leader.
+    fn on_leader_answer(&mut self, token: u64, result: Result<LeaderAnswer, Error>) {
+        let Some(waiter) = self.take_pending_command(token) else { return };
+        let PendingCommand { call, lease: id, renewal, .. } = waiter;
+        let reactor = &mut self.reactor;
+        let result = match (result, renewal) {
+            (Ok(LeaderAnswer::Renewed(ttl)), Some(position)) => {
+                Ok(Next::Renewed(position, Ok(ttl)))
+            }
+            (Ok(LeaderAnswer::Renewed(_)), None) => unreachable!("a renewal has a position"),
+            (Ok(LeaderAnswer::LeaseTtl(lease)), _) => {
+                service::lease::on_time_to_live(reactor, id, lease)
+            }
+            (Ok(LeaderAnswer::Leases(ids)), _) => service::lease::on_sorted(reactor, ids),
+            (Ok(LeaderAnswer::Members(members)), _) => {
+                service::cluster::on_promoted(reactor, &members)
+            }
+            (Err(error), Some(position)) => Ok(Next::Renewed(position, Err(error))),
+            (Err(error), None) => Err(error.into()),
+        };
+        self.complete(call.key, result, None);
+    }
+
+    /// Handles a message of a task or a worker thread of this reactor.
+    pub(super) fn on_task_message(&mut self, message: TaskMessage) {
+        match message {
+            TaskMessage::PageRead(page) => self.reactor.pending.reads.add_page(page),
+            TaskMessage::WorkerResult(result) => self.on_worker_result(result),
+            TaskMessage::LargeRange { call, request, bytes } => {
+                let next = service::kv::put_off(&self.reactor, &call, request, bytes);
+                self.complete(call.key, Ok(next), None);
+            }
+            TaskMessage::Password(password) => {
+                let call = password.call.key;
+                let result = service::auth::on_password(&mut self.reactor, *password);
+                self.complete(call, result, None);
+            }
+            TaskMessage::Snapshot(call, result) => {
+                self.continue_call(call, CallEvent::Snapshot(result));
+            }
+            TaskMessage::TaskResult(call, result) => {
+                let result = result.map(|frame| self.answer_with(frame));
+                self.complete(call, result, None);
+            }
+            TaskMessage::StreamReady(call) => self.continue_call(call, CallEvent::StreamReady),
+            TaskMessage::InternalCall(command) => {
+                self.internal_calls.on_command(command, &mut self.reactor);
+            }
+            TaskMessage::Secured(transport, port) => self.add(transport, port),
+            TaskMessage::Claim(report) => self.reactor.load.count_claim(report, self.reactor.now),
+            TaskMessage::PagePart(key, part) => {
+                let http2 = self.connections.get(key).and_then(Connection::http2);
+                if let Some(http2) = http2 {
+                    http2.on_page_part(part, &mut self.reactor);
+                    self.mark_dirty(key);
+                }
+            }
+        }
+    }
+
+    /// Sends the response that a worker thread has computed.
+    fn on_worker_result(&mut self, worked: WorkerResult) {
+        let call = worked.call;
+        let result = match call.rpc {
+            Rpc::KvRange => service::kv::on_worker_result(&mut self.reactor, worked),
+            Rpc::KvTxn => service::txn::on_worker_result(&mut self.reactor, worked),
+            _ => worked.result.map(|frame| self.answer_with(frame)),
+        };
+        self.complete(call.key, result, None);
+    }
+
+    /// Makes a response that was written elsewhere the reactor's frame.
+    fn answer_with(&mut self, frame: Frame) -> Next {
+        self.reactor.frame = frame;
+        Next::Answer
+    }
+
+    /// Continues a call with a handler's decision, or with the answer that it has waited for. `request` is the call's
+    /// request if that has just left its [place](crate::observe::RequestPlace).
+    pub(super) fn complete(
+        &mut self,
+        call: CallKey,
+        result: Result<Next, Status>,
+        request: Option<KeptMessage>,
+    ) {
+        match &result {
+            Ok(Next::Answer) => self.reactor.observer.on_result(call, Ok(&self.reactor.frame)),
+            Err(status) => self.reactor.observer.on_result(call, Err(status)),
+            Ok(_) => {}
+        }
+        self.continue_call(call, CallEvent::Result(result, request));
+    }
+
+    /// Passes an event to the owner of a call: its connection, or the internal calls.
+    fn continue_call(&mut self, call: CallKey, event: CallEvent<'_>) {
+        if is_internal(call) {
+            return self.internal_calls.on_event(call, event, &mut self.reactor);
+        }
+        let Some(connection) = self.connections.get(call.connection) else { return };
+        let Some(http2) = connection.http2() else { return };
+        http2.on_event(call.stream, event, &mut self.reactor);
+        self.mark_dirty(call.connection);
+    }
+}

@@ -1,0 +1,134 @@
+//! What all calls of one reactor share. Handlers work on it; it knows neither them nor the connections.
+
+mod load;
+mod pending;
+
+use std::sync::Arc;
+
+use api::Error;
+use api::etcdserverpb::ResponseHeader;
+use api::service::Kind;
+use grpc::server::Head;
+use tokio::time::Instant;
+
+use crate::call::CallInfo;
+use crate::call::users::Users;
+use crate::message::Frame;
+use crate::observe::Observer;
+use crate::task::Tasks;
+use crate::{Limits, Link, RequestIds};
+use load::Load;
+use pending::Pending;
+pub(crate) use pending::{
+    Attachment, Downgrade, Failure, NoSpace, PendingCommand, PendingProposal, PendingRead,
+    ReadBatch, ReadOp,
+};
+
+/// What all calls of a reactor share. Handlers write responses into `frame`, and leave requests to other threads in `pending`.
+/// At the end of the turn [`ReactorState::hand_over`] sends all of these requests.
+#[derive(Debug)]
+pub(crate) struct ReactorState {
+    pub(crate) link: Link,
+    /// Which of the member's reactors this is.
+    pub(crate) number: u8,
+    /// The time at which the turn began.
+    pub(crate) now: Instant,
+    /// The same time in milliseconds since `origin`.
+    pub(crate) now_ms: u64,
+    /// The time at which the reactor began.
+    origin: Instant,
+    /// Whether the cluster's version is known, without which no call is served.
+    is_capable: bool,
+    /// Whether an alarm was raised when the turn began.
+    pub(crate) has_alarm: bool,
+    /// Whether the reactor is shutting down.
+    pub(crate) is_draining: bool,
+    /// Whether another thread runs this turn. It must not wait for the database's file, so even short ranges go to a worker.
+    pub(crate) is_visited: bool,
+    /// The buffer in which handlers write the response.
+    pub(crate) frame: Frame,
+    pub(crate) pending: Pending,
+    pub(crate) tasks: Tasks,
+    pub(crate) users: Users,
+    pub(crate) load: Load,
+    pub(crate) observer: Observer,
+}
+
+impl ReactorState {
+    pub(crate) fn new(link: Link, ids: RequestIds, tasks: Tasks, now: Instant) -> Self {
+        let number = ids.reactor();
+        Self {
+            number,
+            now,
+            now_ms: 0,
+            origin: now,
+            is_capable: false,
+            has_alarm: false,
+            is_draining: false,
+            is_visited: false,
+            frame: Frame::default(),
+            pending: Pending::new(ids, &link.state, now),
+            tasks,
+            users: Users::new(&link.state, now),
+            load: Load::default(),
+            observer: Observer::new(&link, number, now),
+            link,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn begin_turn(&mut self, now: Instant) {
+        self.now = now;
+        let elapsed = now.saturating_duration_since(self.origin);
+        self.now_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        self.has_alarm = !self.link.state.alarms.read().is_empty();
+        self.observer.begin_turn(now);
+    }
+
+    /// Follows a change of the settings.
+    pub(crate) fn set_limits(&mut self, limits: Arc<Limits>) {
+        self.observer.set_limits(Arc::clone(&limits));
+        self.link.limits = limits;
+    }
+
+    /// The header of a response at `revision`.
+    #[inline]
+    pub(crate) fn header(&self, revision: i64) -> ResponseHeader {
+        self.link.state.header(revision)
+    }
+
+    /// Checks whether a call may begin, in etcd's order. This comes before any handler.
+    pub(crate) fn admit(&mut self, head: &Head, api_version: Option<&[u8]>) -> Result<(), Error> {
+        if !self.is_capable {
+            self.is_capable = self.link.state.cluster_version.read().is_some();
+            if !self.is_capable {
+                return Err(Error::NotCapable);
+            }
+        }
+        let kind = head.rpc.method().kind;
+        if kind == Kind::Bidi && self.link.state.is_plain_learner() {
+            return Err(Error::NotSupportedForLearner);
+        }
+        self.observer.count_version(kind, api_version)?;
+        if head.requires_leader && !self.link.state.has_leader() {
+            return Err(Error::NoLeader);
+        }
+        Ok(())
+    }
+
+    /// Why an open call must end now: its deadline has passed, or its stream requires a leader and the leader is lost.
+    pub(crate) fn reason_to_end(&self, call: &CallInfo) -> Option<Error> {
+        if call.is_late(self.now) {
+            return Some(Error::ContextDeadlineExceeded);
+        }
+        let needs_leader = call.requires_leader && !call.is_unary();
+        let is_lost = needs_leader && self.pending.leader.is_lost(&self.link.limits, self.now);
+        is_lost.then_some(Error::NoLeader)
+    }
+
+    /// Sends what the turn has produced to the other threads.
+    pub(crate) fn hand_over(&mut self) {
+        self.observer.hand_over();
+        self.pending.hand_over(&self.link, self.now, &mut self.observer);
+    }
+}

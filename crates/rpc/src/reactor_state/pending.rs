@@ -1,0 +1,153 @@
+//! The requests of a reactor to the other threads, and the calls that wait for the answers.
+//!
+//! Each part collects the requests of a turn, hands them over at its end, and finds the waiting call by the id of an answer.
+
+mod commands;
+mod leader;
+mod no_space;
+mod proposals;
+mod reads;
+mod watches;
+
+use api::{Error, Status};
+use tokio::time::Instant;
+
+use crate::call::CallKey;
+use crate::observe::{KeptMessage, Observer, RequestPlace, WaitingRequests};
+use crate::{Link, RequestIds, State};
+use commands::Commands;
+pub(crate) use commands::PendingCommand;
+use leader::Leader;
+pub(crate) use no_space::NoSpace;
+use proposals::Proposals;
+pub(crate) use proposals::{Attachment, PendingProposal};
+use reads::Reads;
+pub(crate) use reads::{Downgrade, PendingRead, ReadBatch, ReadOp};
+use watches::Watches;
+
+/// With up to so many requests, a reactor runs the turn of consensus for them. A busier one leaves it to the thread `peers`.
+const VISIT_REQUESTS_MAX: usize = 4;
+
+/// A call that has stopped waiting with an error, and does not know it yet.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) call: CallKey,
+    pub(crate) status: Status,
+    /// The request, if that has left its [`RequestPlace`].
+    pub(crate) request: Option<KeptMessage>,
+}
+
+impl Failure {
+    fn new(call: CallKey, error: Error, request: Option<KeptMessage>) -> Self {
+        Self { call, status: error.into(), request }
+    }
+}
+
+/// Everything for which the calls of a reactor wait.
+#[derive(Debug)]
+pub(crate) struct Pending {
+    pub(crate) proposals: Proposals,
+    pub(crate) reads: Reads,
+    pub(crate) commands: Commands,
+    pub(crate) watches: Watches,
+    pub(crate) leader: Leader,
+    pub(crate) no_space: NoSpace,
+    failures: Vec<Failure>,
+}
+
+impl Pending {
+    pub(super) fn new(ids: RequestIds, state: &State, now: Instant) -> Self {
+        let reactor = ids.reactor();
+        Self {
+            proposals: Proposals::new(ids),
+            reads: Reads::new(reactor, now),
+            commands: Commands::new(reactor),
+            watches: Watches::new(reactor),
+            leader: Leader::new(state, now),
+            no_space: NoSpace::default(),
+            failures: Vec::new(),
+        }
+    }
+
+    /// Sends the turn's requests to the other threads. Proposals, reads and watch requests each go as one batch.
+    #[inline]
+    pub(super) fn hand_over(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
+        if self.proposals.has_waiting() {
+            self.proposals.admit_waiting(link, now, observer, &mut self.failures);
+        }
+        let proposals = self.proposals.batch_len();
+        let reads = self.reads.batch_len();
+        if proposals + reads > 0 {
+            let is_short = proposals + reads <= VISIT_REQUESTS_MAX;
+            let _visit = is_short.then(|| link.consensus_task.visit());
+            if proposals > 0 {
+                self.proposals.hand_over(link, observer, &mut self.failures);
+            }
+            if reads > 0 {
+                self.reads.hand_over(link, now, observer, &mut self.failures);
+            }
+        }
+        if self.commands.has_unsent() {
+            self.commands.hand_over(link, &mut self.failures);
+        }
+        if self.watches.is_due() {
+            self.watches.hand_over(link);
+        }
+    }
+
+    /// Whether calls or requests wait, so that [`Pending::tick`] must be called soon.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.proposals.is_waiting()
+            || self.reads.is_waiting()
+            || self.leader.has_transfers()
+            || self.commands.has_unsent()
+            || self.watches.has_unsent()
+            || self.no_space.is_waiting()
+    }
+
+    /// Whether no call waits for another part of the member.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.is_waiting() && !self.commands.is_waiting()
+    }
+
+    /// Notes whether the leader has changed, and fails the calls that have timed out or have got their alarm.
+    pub(crate) fn tick(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
+        self.leader.refresh(&link.state, now);
+        self.proposals.expire(&self.leader, link, now, observer, &mut self.failures);
+        self.reads.expire(now, observer, &mut self.failures);
+        self.no_space.release(&link.state, now, &mut self.failures);
+        self.watches.tick();
+        self.leader.expire_transfers(now, &mut self.failures);
+    }
+
+    /// Fails all reads of a batch.
+    pub(crate) fn refuse_reads(&mut self, batch: ReadBatch, error: Error, observer: &mut Observer) {
+        self.reads.refuse(batch, error, observer, &mut self.failures);
+    }
+
+    /// Fails the calls whose proposals wait for a leader, because the reactor is shutting down.
+    pub(crate) fn stop_leaderless(&mut self, link: &Link, observer: &mut Observer) {
+        self.proposals.stop_leaderless(link, observer, &mut self.failures);
+    }
+
+    pub(crate) fn has_failures(&self) -> bool {
+        !self.failures.is_empty()
+    }
+
+    /// Removes and returns the calls that have failed.
+    pub(crate) fn take_failures(&mut self) -> Vec<Failure> {
+        std::mem::take(&mut self.failures)
+    }
+}
+
+impl WaitingRequests for Pending {
+    #[inline]
+    fn request_at(&self, place: RequestPlace) -> Option<KeptMessage> {
+        match place {
+            RequestPlace::Proposal(id) => self.proposals.entry(id).map(KeptMessage::Entry),
+            RequestPlace::Reads(id, part) => {
+                self.reads.arena(id)?.get(part).map(KeptMessage::copy_of)
+            }
+        }
+    }
+}

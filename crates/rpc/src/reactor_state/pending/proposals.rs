@@ -1,0 +1,409 @@
+//! Changes: proposals to consensus, which leave the reactor in one batch at the end of a turn, and the calls that wait for
+//! their outcome. [`Admission`] decides when a proposal goes and when it ends; this module encodes, sends and reports.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::Error;
+use api::internal::{InternalRequestRef, OpRef};
+use api::service::Rpc;
+use bytes::Bytes;
+use replica::admission::{Admission, Call, Ended, Member, Stage};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::time::Instant;
+
+use super::{Failure, Leader};
+use crate::call::{CallInfo, CallKey, Flow};
+use crate::member::pool::Reservation;
+use crate::observe::{KeptMessage, Observer, ProposalFailure};
+use crate::task::password::LoginAttempt;
+use crate::{Link, RequestIds};
+
+/// What a call needs besides its log entry while it waits.
+#[derive(Debug, Default)]
+pub(crate) enum Attachment {
+    #[default]
+    None,
+    /// The change visits a range of keys, so its connection is charged for its time in apply.
+    KeyRange,
+    /// The revision of a physical compaction. Its response is sent when the compaction is finished.
+    Purge(i64),
+    /// The new member, for a `MemberAdd`.
+    Member(Box<cluster::Member>),
+    /// The login whose password was checked, for an `Authenticate`.
+    Login(Box<LoginAttempt>),
+}
+
+/// A call that waits for its proposal to be applied.
+#[derive(Debug)]
+pub(crate) struct PendingProposal {
+    pub(crate) call: CallInfo,
+    /// The data of the log entry, which the log of slow requests shows.
+    pub(crate) data: Bytes,
+    pub(crate) attachment: Attachment,
+}
+
+impl PendingProposal {
+    /// Whether it counts among the pending or failed proposals. As in etcd, a change of the members, which has no data
+    /// here, does not.
+    pub(crate) fn is_counted(&self) -> bool {
+        !self.data.is_empty()
+    }
+
+    /// Counts and reports that it ends without a reply from apply.
+    pub(crate) fn report(&self, why: ProposalFailure, link: &Link, observer: &mut Observer) {
+        observer.fail_proposal(&self.call, &self.data, why);
+        link.metrics.server_proposals_failed_total.inc_by(self.is_counted().into());
+        if matches!(why, ProposalFailure::Refused | ProposalFailure::Expired(_)) {
+            link.metrics.server_proposals_pending.sub(self.is_counted().into());
+        }
+    }
+
+    fn into_failure(self, error: Error) -> Failure {
+        Failure::new(self.call.key, error, Some(KeptMessage::Entry(self.data)))
+    }
+}
+
+impl Call for PendingProposal {
+    type Key = CallKey;
+    type Time = Instant;
+    type Memory = Reservation;
+
+    #[inline]
+    fn key(&self) -> CallKey {
+        self.call.key
+    }
+
+    #[inline]
+    fn flow(&self) -> Flow {
+        self.call.flow
+    }
+
+    #[inline]
+    fn deadline(&self) -> Option<Instant> {
+        self.call.deadline
+    }
+
+    #[inline]
+    fn data(&self) -> &Bytes {
+        &self.data
+    }
+
+    #[inline]
+    fn has_range(&self) -> bool {
+        matches!(self.attachment, Attachment::KeyRange)
+    }
+}
+
+/// The member as [`Admission`] sees it.
+struct MemberView<'a>(&'a Link);
+
+impl Member for MemberView<'_> {
+    type Memory = Reservation;
+
+    #[inline]
+    fn has_leader(&self) -> bool {
+        self.0.state.has_leader()
+    }
+
+    #[inline]
+    fn unapplied(&self) -> u64 {
+        self.0.state.backlog()
+    }
+
+    #[inline]
+    fn unwritten_bytes(&self) -> u64 {
+        self.0.state.unwritten_bytes.load(Ordering::Relaxed) as u64
+    }
+
+    fn memory_max(&self) -> usize {
+        self.0.limits.proposal_bytes_max
+    }
+
+    fn reserve(&self, bytes: usize, max: usize) -> Option<Reservation> {
+        self.0.state.proposals_memory.reserve(bytes, max)
+    }
+
+    #[inline]
+    fn request_timeout(&self) -> Duration {
+        self.0.limits.request_timeout()
+    }
+
+    fn queue_timeout(&self) -> Duration {
+        self.0.limits.disk_timeout
+    }
+}
+
+/// The proposals of a reactor, from their handlers until their replies.
+#[derive(Debug)]
+pub(crate) struct Proposals {
+    ids: RequestIds,
+    admission: Admission<PendingProposal>,
+    /// How many of the turn's proposals no call waits for.
+    silent: usize,
+    /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
+    may_have_orphans: bool,
+}
+
+impl Proposals {
+    pub(super) fn new(ids: RequestIds) -> Self {
+        Self { ids, admission: Admission::default(), silent: 0, may_have_orphans: false }
+    }
+
+    /// A new positive lease id. It is unique for the same reasons as the id of a proposal.
+    pub(crate) fn next_lease_id(&mut self) -> i64 {
+        (self.ids.next_id() & (u64::MAX >> 1)).cast_signed()
+    }
+
+    /// Proposes a change in the name of `user`. Returns the id under which the reply arrives.
+    #[inline]
+    pub(crate) fn add(
+        &mut self,
+        call: &CallInfo,
+        user: &auth::Identity,
+        op: OpRef<'_>,
+        attachment: Attachment,
+        link: &Link,
+        now: Instant,
+    ) -> Result<u64, Error> {
+        let id = self.ids.next_id();
+        let data = encode(id, user, op);
+        if data.len() > link.limits.max_request_bytes {
+            return Err(Error::RequestTooLarge);
+        }
+        // Health checks list the alarms.
+        let is_urgent = matches!(op, OpRef::Alarm(_))
+            || (link.limits.priority_request && matches!(op, OpRef::LeaseRevoke(_)));
+        let proposed = PendingProposal { call: *call, data, attachment };
+        let added = self.admission.add(id, proposed, &user.name, is_urgent, &MemberView(link), now);
+        if added.is_err() && !link.state.has_leader() {
+            link.metrics.server_proposals_failed_total.inc();
+        }
+        added.map(|()| id)
+    }
+
+    /// Proposes a change of the members, under an id of this reactor.
+    pub(crate) fn add_conf_change(
+        &mut self,
+        call: &CallInfo,
+        change: raft::ConfChange,
+        attachment: Attachment,
+    ) -> Result<(), Error> {
+        let proposal = replica::ConfProposal {
+            change: raft::ConfChange { id: self.ids.next_id(), ..change },
+            needs_ready_learner: call.rpc == Rpc::ClusterMemberPromote,
+        };
+        let proposed = PendingProposal { call: *call, data: Bytes::new(), attachment };
+        self.admission.add_change(proposal, proposed)
+    }
+
+    /// Proposes a change that no call waits for.
+    pub(crate) fn add_silently(&mut self, op: OpRef<'_>) {
+        let id = self.ids.next_id();
+        let data = encode(id, &auth::Identity::default(), op);
+        self.admission.add_unawaited(replica::Proposal { id, data });
+        self.silent += 1;
+    }
+
+    /// Removes and returns the call that waits for the reply to this proposal.
+    #[inline]
+    pub(crate) fn take(&mut self, id: u64) -> Option<PendingProposal> {
+        self.admission.take(id)
+    }
+
+    /// Notes how long a proposal took to apply.
+    #[inline]
+    pub(crate) fn on_applied(&mut self, proposed: &PendingProposal, took: Duration, now: Instant) {
+        self.admission.on_applied(proposed, took, now);
+    }
+
+    /// The call that waits for the reply to this proposal.
+    pub(crate) fn call_of(&self, id: u64) -> Option<CallKey> {
+        self.admission.get(id).map(Call::key)
+    }
+
+    /// Shares the log entry of a proposal whose call waits.
+    pub(super) fn entry(&self, id: u64) -> Option<Bytes> {
+        self.admission.get(id).map(|proposed| proposed.data.clone())
+    }
+
+    /// See [`Admission::on_lost`]. The proposal must be pending.
+    pub(crate) fn on_lost(
+        &mut self,
+        id: u64,
+        is_open: bool,
+        link: &Link,
+        now: Instant,
+    ) -> Option<PendingProposal> {
+        let ended = self.admission.on_lost(id, is_open, now);
+        if ended.is_none() {
+            // The hand-over counts it again.
+            link.metrics.server_proposals_pending.dec();
+        }
+        ended
+    }
+
+    /// See [`Admission::on_doubt`].
+    pub(crate) fn on_doubt(
+        &mut self,
+        id: u64,
+        is_open: bool,
+        link: &Link,
+        observer: &mut Observer,
+    ) {
+        if let Some(ended) = self.admission.on_doubt(id, is_open) {
+            report_withdrawn(ended, link, observer);
+        }
+    }
+
+    /// Drops the proposal of a call that has ended, unless it is in flight.
+    pub(crate) fn withdraw(&mut self, call: CallKey, link: &Link, observer: &mut Observer) {
+        if self.admission.has_waiting()
+            && let Some(ended) = self.admission.withdraw(call)
+        {
+            report_withdrawn(ended, link, observer);
+        }
+        self.may_have_orphans = self.is_waiting();
+    }
+
+    /// Whether a call may have ended before the reply to its proposal.
+    pub(crate) fn may_have_orphans(&self) -> bool {
+        self.may_have_orphans
+    }
+
+    /// Notes that no proposal has outlived its call, if none is pending.
+    pub(crate) fn forget_orphans(&mut self) {
+        self.may_have_orphans &= self.is_waiting();
+    }
+
+    /// Whether proposals wait because there is no leader.
+    pub(crate) fn waits_for_leader(&self) -> bool {
+        self.admission.waits_for_leader()
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.admission.is_empty()
+    }
+
+    /// Whether the turn must end with [`Proposals::admit_waiting`].
+    pub(super) fn has_waiting(&self) -> bool {
+        self.admission.has_waiting()
+    }
+
+    /// Adds the waiting proposals that may leave the queue to the batch, and sends the changes of the members to consensus.
+    pub(super) fn admit_waiting(
+        &mut self,
+        link: &Link,
+        now: Instant,
+        observer: &mut Observer,
+        failures: &mut Vec<Failure>,
+    ) {
+        for proposal in self.admission.admit_waiting(&MemberView(link), now) {
+            let id = proposal.change.id;
+            if let Err(error) = link.tell_consensus(replica::Event::ProposeConfChange(proposal)) {
+                failures.extend(self.take(id).map(|it| fail_unsent(it, error, link, observer)));
+            }
+        }
+    }
+
+    pub(super) fn batch_len(&self) -> usize {
+        self.admission.batch_len()
+    }
+
+    /// Sends the turn's proposals to consensus as one event. If its queue is full, their calls fail.
+    pub(super) fn hand_over(
+        &mut self,
+        link: &Link,
+        observer: &mut Observer,
+        failures: &mut Vec<Failure>,
+    ) {
+        let batch = self.admission.take_batch();
+        let awaited = batch.len() - std::mem::take(&mut self.silent);
+        let count = i64::try_from(awaited).unwrap_or(i64::MAX);
+        let (refused, error) = match link.consensus.try_send(replica::Event::Propose(batch)) {
+            Ok(()) => return link.metrics.server_proposals_pending.add(count),
+            Err(TrySendError::Full(event)) => (event, Error::TooManyRequests),
+            Err(TrySendError::Closed(event)) => (event, Error::Stopped),
+        };
+        let replica::Event::Propose(refused) = refused else { return };
+        for proposed in refused.iter().filter_map(|proposal| self.admission.take(proposal.id)) {
+            failures.push(fail_unsent(proposed, error, link, observer));
+        }
+    }
+
+    /// Fails the calls whose proposals wait for a leader.
+    pub(super) fn stop_leaderless(
+        &mut self,
+        link: &Link,
+        observer: &mut Observer,
+        failures: &mut Vec<Failure>,
+    ) {
+        for ended in self.admission.end_leaderless(&MemberView(link)) {
+            failures.push(fail_unsent(ended.call, Error::Stopped, link, observer));
+        }
+    }
+
+    /// Fails the calls that have timed out.
+    pub(super) fn expire(
+        &mut self,
+        leader: &Leader,
+        link: &Link,
+        now: Instant,
+        observer: &mut Observer,
+        failures: &mut Vec<Failure>,
+    ) {
+        // A physical compaction that has begun may take long.
+        let compacted = link.reader.compact_revision();
+        let is_running = |it: &PendingProposal| matches!(it.attachment, Attachment::Purge(revision) if revision <= compacted);
+        for ended in self.admission.expire(&MemberView(link), now, is_running) {
+            let Ended { id, call: proposed, stage } = ended;
+            let call = &proposed.call;
+            // After "context deadline exceeded" Go's client repeats a write, which it never does after "request timed out".
+            let (why, error) = match stage {
+                Stage::QueueTimeout => (ProposalFailure::NotSent, Error::TooManyRequests),
+                Stage::Unsent => (ProposalFailure::ExpiredUnsent, Error::ContextDeadlineExceeded),
+                Stage::Sent if call.is_late(now) => {
+                    (ProposalFailure::Expired(id), Error::ContextDeadlineExceeded)
+                }
+                Stage::Sent => {
+                    (ProposalFailure::Expired(id), leader.timeout_error(call.begun, link))
+                }
+            };
+            proposed.report(why, link, observer);
+            failures.push(proposed.into_failure(error));
+        }
+    }
+}
+
+/// Reports a proposal that consensus has not got, and returns the failure of its call.
+fn fail_unsent(
+    proposed: PendingProposal,
+    error: Error,
+    link: &Link,
+    observer: &mut Observer,
+) -> Failure {
+    proposed.report(ProposalFailure::NotSent, link, observer);
+    proposed.into_failure(error)
+}
+
+/// Reports a proposal that ends because its call has.
+#[cold]
+fn report_withdrawn(ended: Ended<PendingProposal>, link: &Link, observer: &mut Observer) {
+    let why = match ended.stage {
+        Stage::Sent => ProposalFailure::Expired(ended.id),
+        Stage::Unsent | Stage::QueueTimeout => ProposalFailure::Withdrawn,
+    };
+    ended.call.report(why, link, observer);
+}
+
+/// Encodes the data of a log entry: its id, the user, and the operation in the form that every release reads alike.
+fn encode(id: u64, user: &auth::Identity, op: OpRef<'_>) -> Bytes {
+    let auth::Identity { name, revision } = user;
+    let request = InternalRequestRef {
+        id,
+        username: name.as_bytes(),
+        auth_revision: *revision,
+        op: Some(op),
+    };
+    api::canonical::entry(&request).expect("the handler has decoded the request").into()
+}

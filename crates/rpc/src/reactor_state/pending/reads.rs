@@ -1,0 +1,286 @@
+//! Linearizable reads: all reads of a turn share one read index, and are served when this member has applied it.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use api::Error;
+use api::etcdserverpb::TxnRequest;
+use api::service::Rpc;
+use apply::precautions::Draft;
+use cluster::Version;
+use rustc_hash::FxHashMap;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::Failure;
+use super::proposals::Attachment;
+use crate::call::CallInfo;
+use crate::observe::{KeptMessage, Observer, ReadEnd};
+use crate::task::password::LoginAttempt;
+use crate::{Link, Token};
+
+/// What to do once a linearizable read may be served.
+#[derive(Debug)]
+pub(crate) enum ReadOp {
+    /// Serve the `RangeRequest` in the batch's arena.
+    Range(Range<usize>),
+    /// Serve the `RangeStream` request in the batch's arena.
+    RangeStream(Range<usize>),
+    Txn(Box<TxnRequest>),
+    MemberList,
+    /// Check a change against the current members, and propose it.
+    MemberChange(Box<raft::ConfChange>, Attachment),
+    Downgrade(Downgrade),
+    /// Have the apply thread take the precautions for a change.
+    Prepare(Box<Draft>, Attachment),
+    /// Check again whether the user may renew this lease, for the renewal at this position of its stream.
+    LeaseRenew(i64, u64),
+    /// Check whether the user may see the keys of this lease, and ask for its time to live.
+    LeaseKeys(i64),
+    /// Check a user's password.
+    Authenticate(Box<LoginAttempt>),
+    /// Handle the request in the batch's arena again: this member did not know its token the first time.
+    Again(Range<usize>),
+    /// The same for a request of a watch stream, with the stream's id at the watch hub.
+    WatchAgain(u64, Range<usize>),
+}
+
+impl ReadOp {
+    #[inline]
+    fn is_for_lease(&self) -> bool {
+        matches!(self, Self::LeaseRenew(..) | Self::LeaseKeys(_))
+    }
+}
+
+/// A well-formed request of the method `Downgrade`, with the target version.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Downgrade {
+    Validate(Version),
+    Enable(Version),
+    Cancel,
+}
+
+/// A call that waits for a read index.
+#[derive(Debug)]
+pub(crate) struct PendingRead {
+    pub(crate) call: CallInfo,
+    pub(crate) op: ReadOp,
+}
+
+impl PendingRead {
+    /// The request in the batch's arena, if the call is a `Range`.
+    #[inline]
+    pub(crate) fn range_request<'a>(&self, arena: &'a [u8]) -> Option<&'a [u8]> {
+        match &self.op {
+            ReadOp::Range(part) | ReadOp::Again(part) if self.call.rpc == Rpc::KvRange => {
+                arena.get(part.clone())
+            }
+            _ => None,
+        }
+    }
+
+    /// Copies the request out of the batch's arena, so that the read can wait longer than the batch.
+    pub(crate) fn detach(mut self, arena: &[u8]) -> (Self, Vec<u8>) {
+        let (ReadOp::Range(part)
+        | ReadOp::RangeStream(part)
+        | ReadOp::Again(part)
+        | ReadOp::WatchAgain(_, part)) = &mut self.op
+        else {
+            return (self, Vec::new());
+        };
+        let request = arena.get(part.clone()).unwrap_or_default().to_vec();
+        *part = 0..request.len();
+        (self, request)
+    }
+
+    /// Reports that the read will not be served.
+    fn report_failure(&self, arena: &[u8], end: ReadEnd, error: Error, observer: &mut Observer) {
+        let status = &error.into();
+        match &self.op {
+            ReadOp::Range(part) => {
+                let request = arena.get(part.clone()).unwrap_or_default();
+                observer.end_range(&self.call, request, end, Err(status));
+            }
+            ReadOp::Txn(request) => {
+                observer.end_read_only_txn(&self.call, request, end, Err(status))
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The linearizable reads of a turn, which share one read index.
+#[derive(Debug, Default)]
+pub(crate) struct ReadBatch {
+    /// The requests' bytes, one after another.
+    pub(crate) arena: Vec<u8>,
+    pub(crate) waiters: Vec<PendingRead>,
+    /// HTTP pages that only need to know that a linearizable read can be served.
+    pub(crate) pages: Vec<oneshot::Sender<Result<(), Error>>>,
+    /// Whether reads for leases are among them. Such a batch does not get the longer timeout of reads that come
+    /// while others wait.
+    has_leases: bool,
+    deadline: Option<Instant>,
+}
+
+/// The linearizable reads of a reactor, from their handlers until their read index.
+#[derive(Debug)]
+pub(crate) struct Reads {
+    /// The reads of this turn.
+    batch: ReadBatch,
+    /// The id under which the read index for `batch` is going to be requested.
+    batch_id: Token,
+    /// The batches that wait for their read index, by their ids.
+    waiting: FxHashMap<u64, ReadBatch>,
+    /// When the current round of reads times out; see [`Reads::next_deadline`].
+    round_end: Instant,
+    /// Served batches, whose memory is used again.
+    spares: Vec<ReadBatch>,
+}
+
+impl Reads {
+    pub(super) fn new(reactor: u8, now: Instant) -> Self {
+        Self {
+            batch: ReadBatch::default(),
+            batch_id: Token::start(reactor).next(),
+            waiting: FxHashMap::default(),
+            round_end: now,
+            spares: Vec::new(),
+        }
+    }
+
+    /// Adds a read to the turn's batch.
+    #[inline]
+    pub(crate) fn add(&mut self, call: &CallInfo, op: ReadOp) {
+        self.batch.has_leases |= op.is_for_lease();
+        self.batch.waiters.push(PendingRead { call: *call, op });
+    }
+
+    /// Adds an HTTP page to the turn's batch.
+    pub(crate) fn add_page(&mut self, page: oneshot::Sender<Result<(), Error>>) {
+        self.batch.pages.push(page);
+    }
+
+    /// Copies a request into the arena of the turn's batch, and returns its part of that.
+    #[inline]
+    pub(crate) fn copy_request(&mut self, request: &[u8]) -> Range<usize> {
+        let start = self.batch.arena.len();
+        self.batch.arena.extend_from_slice(request);
+        start..self.batch.arena.len()
+    }
+
+    /// The id of the turn's batch.
+    pub(crate) fn batch_id(&self) -> u64 {
+        self.batch_id.0
+    }
+
+    /// The arena of a batch that was not served yet.
+    pub(super) fn arena(&self, id: u64) -> Option<&[u8]> {
+        let batch = if id == self.batch_id() { &self.batch } else { self.waiting.get(&id)? };
+        Some(&batch.arena)
+    }
+
+    pub(super) fn batch_len(&self) -> usize {
+        self.batch.waiters.len() + self.batch.pages.len()
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Asks consensus for the read index of the turn's reads.
+    pub(super) fn hand_over(
+        &mut self,
+        link: &Link,
+        now: Instant,
+        observer: &mut Observer,
+        failures: &mut Vec<Failure>,
+    ) {
+        let spare = self.spares.pop().unwrap_or_default();
+        let mut batch = std::mem::replace(&mut self.batch, spare);
+        let id = self.batch_id();
+        self.batch_id.advance();
+        let timeout = link.limits.request_timeout();
+        batch.deadline = Some(self.next_deadline(batch.has_leases, timeout, now));
+        match link.tell_consensus(replica::Event::Read { id }) {
+            Ok(()) => drop(self.waiting.insert(id, batch)),
+            Err(error) => self.refuse(batch, error, observer, failures),
+        }
+    }
+
+    /// When the reads that are sent to consensus now time out. As in etcd, reads that come while others wait form the
+    /// next round, whose time begins when that of the current round is over. A batch with reads for leases does not
+    /// wait for the next round.
+    fn next_deadline(&mut self, has_leases: bool, timeout: Duration, now: Instant) -> Instant {
+        if self.waiting.is_empty() {
+            self.round_end = now + timeout;
+            return self.round_end;
+        }
+        while self.round_end <= now {
+            self.round_end += timeout;
+        }
+        if has_leases { now + timeout } else { self.round_end + timeout }
+    }
+
+    /// Removes and returns the reads that wait for this read index.
+    pub(crate) fn take(&mut self, id: u64) -> Option<ReadBatch> {
+        self.waiting.remove(&id)
+    }
+
+    /// Fails all reads of a batch.
+    pub(super) fn refuse(
+        &mut self,
+        mut batch: ReadBatch,
+        error: Error,
+        observer: &mut Observer,
+        failures: &mut Vec<Failure>,
+    ) {
+        for read in batch.waiters.drain(..) {
+            // If a read for a lease times out, the client is told that there is no leader.
+            let is_leaderless = error == Error::Timeout && read.op.is_for_lease();
+            let error = if is_leaderless { Error::NoLeader } else { error };
+            read.report_failure(&batch.arena, ReadEnd::Refused, error, observer);
+            let request = read.range_request(&batch.arena).map(KeptMessage::copy_of);
+            failures.push(Failure::new(read.call.key, error, request));
+        }
+        for page in batch.pages.drain(..) {
+            let _ = page.send(Err(error));
+        }
+        self.recycle(batch);
+    }
+
+    /// Fails the batches that have timed out, and the reads whose clients have stopped waiting.
+    pub(super) fn expire(
+        &mut self,
+        now: Instant,
+        observer: &mut Observer,
+        failures: &mut Vec<Failure>,
+    ) {
+        let expired: Vec<(u64, ReadBatch)> = self
+            .waiting
+            .extract_if(|_, batch| batch.deadline.is_some_and(|deadline| deadline <= now))
+            .collect();
+        for (_, batch) in expired {
+            self.refuse(batch, Error::Timeout, observer, failures);
+        }
+        let error = Error::ContextDeadlineExceeded;
+        for batch in self.waiting.values_mut() {
+            for read in batch.waiters.extract_if(.., |read| read.call.is_late(now)) {
+                read.report_failure(&batch.arena, ReadEnd::Expired, error, observer);
+                failures.push(Failure::new(read.call.key, error, None));
+            }
+        }
+    }
+
+    /// Keeps the memory of a served batch for a later one.
+    pub(crate) fn recycle(&mut self, mut batch: ReadBatch) {
+        const SPARES_MAX: usize = 8;
+        const ARENA_MAX: usize = 1 << 20;
+        if self.spares.len() < SPARES_MAX && batch.arena.capacity() <= ARENA_MAX {
+            batch.arena.clear();
+            batch.waiters.clear();
+            batch.has_leases = false;
+            self.spares.push(batch);
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! Runs the [`Clearance`] of a member that has no usable data. The ports for clients stay closed meanwhile.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use cluster::{Cluster, InitialCluster, Member, hex};
+use daemon::log::List;
+use platform::{Clock, Disk, File, OsClock, OsDisk};
+use replica::heal::{Applicant, Clearance, Files, Join, Obstacle, Precheck, Round, Start, Step};
+use settings::ExtraSettings;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+use transport::{Declined, Donor, Tls};
+
+use super::inquiry::{EMPTY, Inquiry, Replies, WAITING};
+use super::{disk_error, log_mended, short_wait};
+use crate::peers::donor::Data;
+use crate::ports::connection_limit::ConnectionLimits;
+use crate::ports::listener::Stopper;
+use crate::ports::peer_port::PeerPort;
+use crate::ports::probe_port::ProbePort;
+use crate::shared::spawn::{join, new_runtime};
+use crate::start::systemd_report::StartReport;
+use crate::start::{discovery, resolve};
+use crate::{Config, LaunchError};
+
+/// How long members that do not answer can delay the start of a sound one.
+const PRECHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause between two rounds of questions.
+const ROUND_PAUSE: Duration = Duration::from_millis(200);
+/// The pause is at least this many times as long as the others have hashed their databases for the last round.
+const PAUSE_PER_HASHING: u32 = 4;
+/// How many calls of other members wait for the end of a round. Each member calls many times a second.
+const CALLS_MAX: usize = 256;
+/// The time after which the same line is logged again.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Returns how the member starts. Blocks for as long as a start is not safe.
+pub(super) fn admit(
+    config: &Config,
+    extra: &ExtraSettings,
+    tls: &Tls,
+    files: &Files<OsDisk>,
+    report: &StartReport,
+) -> Result<Start, LaunchError> {
+    report.working("self-heal: checking the data directory");
+    let failed = |err| disk_error(files, err);
+    let resumed = Clearance::resume(files, config.force_new_cluster).map_err(failed)?;
+    if config.force_new_cluster && !matches!(resumed, Some(Start::Forced)) {
+        warn!(
+            advice = "remove the flag. To force a new cluster from this data all the same, start once without --self-heal",
+            "self-heal: ignoring --force-new-cluster, because this member has no sound data"
+        );
+    }
+    match resumed {
+        Some(Start::Ordinary) if !precheck(tls, files)? => {}
+        Some(start) => return Ok(start),
+        None => {}
+    }
+    // If the port is taken, the member may be running, and must not be replaced.
+    let port = PeerPort::bind(config)?;
+    let _probes = extra.join().then(|| ProbePort::open(config)).transpose()?;
+    let has_journal = OsDisk.exists(&files.journal_path()).map_err(failed)?;
+    let mut clearance =
+        Clearance::new(files.clone(), applicant(config, has_journal)?).map_err(failed)?;
+    if extra.join() {
+        clearance = clearance.with_join(join_options(config, extra));
+    }
+    let text = if clearance.is_empty_founder() { EMPTY } else { WAITING };
+    let runtime = new_runtime()?;
+    let stopper = Stopper::new().map_err(LaunchError::resources)?;
+    let handle = runtime.handle().clone();
+    let port_tls = tls.clone();
+    let limit = ConnectionLimits::by_descriptors(config)?.peers;
+    let (called, mut calls) = mpsc::channel(CALLS_MAX);
+    let cluster_id = clearance.cluster_id();
+    let donor = clearance.rows().map(|rows| Arc::new(Data { cluster_id, rows }) as Arc<dyn Donor>);
+    let acceptor = port.accept(limit, &stopper, move |socket, permit, is_secure| {
+        let tls = is_secure.then(|| port_tls.clone());
+        let called = called.clone();
+        let donor = donor.clone();
+        handle.spawn(async move {
+            let request = transport::decline_or_donate(socket, tls.as_ref(), text, donor).await;
+            if let Declined { ids: Some((from, to)), peer_urls, .. } = request {
+                let _ = called.try_send((from, to, peer_urls.unwrap_or_default()));
+            }
+            drop(permit);
+        });
+    })?;
+    let inquiry = Inquiry::new(tls, short_wait(config));
+    let work = move || {
+        // If there are other members, they dial this one ten times a second.
+        if !clearance.knows_others()
+            && let Ok(Some((from, to, urls))) =
+                runtime.block_on(async { timeout(short_wait(config), calls.recv()).await })
+        {
+            clearance.on_call(from, to, urls);
+        }
+        Rounds { clearance, inquiry, files, report, runtime, begun: Instant::now() }.run(calls)
+    };
+    let start = on_own_thread(work);
+    stopper.stop();
+    join(acceptor);
+    start
+}
+
+/// Returns whether a sound member may join the members that run at the URLs of its cluster.
+fn precheck(tls: &Tls, files: &Files<OsDisk>) -> Result<bool, LaunchError> {
+    let failed = |err| disk_error(files, err);
+    let check = Precheck::new(files).map_err(failed)?;
+    let inquiry = Inquiry::new(tls, PRECHECK_TIMEOUT);
+    let urls = check.urls();
+    let runtime = new_runtime()?;
+    let testimonies = on_own_thread(move || runtime.block_on(inquiry.testimonies(urls)));
+    check.finish(&testimonies).map_err(failed)
+}
+
+/// The caller's thread may belong to another runtime, within which no runtime of ours may block.
+fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    let result = thread::scope(|scope| scope.spawn(work).join());
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn applicant(config: &Config, has_journal: bool) -> Result<Applicant, LaunchError> {
+    let mut peer_urls: Vec<_> =
+        config.advertise_peer_urls.iter().map(ToString::to_string).collect();
+    let mut others: Vec<Member> = Vec::new();
+    // The journal names the members, and a discovery service may be gone long since.
+    if !has_journal || config.discovery.is_none() {
+        let (initial, token) = discovery::initial_cluster(config)?;
+        if !has_journal {
+            initial.verify_join(&config.name)?;
+        }
+        for member in Cluster::bootstrap(&initial, token)?.members() {
+            if member.name != config.name {
+                others.push(member.clone());
+            } else if is_advertised(config, &initial, &peer_urls) {
+                peer_urls.extend(member.peer_urls.iter().cloned());
+            }
+        }
+    }
+    Ok(Applicant {
+        name: config.name.clone(),
+        peer_urls,
+        is_founder: !config.initial_cluster_existing,
+        others,
+        max_learners: config.max_learners,
+        patience: 2 * short_wait(config),
+    })
+}
+
+fn join_options(config: &Config, extra: &ExtraSettings) -> Join {
+    let initial = InitialCluster::parse(&config.initial_cluster);
+    let is_named = initial.is_ok_and(|initial| initial.verify_join(&config.name).is_ok());
+    Join {
+        incarnation: extra.join_incarnation(),
+        is_standby: extra.standby(),
+        is_wanted: is_named || config.discovery.is_some(),
+        seed: OsClock::new().unix_time().as_nanos() as u64,
+        token: Some(config.initial_cluster_token.clone()).filter(|token| {
+            config.discovery.is_none() && *token != Config::default().initial_cluster_token
+        }),
+    }
+}
+
+/// Whether the URLs of this member in the initial cluster are the advertised ones, perhaps with names for addresses.
+fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> bool {
+    let names = resolve::look_up(initial.names_to_resolve(&config.name, urls));
+    initial.verify_bootstrap(&config.name, urls, false, &names).is_ok()
+}
+
+/// The questions of a clearance. The peer port is served only while they wait for the runtime.
+struct Rounds<'a> {
+    clearance: Clearance<OsDisk>,
+    inquiry: Inquiry,
+    files: &'a Files<OsDisk>,
+    report: &'a StartReport,
+    runtime: Runtime,
+    begun: Instant,
+}
+
+impl Rounds<'_> {
+    fn run(
+        mut self,
+        mut calls: mpsc::Receiver<(u64, u64, Vec<String>)>,
+    ) -> Result<Start, LaunchError> {
+        let files = self.files;
+        let report = self.report;
+        let failed = |err| disk_error(files, err);
+        let database_bytes = std::fs::metadata(files.database_path()).map_or(0, |file| file.len());
+        let mut last_line = LastLine::default();
+        loop {
+            self.mend().map_err(failed)?;
+            let Self { clearance, inquiry, runtime, begun, .. } = &mut self;
+            let compared =
+                clearance.revision_to_compare().map(|revision| (revision, database_bytes));
+            let Replies { mut round, failures, hashing } =
+                runtime.block_on(inquiry.ask_all(clearance.urls(), compared));
+            if clearance.needs_releases(&round) {
+                runtime.block_on(inquiry.ask_for_releases(clearance.urls(), &mut round));
+            }
+            round.elapsed = begun.elapsed();
+            while let Ok((from, to, urls)) = calls.try_recv() {
+                clearance.on_call(from, to, urls);
+            }
+            let mut step = clearance.step(&round).map_err(failed)?;
+            if let Step::Copy(url) = &step {
+                step = self.copy(url).map_err(failed)?;
+            }
+            match step {
+                Step::Start(start) => {
+                    announce(&start);
+                    return Ok(start);
+                }
+                Step::Propose { url, cluster_id, purpose, message } => {
+                    report.working(&format!("self-heal: proposing to {purpose}"));
+                    let proposing = self.inquiry.propose(&url, cluster_id, &message);
+                    let error = self.runtime.block_on(proposing).err();
+                    if last_line.is_due(&purpose) {
+                        info!(through = url, error, "self-heal: proposed to {purpose}");
+                    }
+                }
+                Step::Copy(_) => unreachable!("a copy leads to another step"),
+                Step::Wait(obstacle) => {
+                    let reason = obstacle.to_string();
+                    match obstacle {
+                        // A restart would begin the pause anew.
+                        Obstacle::Pause => report.working(&format!("self-heal: {reason}")),
+                        _ => report.waiting(&format!("self-heal: {reason}")),
+                    }
+                    // The first calls of the others may take a moment.
+                    let is_early =
+                        obstacle == Obstacle::NotCalled && round.elapsed < self.inquiry.timeout;
+                    if !is_early && last_line.is_due(&reason) {
+                        let damaged = self.clearance.holes().first().map(mvcc::describe_hole);
+                        warn!(reason, damaged, unanswered = ?List::new(&failures), "self-heal: waiting");
+                    }
+                }
+                Step::Refuse(refusal) => {
+                    return Err(LaunchError::Join(format!("self-heal: {refusal}")));
+                }
+            }
+            self.runtime
+                .block_on(async { sleep(ROUND_PAUSE.max(PAUSE_PER_HASHING * hashing)).await });
+        }
+    }
+
+    fn mend(&mut self) -> io::Result<()> {
+        let Self { clearance, inquiry, runtime, .. } = self;
+        let cluster_id = clearance.cluster_id();
+        let ask = |url: &str, question| runtime.block_on(inquiry.rows(url, cluster_id, question));
+        clearance.mend(ask).map(|mended| log_mended(&mended))
+    }
+
+    /// Fetches a member's database. The others hash its revision meanwhile, so that a compaction seldom comes in between.
+    fn copy(&mut self, url: &str) -> io::Result<Step> {
+        self.report.working("self-heal: copying the database of another member");
+        let fetching = async {
+            let download = self.inquiry.database(url, self.clearance.cluster_id()).await?;
+            let revision = download.revision;
+            let bytes = download.bytes;
+            let file = self.files.receive_copy(bytes)?;
+            info!(from = url, bytes, "self-heal: copying the database of another member");
+            let mut logged = Instant::now();
+            let writing = download.finish(|part, offset| {
+                if logged.elapsed() > REMINDER_INTERVAL {
+                    logged = Instant::now();
+                    info!("copied-bytes" = offset, bytes, "self-heal: still copying the database");
+                }
+                file.write_all_at(part, offset)
+            });
+            let asking = self.inquiry.ask_all(self.clearance.urls(), Some((revision, bytes)));
+            let (written, replies) = tokio::join!(writing, asking);
+            written.and_then(|()| file.sync_all()).map(|()| replies.round)
+        };
+        let round = self.runtime.block_on(fetching).unwrap_or_else(|error| {
+            warn!(from = url, %error, "self-heal: failed to copy the database");
+            Round::default()
+        });
+        let step = self.clearance.take_copy(&Round { elapsed: self.begun.elapsed(), ..round })?;
+        if matches!(step, Step::Start(_)) {
+            info!("self-heal: a majority confirms the copy, and it has replaced the database");
+        }
+        Ok(step)
+    }
+}
+
+fn announce(start: &Start) {
+    match start {
+        Start::Successor(cluster) => {
+            let role = if cluster.is_local_learner() {
+                "returning as a learner"
+            } else {
+                "starting without data, to take that of a running member"
+            };
+            info!("local-member-id" = hex(cluster.local_id()), "self-heal: {role}");
+        }
+        Start::Damaged(reason) => {
+            warn!(
+                reason,
+                "self-heal: this member gets no new data now, and starts on its own data"
+            );
+        }
+        Start::Ordinary | Start::Forced | Start::Founder | Start::First(_) => {}
+    }
+}
+
+/// The line that was logged last, and when.
+#[derive(Default)]
+struct LastLine(Option<(String, Instant)>);
+
+impl LastLine {
+    fn is_due(&mut self, line: &str) -> bool {
+        let last = self.0.as_ref();
+        let is_due = last.is_none_or(|(last, at)| last != line || at.elapsed() > REMINDER_INTERVAL);
+        if is_due {
+            self.0 = Some((line.to_owned(), Instant::now()));
+        }
+        is_due
+    }
+}

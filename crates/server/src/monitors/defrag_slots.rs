@@ -1,0 +1,125 @@
+//! Agrees on slots for automatic defragmentation with the other members: asks for their reports, shows this member's, and tells apply
+//! when to begin. [`DefragSlots`] makes the decisions.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::page::PeerPage;
+use apply::{Command, DefragSlots, DefragState, SlotAnswer, SlotReport, SlotStep};
+use cluster::{Member, hex};
+use parking_lot::{Mutex, MutexGuard};
+use platform::{Clock, OsClock};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+use transport::{Call, Connections, PeerUrl};
+
+use crate::peers::requests::PeerRequests;
+use crate::shared::Shared;
+
+/// The pause between two rounds of questions while the member waits.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// How long a member may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest report that is read.
+const REPORT_BYTES_MAX: usize = 16 << 10;
+
+/// This member's part in sharing the slots. Its task and its page both run on the thread `peers`.
+pub(crate) struct SlotTaker {
+    slots: Mutex<DefragSlots>,
+    state: watch::Receiver<DefragState>,
+    requests: Arc<PeerRequests>,
+    connections: Connections,
+    clock: OsClock,
+}
+
+impl SlotTaker {
+    pub(crate) fn new(shared: &Shared<'_>, requests: &Arc<PeerRequests>) -> Arc<Self> {
+        let seed = shared.clock.unix_time().as_micros() as u64;
+        Arc::new(Self {
+            slots: Mutex::new(DefragSlots::new(shared.state.member_id, seed)),
+            state: shared.defrag_state.subscribe(),
+            requests: Arc::clone(requests),
+            connections: Connections::new(Some(&requests.tls)),
+            clock: shared.clock,
+        })
+    }
+
+    /// The text of the peer port's page; `None` while automatic defragmentation is off.
+    pub(crate) fn page(&self) -> Option<String> {
+        self.current().report(self.clock.monotonic()).map(|report| report.to_string())
+    }
+
+    /// Takes a slot whenever the database needs one. Ends with the apply thread.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut changes = self.state.clone();
+        while changes.changed().await.is_ok() {
+            let mut awaited = None;
+            while self.current().is_waiting() {
+                let answers = self.ask_all().await;
+                let step = self.current().handle_answers(self.clock.monotonic(), &answers);
+                match step {
+                    SlotStep::Confirm => continue,
+                    SlotStep::Begin => self.defragment(&answers).await,
+                    SlotStep::Wait(Some(id)) if awaited.replace(id) != Some(id) => {
+                        info!("remote-member-id" = hex(id), "waiting for a turn to defragment");
+                    }
+                    SlotStep::Wait(_) => {}
+                }
+                tokio::time::sleep(INTERVAL).await;
+            }
+        }
+    }
+
+    /// The slots, with the latest state of this member.
+    fn current(&self) -> MutexGuard<'_, DefragSlots> {
+        let mut slots = self.slots.lock();
+        slots.update(self.clock.monotonic(), *self.state.borrow(), self.requests.state.is_leader());
+        slots
+    }
+
+    async fn defragment(&self, answers: &BTreeMap<u64, SlotAnswer>) {
+        for (id, _) in answers.iter().filter(|(_, answer)| **answer == SlotAnswer::Silent) {
+            warn!(
+                "remote-member-id" = hex(*id),
+                "taking a turn to defragment although a member does not answer"
+            );
+        }
+        // The commit thread logs the result.
+        self.requests.command(Command::DefragmentIfDue).await;
+        self.slots.lock().handle_finished();
+    }
+
+    async fn ask_all(&self) -> BTreeMap<u64, SlotAnswer> {
+        let cluster = self.requests.state.cluster();
+        let mut asking = JoinSet::new();
+        for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
+            let member = member.clone();
+            let connections = self.connections.clone();
+            asking.spawn(async move { (member.id, ask(&member, &connections).await) });
+        }
+        asking.join_all().await.into_iter().collect()
+    }
+}
+
+/// Asks a member at each of its URLs, until one has its report.
+async fn ask(member: &Member, connections: &Connections) -> SlotAnswer {
+    let mut result = SlotAnswer::Absent;
+    for url in member.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok()) {
+        let call = Call::get(url, PeerPage::DefragTurn.path(), ANSWER_TIMEOUT);
+        match connections.send(Call { answer_bytes_max: REPORT_BYTES_MAX, ..call }).await {
+            Ok(page) if page.status == 200 => {
+                let text = String::from_utf8_lossy(&page.body);
+                if let Some(report) = SlotReport::parse(&text, member.id) {
+                    return SlotAnswer::Report(report);
+                }
+            }
+            Ok(page) if page.status == 404 => {}
+            Err(err) if err.kind() == ErrorKind::ConnectionRefused => {}
+            Ok(_) | Err(_) => result = SlotAnswer::Silent,
+        }
+    }
+    result
+}

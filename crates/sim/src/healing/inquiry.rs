@@ -1,0 +1,214 @@
+//! The questions that a clearance or an audit asks the other members, as `server::heal` does over the peer port.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use cluster::{Cluster, Member};
+use replica::Event;
+use replica::heal::{self, Answer, Audit, PeerHash, Testimony, Witness};
+
+use super::{Task, url};
+use crate::plan::SECOND;
+use crate::process::guarded;
+use crate::world::{Site, World};
+
+/// How long a round waits for the linearizable reads of the members.
+const ROUND_MAX: u64 = SECOND;
+/// The bits that mark the id of a round's reads. The ids of clients never have them.
+const ROUND_MARK: u64 = 2 << 44;
+
+/// A linearizable read at some members. A clearance has one such round. An audit has one for the member itself, and then one
+/// for the others.
+#[derive(Debug, Default)]
+pub(super) struct Round {
+    id: u64,
+    until: u64,
+    asked: usize,
+    /// The life and the members of each site whose read has succeeded.
+    current: BTreeMap<usize, (u64, Cluster)>,
+    /// The revisions of an audit.
+    revisions: Vec<i64>,
+    /// What an audit has found in its first round.
+    audit: Option<Audit>,
+}
+
+impl Round {
+    pub(super) fn is_over(&self, now: u64) -> bool {
+        self.current.len() == self.asked || self.until <= now
+    }
+
+    pub(super) fn has_asked_others(&self) -> bool {
+        self.audit.is_some()
+    }
+}
+
+impl Site {
+    pub(super) fn testimony(&self) -> Option<Testimony> {
+        let (monitor, process) = self.monitor()?;
+        Some(Testimony {
+            index: process.applier.applied_index(),
+            history: process.history.as_ref()?.for_testimony(process.applier.cluster()),
+            is_sound: monitor.is_sound(),
+            tables: process.applier.hash_tables(),
+            repairs: true,
+        })
+    }
+
+    fn witness(&self, revisions: &[i64], is_current: bool) -> Option<Witness> {
+        let reader = &self.process.as_ref()?.reader;
+        let hash = |revision: &i64| match guarded(|| Ok(reader.hash_kv(*revision))).ok()? {
+            Ok((hash, _)) => Some(PeerHash::Known(hash)),
+            Err(mvcc::Error::Compacted) => Some(PeerHash::Compacted),
+            Err(mvcc::Error::Future) => Some(PeerHash::Future),
+            Err(_) => None,
+        };
+        let hashes = revisions.iter().map(hash).collect();
+        Some(Witness { is_current, testimony: self.testimony(), hashes })
+    }
+}
+
+impl World {
+    /// The sites that answer requests of `site`, including itself.
+    pub(crate) fn reachable(&self, site: usize) -> Vec<usize> {
+        let answers = |other: &usize| {
+            let place = &self.sites[*other];
+            let is_linked = self.net.is_open(site, *other) && self.net.is_open(*other, site);
+            is_linked
+                && (place.copy_of.is_none() || *other == site)
+                && place.paused_until <= self.now
+        };
+        (0..self.sites.len()).filter(answers).collect()
+    }
+
+    fn begin_round(&mut self, site: usize, asked: &[usize], mut round: Round) {
+        round.id = ROUND_MARK | self.rng.below(1 << 40);
+        round.until = self.now + ROUND_MAX;
+        for other in asked {
+            if let Some(process) = &self.sites[*other].process
+                && process.applier.cluster().members().any(Member::is_published)
+            {
+                round.asked += 1;
+                self.send_event(*other, Event::Read { id: round.id });
+            }
+        }
+        self.sites[site].healer.round = Some(round);
+    }
+
+    /// Notes a finished read of `site` if it belongs to a round.
+    pub(crate) fn note_round_read(&mut self, site: usize, id: u64) {
+        let waits = |place: &Site| place.healer.round.as_ref().is_some_and(|round| round.id == id);
+        let Some(asker) = self.sites.iter().position(waits) else { return };
+        let Site { process: Some(process), life, .. } = &self.sites[site] else { return };
+        let answer = (*life, process.applier.cluster().clone());
+        if let Some(round) = &mut self.sites[asker].healer.round {
+            round.current.insert(site, answer);
+        }
+    }
+
+    /// The sites whose read has succeeded, and whose process still runs.
+    pub(super) fn still_current(&self, round: &Round) -> Vec<usize> {
+        let current = round.current.iter().filter(|(it, (life, _))| self.sites[**it].life == *life);
+        current.map(|(site, _)| *site).collect()
+    }
+
+    pub(super) fn begin_inquiry(&mut self, site: usize) {
+        self.begin_round(site, &self.reachable(site), Round::default());
+    }
+
+    /// The members that dial the URL of a site: the id of each, the id that it wants to reach, and its own URLs.
+    pub(super) fn calls_to(&self, site: usize) -> Vec<(u64, u64, Vec<String>)> {
+        let call = |other: usize| {
+            let process = self.sites[other].process.as_ref()?;
+            let listed = process.applier.cluster().members().find(|it| it.peer_urls == [url(site)]);
+            Some((process.id, listed?.id, vec![url(other)]))
+        };
+        self.reachable(site).into_iter().filter_map(call).collect()
+    }
+
+    /// What the members say that the clearance of a site asks. `of_copy` is the revision of a database that it has fetched.
+    pub(super) fn answers(&self, site: usize, round: &Round, of_copy: Option<i64>) -> heal::Round {
+        let mut answers = heal::Round::default();
+        let Some(Task::Clearance { clearance, since }) = &self.sites[site].healer.task else {
+            return answers;
+        };
+        answers.elapsed = Duration::from_nanos(self.now - since);
+        let asked = clearance.urls();
+        let current = self.still_current(round);
+        for other in self.reachable(site).into_iter().filter(|it| asked.contains(&url(*it))) {
+            answers.answers.extend(self.answer(other, round).map(|answer| (url(other), answer)));
+            let is_current = current.contains(&other);
+            let compared = of_copy.or(clearance.revision_to_compare());
+            let witness = compared.and_then(|it| self.sites[other].witness(&[it], is_current));
+            answers.witnesses.extend(witness.map(|witness| (url(other), witness)));
+        }
+        answers
+    }
+
+    fn answer(&self, site: usize, round: &Round) -> Option<Answer> {
+        let place = &self.sites[site];
+        match (round.current.get(&site), &place.process, &place.healer.task) {
+            (Some((_, cluster)), ..) => Some(Answer::Current(cluster.clone())),
+            (_, Some(process), _) => {
+                let cluster = process.applier.cluster().clone();
+                let has_served = cluster.members().any(Member::is_published);
+                let is_restored = !has_served && process.reader.current_revision() > 1;
+                Some(if is_restored { Answer::Restored(cluster) } else { Answer::Stale(cluster) })
+            }
+            (.., Some(Task::Clearance { clearance, .. })) => {
+                clearance.is_empty_founder().then_some(Answer::Empty)
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn begin_audit(&mut self, site: usize, revisions: Vec<i64>) {
+        self.begin_round(site, &[site], Round { revisions, ..Round::default() });
+    }
+
+    /// Takes the member's own testimony, and has the others catch up. Without a quorum they could not.
+    pub(super) fn continue_audit(&mut self, site: usize, round: Round) {
+        let is_current = round.current.contains_key(&site);
+        let own = self.sites[site].testimony().unwrap_or_default();
+        let audit = Some(Audit { is_current, own, ..Audit::default() });
+        let mut others = self.reachable(site);
+        others.retain(|other| is_current && *other != site);
+        self.begin_round(
+            site,
+            &others,
+            Round { revisions: round.revisions, audit, ..Round::default() },
+        );
+    }
+
+    fn check_database(&self, site: usize, revisions: &[i64]) -> Result<Vec<mvcc::KvHash>, String> {
+        let process = self.sites[site].process.as_ref().expect("a monitor ends with its process");
+        let checked = guarded(|| Ok(heal::check_database(&process.reader, revisions)));
+        checked.unwrap_or_else(|panic| Err(format!("{panic:?}")))
+    }
+
+    pub(super) fn audit(&mut self, site: usize, round: Round) -> io::Result<Audit> {
+        let current = self.still_current(&round);
+        let mut audit = round.audit.unwrap_or_default();
+        let mut checked = self.check_database(site, &round.revisions);
+        if checked.is_err() {
+            self.mend_running(site)?;
+            checked = self.check_database(site, &round.revisions);
+        }
+        match checked {
+            Ok(hashes) => audit.hashes = hashes,
+            Err(damage) => audit.damage = Some(damage),
+        }
+        let process = self.sites[site].process.as_ref().expect("a monitor ends with its process");
+        for other in self.reachable(site) {
+            // As in the server, the answer from a URL counts for the voter that is listed with it.
+            let mut voters = process.applier.cluster().voters();
+            if let Some(voter) =
+                voters.find(|it| it.peer_urls == [url(other)] && it.id != process.id)
+            {
+                let witness = self.sites[other].witness(&round.revisions, current.contains(&other));
+                audit.witnesses.extend(witness.map(|witness| (voter.id, witness)));
+            }
+        }
+        Ok(audit)
+    }
+}

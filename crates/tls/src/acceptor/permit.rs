@@ -1,0 +1,55 @@
+//! Lets one handshake compute at a time, so that ten thousand at once do not block everything else on a thread.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+thread_local! {
+    /// The handshake that holds the only permit may compute. It keeps the permit until the runtime has polled its
+    /// sockets again.
+    static PERMIT: Arc<Semaphore> = Arc::new(Semaphore::new(1));
+}
+
+/// A waker for a future that records the call and wakes the surrounding task.
+#[derive(Default)]
+struct Bell {
+    has_rung: AtomicBool,
+    task: Mutex<Option<Waker>>,
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.has_rung.store(true, Ordering::Release);
+        let task = self.task.lock().take();
+        if let Some(task) = task {
+            task.wake();
+        }
+    }
+}
+
+/// Runs `future`. Each poll waits for the thread's permit, and the future is polled again only after it was woken.
+pub(super) async fn run<T>(mut future: Pin<Box<impl Future<Output = T>>>) -> T {
+    let bell = Arc::new(Bell::default());
+    let waker = Waker::from(Arc::clone(&bell));
+    loop {
+        let permits = PERMIT.with(Arc::clone);
+        // The semaphore is never closed, so this does not fail.
+        let permit = permits.acquire().await;
+        bell.has_rung.store(false, Ordering::Release);
+        let step = future.as_mut().poll(&mut Context::from_waker(&waker));
+        tokio::task::yield_now().await;
+        drop(permit);
+        if let Poll::Ready(output) = step {
+            return output;
+        }
+        std::future::poll_fn(|cx| {
+            *bell.task.lock() = Some(cx.waker().clone());
+            if bell.has_rung.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+}
