@@ -183,16 +183,9 @@ impl Manager {
     /// # Errors
     /// If a call fails.
     pub async fn watch(&self) -> Result<EndpointWatcher> {
-        let mut endpoints = EndpointWatcher {
-            manager: self.clone(),
-            known: BTreeSet::new(),
-            initial_updates: None,
-            watcher: None,
-            restart: Step::default(),
-            is_over: false,
-        };
-        endpoints.continue_from(self.clone().start().await?);
-        Ok(endpoints)
+        let known = BTreeSet::new();
+        let state = State::watching(&known, self.clone().start().await?);
+        Ok(EndpointWatcher { manager: self.clone(), known, state })
     }
 
     /// Reads the endpoints that exist, and starts to watch for changes.
@@ -218,12 +211,35 @@ pub struct EndpointWatcher {
     manager: Manager,
     /// The keys of the endpoints that were reported and not removed since.
     known: BTreeSet<String>,
-    /// The changes up to the start of the watcher, which are reported first.
-    initial_updates: Option<Vec<Update>>,
-    watcher: Option<Watcher>,
-    /// Reads the endpoints again after a compaction.
-    restart: Step<Start>,
-    is_over: bool,
+    state: State,
+}
+
+/// Where an [`EndpointWatcher`] gets its next changes.
+#[derive(Debug)]
+enum State {
+    /// It follows a watch.
+    Watching {
+        /// The changes up to the start of the watch, until they are reported.
+        initial_updates: Vec<Update>,
+        watcher: Watcher,
+    },
+    /// A compaction has ended the watch, so it reads the endpoints again.
+    Restarting(Step<Start>),
+    /// It has reported an error, which is its last item.
+    Failed,
+}
+
+impl State {
+    /// Begins to follow a new watch. The initial updates lead from the `known` endpoints to those at its start.
+    fn watching(known: &BTreeSet<String>, Start { existing, watcher }: Start) -> Self {
+        let gone = known.iter().filter(|key| !existing.contains_key(*key));
+        let mut initial_updates: Vec<Update> =
+            gone.map(|key| Update::Delete { key: key.clone() }).collect();
+        for (key, endpoint) in existing {
+            initial_updates.push(Update::Add { key, endpoint, lease: 0 });
+        }
+        Self::Watching { initial_updates, watcher }
+    }
 }
 
 // Released programs may rely on these, which the `Client` inside would take away. A panic leaves a client as usable as any of
@@ -241,25 +257,50 @@ impl EndpointWatcher {
     ///
     /// If the future is dropped, nothing is lost: the next call continues where it stopped.
     pub async fn next(&mut self) -> Option<Result<Vec<Update>>> {
-        self.restart.cancel();
+        if let State::Restarting(step) = &mut self.state {
+            step.cancel();
+        }
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
-    fn end(&mut self, error: Error) -> Poll<Option<Result<Vec<Update>>>> {
-        self.is_over = true;
-        Poll::Ready(Some(Err(error)))
+    /// Polls for the next changes, of which there is at least one.
+    fn poll_updates(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Vec<Update>>>> {
+        loop {
+            match &mut self.state {
+                State::Watching { initial_updates, .. } if !initial_updates.is_empty() => {
+                    return Poll::Ready(Some(Ok(std::mem::take(initial_updates))));
+                }
+                State::Watching { watcher, .. } => {
+                    let response = match ready!(Pin::new(watcher).poll_next(context)) {
+                        Some(Err(Error::Compacted { .. })) => {
+                            self.state = State::Restarting(Step::default());
+                            continue;
+                        }
+                        Some(response) => response?,
+                        None => return Poll::Ready(None),
+                    };
+                    let updates: Vec<Update> = response.events.iter().filter_map(update).collect();
+                    if !updates.is_empty() {
+                        return Poll::Ready(Some(Ok(updates)));
+                    }
+                }
+                State::Restarting(step) => {
+                    let start = ready!(step.poll(context, || self.manager.clone().start()))?;
+                    self.state = State::watching(&self.known, start);
+                }
+                State::Failed => return Poll::Ready(None),
+            }
+        }
     }
 
-    /// Takes over a new watch, and queues the changes up to its start.
-    fn continue_from(&mut self, Start { existing, watcher }: Start) {
-        let gone = self.known.iter().filter(|key| !existing.contains_key(*key));
-        let mut initial_updates: Vec<Update> =
-            gone.map(|key| Update::Delete { key: key.clone() }).collect();
-        for (key, endpoint) in existing {
-            initial_updates.push(Update::Add { key, endpoint, lease: 0 });
+    /// Records which endpoints the caller knows after these changes.
+    fn note_reported(&mut self, updates: &[Update]) {
+        for update in updates {
+            match update {
+                Update::Add { key, .. } => self.known.insert(key.clone()),
+                Update::Delete { key } => self.known.remove(key),
+            };
         }
-        self.initial_updates = Some(initial_updates);
-        self.watcher = Some(watcher);
     }
 }
 
@@ -268,37 +309,13 @@ impl Stream for EndpointWatcher {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        while !this.is_over {
-            let updates = match (this.initial_updates.take(), &mut this.watcher) {
-                (Some(initial_updates), _) => initial_updates,
-                (None, Some(watcher)) => match ready!(Pin::new(watcher).poll_next(context)) {
-                    Some(Ok(response)) => response.events.iter().filter_map(update).collect(),
-                    Some(Err(Error::Compacted { .. })) => {
-                        this.watcher = None;
-                        continue;
-                    }
-                    Some(Err(error)) => return this.end(error),
-                    None => break,
-                },
-                (None, None) => {
-                    match ready!(this.restart.poll(context, || this.manager.clone().start())) {
-                        Ok(start) => this.continue_from(start),
-                        Err(error) => return this.end(error),
-                    }
-                    continue;
-                }
-            };
-            for update in &updates {
-                match update {
-                    Update::Add { key, .. } => this.known.insert(key.clone()),
-                    Update::Delete { key } => this.known.remove(key),
-                };
-            }
-            if !updates.is_empty() {
-                return Poll::Ready(Some(Ok(updates)));
-            }
+        let item = ready!(this.poll_updates(context));
+        match &item {
+            Some(Ok(updates)) => this.note_reported(updates),
+            Some(Err(_)) => this.state = State::Failed,
+            None => {}
         }
-        Poll::Ready(None)
+        Poll::Ready(item)
     }
 }
 

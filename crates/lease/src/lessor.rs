@@ -8,6 +8,7 @@ use backend::{Backend, Bucket};
 use known_bugs::known_bug;
 use prost::Message;
 
+use crate::table::KeyRange;
 use crate::{Lease, Reader, Table};
 
 /// The longest TTL that can be granted, in seconds: what Go can represent in nanoseconds.
@@ -165,7 +166,7 @@ impl Lessor {
     /// before [`Lessor::end_hiding`], and attach none.
     pub fn hide(&mut self, key: &[u8], range_end: &[u8]) {
         let end = (range_end != b"\0").then(|| range_end.into());
-        self.reader.0.write().hidden = Some((key.into(), end));
+        self.reader.0.write().hidden = Some(KeyRange { start: key.into(), end });
     }
 
     /// Ends [`Lessor::hide`].

@@ -23,11 +23,33 @@ pub struct Table {
     pub(crate) leases: BTreeMap<i64, Lease>,
     /// The keys of each lease that has some. The lease of a key is stored with the key, in mvcc.
     attachments: BTreeMap<i64, Keys>,
-    /// The keys from the first one on, and before the second one if there is one, count as detached.
-    pub(crate) hidden: Option<(Key, Option<Key>)>,
+    /// The keys in this range count as detached.
+    pub(crate) hidden: Option<KeyRange>,
 }
 
 type Key = Box<[u8]>;
+
+/// The keys from `start` on, and before `end` if there is one. The range is empty unless `end` is above `start`.
+#[derive(Debug)]
+pub(crate) struct KeyRange {
+    pub(crate) start: Key,
+    pub(crate) end: Option<Key>,
+}
+
+impl KeyRange {
+    fn contains(&self, key: &[u8]) -> bool {
+        *self.start <= *key && self.end.as_deref().is_none_or(|end| key < end)
+    }
+
+    /// Moves a lower bound to the end of the range, unless it is past that already. Returns `None` if the range has no end.
+    fn skip<'a>(&'a self, from: Bound<&'a [u8]>) -> Option<Bound<&'a [u8]>> {
+        let end = self.end.as_deref()?.max(&*self.start);
+        Some(match from {
+            Bound::Included(key) | Bound::Excluded(key) if key >= end => from,
+            _ => Bound::Included(end),
+        })
+    }
+}
 
 /// The keys of one lease. Most leases have a single one, for which a set would mostly consist of an empty node.
 #[derive(Debug)]
@@ -91,28 +113,18 @@ impl Table {
         self.keys_from(id, Bound::Included(from)).next()
     }
 
-    /// The keys of a lease from a bound on. It jumps over the hidden ones.
+    /// The keys of a lease from a bound on: those before the hidden range, and then those after it.
     fn keys_from<'a>(
         &'a self,
         id: i64,
         from: Bound<&[u8]>,
     ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let keys = self.attachments.get(&id);
-        let mut rest = keys.map(|keys| keys.iter_from(from));
-        std::iter::from_fn(move || {
-            let key = rest.as_mut()?.next()?;
-            let Some((_, end)) = self.hidden.as_ref().filter(|_| self.is_hidden(key)) else {
-                return Some(key);
-            };
-            rest = keys.zip(end.as_deref()).map(|(keys, end)| keys.iter_from(Bound::Included(end)));
-            rest.as_mut()?.next()
-        })
-    }
-
-    fn is_hidden(&self, key: &[u8]) -> bool {
         let hidden = self.hidden.as_ref();
-        hidden
-            .is_some_and(|(from, end)| **from <= *key && end.as_deref().is_none_or(|end| key < end))
+        let is_before = move |key: &&[u8]| hidden.is_none_or(|range| **key < *range.start);
+        let all = keys.map(|keys| keys.iter_from(from));
+        let after = keys.and_then(|keys| Some(keys.iter_from(hidden?.skip(from)?)));
+        all.into_iter().flatten().take_while(is_before).chain(after.into_iter().flatten())
     }
 
     pub(crate) fn attach(&mut self, id: i64, key: &[u8]) {
@@ -144,8 +156,8 @@ impl Table {
             Some(Keys::One(key)) => [key].into(),
             Some(Keys::Many(keys)) => *keys,
         };
-        if self.hidden.is_some() {
-            keys.retain(|key| !self.is_hidden(key));
+        if let Some(hidden) = &self.hidden {
+            keys.retain(|key| !hidden.contains(key));
         }
         keys
     }

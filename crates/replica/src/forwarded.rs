@@ -17,8 +17,30 @@ use raft::Entry;
 /// A proposal is overdue from this tick after it was sent, so it has had one whole heartbeat interval.
 const OVERDUE_TICKS: u64 = 2;
 
-/// The context of a probe is this, the member's id and a tick. That of a read is shorter.
-const PROBE_TAG: [u8; 8] = *b"overdue?";
+/// A request for a read index that follows overdue proposals. The leader returns its context with the answer.
+#[derive(Clone, Copy, Debug)]
+struct Probe {
+    /// The sender, which makes the context unique at the leader.
+    member: u64,
+    /// When the probe was sent.
+    tick: u64,
+}
+
+impl Probe {
+    /// The context of a probe begins with this. That of a read is shorter.
+    const TAG: [u8; 8] = *b"overdue?";
+
+    fn encode(self) -> Vec<u8> {
+        [Self::TAG, self.member.to_be_bytes(), self.tick.to_be_bytes()].concat()
+    }
+
+    /// Returns `None` for the context of any other request.
+    #[inline]
+    fn decode(context: &[u8]) -> Option<Self> {
+        let ([Self::TAG, member, tick], []) = context.as_chunks() else { return None };
+        Some(Self { member: u64::from_be_bytes(*member), tick: u64::from_be_bytes(*tick) })
+    }
+}
 
 /// Proposals that a leader has been given, and that have not been seen among the committed entries.
 #[derive(Debug)]
@@ -145,14 +167,18 @@ impl Forwarded {
         let is_due = self.sent.values().any(|sent| {
             sent.needs_probe(self.ticks) && (!is_patient || sent.tick < self.committed_tick)
         });
-        is_due.then(|| [PROBE_TAG, member.to_be_bytes(), self.ticks.to_be_bytes()].concat())
+        is_due.then(|| Probe { member, tick: self.ticks }.encode())
     }
 
     /// Takes the leader's answer to a request for a read index. Returns whether that was a probe.
     #[inline]
     pub(crate) fn handle_answer(&mut self, context: &[u8], index: u64) -> bool {
-        let ([PROBE_TAG, _, tick], []) = context.as_chunks() else { return false };
-        self.answer.get_or_insert(Answer { tick: u64::from_be_bytes(*tick), index });
+        let Some(probe) = Probe::decode(context) else { return false };
+        // An answer counts only when this member has reached its index. If each later answer replaced it, a member that stays
+        // behind would never get there. Proposals that only a later answer covers are still overdue, and cause a new probe.
+        if self.answer.is_none() {
+            self.answer = Some(Answer { tick: probe.tick, index });
+        }
         true
     }
 
