@@ -50,6 +50,21 @@ pub(crate) struct Facts {
     pub(crate) has_learner_alarm: bool,
 }
 
+/// What a member wants to propose after a check.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Remedies {
+    /// The revision to compact to.
+    pub(crate) compaction: Option<i64>,
+    pub(crate) alarm: Option<AlarmChange>,
+}
+
+/// A change of the member's own alarm NOSPACE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AlarmChange {
+    Raise,
+    Clear,
+}
+
 /// What a member does about its space, for its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SpaceEvent {
@@ -106,8 +121,8 @@ impl AutoFree {
         self.revision_times.step().min(CHECK_INTERVAL)
     }
 
-    /// Takes the facts of a check, and returns the revision to compact to, if any, and whether to raise or to clear the alarm.
-    pub(crate) fn check(&mut self, now: Duration, facts: &Facts) -> (Option<i64>, Option<bool>) {
+    /// Takes the facts of a check, and decides what to propose.
+    pub(crate) fn check(&mut self, now: Duration, facts: &Facts) -> Remedies {
         self.revision_times.note(now, facts.revision);
         if !facts.room.is_used(CALM) {
             self.calm_revision = facts.revision;
@@ -128,7 +143,7 @@ impl AutoFree {
         let compaction = self.compaction(now, &lasting);
         let alarm = self.alarm(now, if facts.has_own_alarm { facts } else { &lasting });
         self.checked_revision = Some(facts.revision);
-        (compaction, alarm)
+        Remedies { compaction, alarm }
     }
 
     /// The room without a second copy of the file, whose space comes back by itself.
@@ -160,7 +175,7 @@ impl AutoFree {
         Some(target)
     }
 
-    fn alarm(&mut self, now: Duration, facts: &Facts) -> Option<bool> {
+    fn alarm(&mut self, now: Duration, facts: &Facts) -> Option<AlarmChange> {
         let Facts { room, is_voter, .. } = *facts;
         // A member that applies no writes may be receiving a snapshot, which takes space for a while.
         let is_writing = self.checked_revision.is_some_and(|before| facts.revision > before);
@@ -176,7 +191,7 @@ impl AutoFree {
             return None;
         }
         self.alarm_paused_until = now + CHECK_INTERVAL;
-        Some(is_wanted)
+        Some(if is_wanted { AlarmChange::Raise } else { AlarmChange::Clear })
     }
 
     /// The pause spares clients, so it ends when their writes have stopped and a compaction has freed more.

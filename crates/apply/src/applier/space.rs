@@ -8,7 +8,7 @@ use pb::alarm_request::AlarmAction;
 use prost::Message as _;
 
 use super::Applier;
-use crate::auto_free::{AutoFree, Facts};
+use crate::auto_free::{AlarmChange, AutoFree, Facts, Remedies};
 use crate::execute::{CORRUPT, NOSPACE};
 use crate::{Output, Room, SpaceEvent};
 
@@ -73,7 +73,7 @@ impl Applier {
         let facts = self.space_facts(&alarmed);
         let Some(space) = &mut self.space else { return };
         space.check_at = now + space.auto_free.check_interval();
-        let (compaction, alarm) = space.auto_free.check(now, &facts);
+        let Remedies { compaction, alarm } = space.auto_free.check(now, &facts);
         if space.census.is_none() {
             space.census = space.auto_free.census(now, &facts);
         }
@@ -90,12 +90,12 @@ impl Applier {
             out.space_events.push(SpaceEvent::Compaction(revision));
         }
         let own = self.options.member_id;
-        if alarm == Some(true) {
+        if alarm == Some(AlarmChange::Raise) {
             self.propose_no_space(AlarmAction::Activate, own, out);
             out.space_events.push(SpaceEvent::Raise);
         }
         for id in alarmed {
-            if (id == own && alarm == Some(false)) || self.cluster.is_removed(id) {
+            if (id == own && alarm == Some(AlarmChange::Clear)) || self.cluster.is_removed(id) {
                 self.propose_no_space(AlarmAction::Deactivate, id, out);
                 out.space_events.push(SpaceEvent::Clear(id));
             }

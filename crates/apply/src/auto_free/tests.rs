@@ -31,7 +31,7 @@ fn first_compaction(change: impl Fn(&mut Facts)) -> Option<(u64, i64)> {
     change(&mut facts);
     (0..500).find_map(|second| {
         facts.revision += 1;
-        Some((second, auto_free.check(at(second), &facts).0?))
+        Some((second, auto_free.check(at(second), &facts).compaction?))
     })
 }
 
@@ -58,13 +58,13 @@ fn history_is_compacted_only_for_lack_of_room_and_after_the_retention() {
 fn a_member_without_room_keeps_the_alarm_of_the_cluster_raised() {
     let (mut auto_free, mut facts) = member();
     facts.room.size = 8 * GIB - 1;
-    assert_eq!(auto_free.check(at(0), &facts).1, None);
+    assert_eq!(auto_free.check(at(0), &facts).alarm, None);
     facts.has_any_alarm = true;
-    assert_eq!(auto_free.check(at(1), &facts).1, Some(true));
+    assert_eq!(auto_free.check(at(1), &facts).alarm, Some(AlarmChange::Raise));
     facts.has_own_alarm = true;
-    assert!((2..9).all(|second| auto_free.check(at(second), &facts).1.is_none()));
+    assert!((2..9).all(|second| auto_free.check(at(second), &facts).alarm.is_none()));
     facts.room.size = GIB;
-    assert_eq!(auto_free.check(at(9), &facts).1, Some(false));
+    assert_eq!(auto_free.check(at(9), &facts).alarm, Some(AlarmChange::Clear));
 }
 
 #[test]
@@ -74,21 +74,23 @@ fn a_copy_of_the_file_raises_no_alarm_but_growth_beside_it_does() {
     facts.is_defragmenting = true;
     facts.room.disk_free = Some(GIB);
     facts.revision += 1;
-    assert_eq!(auto_free.check(at(1), &facts).1, None);
+    assert_eq!(auto_free.check(at(1), &facts).alarm, None);
     facts.room = Room { size: 2 * GIB, in_use: 2 * GIB, ..facts.room };
     facts.revision += 1;
-    assert_eq!(auto_free.check(at(2), &facts).1, Some(true));
+    assert_eq!(auto_free.check(at(2), &facts).alarm, Some(AlarmChange::Raise));
 }
 
 #[test]
 fn only_a_voter_that_writes_raises_the_alarm_for_its_disk() {
-    for (is_voter, writes, expected) in [(true, 1, Some(true)), (true, 0, None), (false, 1, None)] {
+    for (is_voter, writes, expected) in
+        [(true, 1, Some(AlarmChange::Raise)), (true, 0, None), (false, 1, None)]
+    {
         let (mut auto_free, mut facts) = member();
         facts.is_voter = is_voter;
         facts.room.disk_free = Some(GIB);
         auto_free.check(at(0), &facts);
         facts.revision += writes;
-        assert_eq!(auto_free.check(at(1), &facts).1, expected);
+        assert_eq!(auto_free.check(at(1), &facts).alarm, expected);
     }
 }
 
