@@ -10,7 +10,7 @@ const INDEX: &str = "docs/README.md";
 /// The pages for developers.
 const INTERNALS: &str = "docs/internals/";
 /// Names of the code's parts that mean nothing to an operator.
-const INSIDERS_WORDS: [&str; 5] = ["front door", "core", "promise", "piece", "pieces"];
+const INSIDERS_WORDS: [&str; 6] = ["front door", "core", "reactor", "promise", "piece", "pieces"];
 
 /// Checks the pages below `docs`, and all that leads to a page.
 pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {

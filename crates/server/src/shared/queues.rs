@@ -1,7 +1,7 @@
 //! The limits of the queues between threads, and what happens when a queue is full.
 //!
 //! Threads can't deadlock: the disk thread may wait for consensus, the commit thread may wait for apply,
-//! and neither consensus nor apply waits for another thread (see `threads::apply`).
+//! and consensus waits for no other thread. Apply waits only after a snapshot, for room in the watch thread's queue.
 
 /// Events for consensus. When it is full, the front door answers "too many requests", and the disk thread waits.
 pub(crate) const CONSENSUS_EVENTS_MAX: usize = 8192;
