@@ -483,6 +483,11 @@ impl<'a> Page<'a> {
         Some(LeafRow { bucket, key, value: rest.get(..value_len)? })
     }
 
+    /// The rows of a leaf, without those that cannot be read.
+    pub(crate) fn readable_rows(self) -> impl Iterator<Item = LeafRow<'a>> {
+        (0..self.count()).filter_map(move |index| self.leaf_row(index))
+    }
+
     /// Key and page id of the `index`-th row of a branch.
     pub(crate) fn branch_row(&self, index: usize) -> Option<(&'a [u8], u64)> {
         let at = PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES;

@@ -232,15 +232,14 @@ impl<'a> Salvage<'a> {
             }
         }
         for leaf in unused {
-            let rows = || (0..leaf.count()).filter_map(|index| leaf.leaf_row(index));
-            let mut names = rows().map(|row| schema.bucket_of(row.key, row.value));
+            let mut names = leaf.readable_rows().map(|row| schema.bucket_of(row.key, row.value));
             if let Some(Some(name)) = names.next()
                 && names.all(|other| other == Some(name))
                 && let path = vec![name.to_vec()]
                 && let Some(bucket) = incomplete.get_mut(&path)
             {
                 let last_key = last_keys.get(&path).copied().flatten();
-                for row in rows().filter(|row| Some(row.key) > last_key) {
+                for row in leaf.readable_rows().filter(|row| Some(row.key) > last_key) {
                     bucket.offer(row.key, || (row.key.into(), row.value.into()));
                 }
             }
@@ -292,8 +291,7 @@ impl<'a> SalvagedBucket<'a> {
 fn unused_lists(file: &RawFile, schema: &dyn Schema, tree: &Tree<'_>) -> Vec<Pointer> {
     let names = schema.buckets();
     let buckets = |leaf: &Page<'_>| {
-        let rows = (0..leaf.count()).filter_map(|index| leaf.leaf_row(index));
-        rows.filter(|row| row.bucket && names.contains(&row.key)).count()
+        leaf.readable_rows().filter(|row| row.bucket && names.contains(&row.key)).count()
     };
     let unused = page::unused_leaves(file, &tree.used, page::count(file));
     let mut lists: Vec<Page<'_>> = unused.filter(|leaf| buckets(leaf) > 0).collect();

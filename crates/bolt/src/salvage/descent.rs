@@ -246,7 +246,7 @@ impl<'a, 's> Descent<'a, 's> {
         let mut rows: Vec<(bool, Vec<u8>, Vec<u8>)> = Vec::new();
         // Rows that overlap could be far longer than their page.
         let mut bytes_left = 2 * leaf.bytes().len();
-        for row in (0..leaf.count()).filter_map(|index| leaf.leaf_row(index)) {
+        for row in leaf.readable_rows() {
             let LeafRow { bucket, key, value } = row;
             let Some(left) = bytes_left.checked_sub(key.len() + value.len()) else { continue };
             bytes_left = left;
@@ -374,8 +374,7 @@ impl Leaf<'_> {
     }
 
     fn rows(&self) -> impl Iterator<Item = LeafRow<'_>> {
-        let page = self.page();
-        (0..page.count()).filter_map(move |index| page.leaf_row(index))
+        self.page().readable_rows()
     }
 
     fn last_key(&self) -> &[u8] {
