@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use api::authpb::{self, Permission, User};
 use api::internal::OpRef;
-use backend::{Backend, Bucket};
+use backend::{AUTH_ENABLED_KEY, AUTH_REVISION_KEY, Backend, Bucket};
 use bytes::Bytes;
 use known_bugs::known_bug;
 use prost::{DecodeError, Message};
@@ -15,9 +15,6 @@ use crate::auth_state::AuthState;
 use crate::change::Change;
 use crate::role::Role;
 use crate::{LogMessage, Reader, Token, TokenChange};
-
-const ENABLED_KEY: &[u8] = b"authEnabled";
-const REVISION_KEY: &[u8] = b"authRevision";
 
 /// The first revision of etcd's store, even if authentication is disabled.
 const REVISION_FIRST: u64 = 1;
@@ -79,8 +76,8 @@ impl Store {
     /// # Errors
     /// If the database is damaged or its disk failed.
     pub fn restore(backend: &mut Backend) -> Result<Self, RestoreError> {
-        let is_enabled = backend.get(Bucket::Auth, ENABLED_KEY)?.as_deref() == Some(&[1]);
-        let revision = backend.get(Bucket::Auth, REVISION_KEY)?.unwrap_or_default();
+        let is_enabled = backend.get(Bucket::Auth, AUTH_ENABLED_KEY)?.as_deref() == Some(&[1]);
+        let revision = backend.get(Bucket::Auth, AUTH_REVISION_KEY)?.unwrap_or_default();
         let revision = revision.first_chunk().copied().map_or(0, u64::from_be_bytes);
         let mut state = AuthState { is_enabled, revision, ..AuthState::default() };
         for stored in rows::<authpb::Role>(backend, Bucket::AuthRoles, "authpb.Role")? {
@@ -178,9 +175,9 @@ fn rows<M: Message + Default>(
 }
 
 pub(crate) fn save_revision(backend: &mut Backend, revision: u64) {
-    backend.put(Bucket::Auth, REVISION_KEY, Bytes::copy_from_slice(&revision.to_be_bytes()));
+    backend.put(Bucket::Auth, AUTH_REVISION_KEY, Bytes::copy_from_slice(&revision.to_be_bytes()));
 }
 
 pub(crate) fn save_enabled(backend: &mut Backend, is_enabled: bool) {
-    backend.put(Bucket::Auth, ENABLED_KEY, Bytes::copy_from_slice(&[u8::from(is_enabled)]));
+    backend.put(Bucket::Auth, AUTH_ENABLED_KEY, Bytes::copy_from_slice(&[u8::from(is_enabled)]));
 }

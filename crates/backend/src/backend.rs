@@ -50,6 +50,10 @@ impl Default for Options {
 pub const CONSISTENT_INDEX_KEY: &[u8] = b"consistent_index";
 /// The key in bucket `meta` for the term of that entry, which is stored in the same way.
 pub const TERM_KEY: &[u8] = b"term";
+/// The key in bucket `auth` whose value is 1 while authentication is on.
+pub const AUTH_ENABLED_KEY: &[u8] = b"authEnabled";
+/// The key in bucket `auth` for the revision of users and roles.
+pub const AUTH_REVISION_KEY: &[u8] = b"authRevision";
 
 /// The last log entry whose effect the backend contains. Both are 0 if there was none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -30,8 +30,8 @@ mod scrubber;
 use std::io::ErrorKind;
 
 pub use backend::{
-    BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY, ConsistentIndex, Options, REWRITTEN_BYTES_MAX,
-    TERM_KEY, Writer,
+    AUTH_ENABLED_KEY, AUTH_REVISION_KEY, BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY,
+    ConsistentIndex, Options, REWRITTEN_BYTES_MAX, TERM_KEY, Writer,
 };
 pub use bolt::{Hole, Leaves};
 pub use bucket::Bucket;

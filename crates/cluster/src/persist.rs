@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+pub use backend::AUTH_ENABLED_KEY;
 use backend::{Backend, Bucket, Reader};
 use bytes::Bytes;
 use known_bugs::known_bug;
@@ -17,8 +18,6 @@ const DOWNGRADE_KEY: &[u8] = b"downgrade";
 /// The key in bucket `meta` for raft's configuration, which is stored as JSON.
 pub const CONF_STATE_KEY: &[u8] = b"confState";
 const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
-/// The row of the bucket `auth` that is 1 while authentication is on.
-pub const AUTH_ENABLED_KEY: &[u8] = b"authEnabled";
 
 /// Why the membership could not be read; the caller stops the process.
 #[derive(Debug, thiserror::Error)]

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::{fs, io, thread};
 
 use backend::{Backend, Bucket, Committer};
 use bolt::raw::RawFile;
@@ -25,6 +25,13 @@ pub(crate) fn wal_dir(data_dir: &Path) -> PathBuf {
 
 pub(crate) fn db_path(data_dir: &Path) -> PathBuf {
     snap_dir(data_dir).join("db")
+}
+
+/// Warns if a new database has not got the owner of the old one. The warning calls the new one `file`.
+pub(crate) fn warn_of_lost_owner(kept: io::Result<()>, file: &str) {
+    let Err(error) = kept else { return };
+    let message = "failed to keep the owner of the database; check that the member can open";
+    log::warn(&format!("{message} {file}"), &[("error", gotext::os_error(&error).into())]);
 }
 
 /// How long a command waits for the lock of a database; `None` for no limit.

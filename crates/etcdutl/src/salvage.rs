@@ -3,10 +3,10 @@
 use api::key_value::KeyValueRef;
 use api::leasepb::Lease;
 use api::wire::Encode;
-use backend::{Bucket, CONSISTENT_INDEX_KEY};
+use backend::{AUTH_ENABLED_KEY, Bucket, CONSISTENT_INDEX_KEY};
 use bolt::raw::RawFile;
 use bolt::salvage::{Loss, Row, Salvage, Schema, State};
-use cluster::{AUTH_ENABLED_KEY, Version};
+use cluster::Version;
 use mvcc::{Rev, SCHEDULED_COMPACT_KEY};
 use prost::Message;
 use replica::invariants::check_row;

@@ -44,10 +44,7 @@ fn defragment(path: &Path, timeout: LockTimeout) -> Result {
     let rewrite = if platform::is_unix() { replace_while_open } else { replace_after_closing };
     let (size, _lock) = progress::step("rewriting the database", || rewrite(database))?;
     // DIFF(etcd): etcd's tool leaves the new file to its caller, so a member can't open it after `sudo etcdutl defrag`.
-    if let Err(error) = platform::keep_owner(path, &old) {
-        let message = "failed to keep the owner of the database; check that the member can open it";
-        log::warn(message, &[("error", gotext::os_error(&error).into())]);
-    }
+    database::warn_of_lost_owner(platform::keep_owner(path, &old), "it");
     let mut fields = describe(size);
     let change = size.cast_signed() - size_before.cast_signed();
     fields.push(("current-db-size-bytes-diff", change.into()));

@@ -4,7 +4,7 @@ use api::authpb::{Role, User};
 use api::key_value::KeyValueRef;
 use api::leasepb::Lease;
 use api::wire::{Field, Reader, Value};
-use backend::{Bucket, CONSISTENT_INDEX_KEY, TERM_KEY};
+use backend::{AUTH_REVISION_KEY, Bucket, CONSISTENT_INDEX_KEY, TERM_KEY};
 use bolt::{Item, ReadTx};
 use cluster::LoggedMembers;
 use mvcc::{FINISHED_COMPACT_KEY, Rev, SCHEDULED_COMPACT_KEY};
@@ -15,8 +15,6 @@ use super::Finding;
 
 /// The most rows that [`check_rows`] names. It counts the others.
 pub const ROW_FINDINGS_MAX: usize = 100;
-
-const AUTH_REVISION_KEY: &[u8] = b"authRevision";
 
 /// Why etcd cannot use a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

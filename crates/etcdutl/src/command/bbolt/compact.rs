@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use backend::Bucket;
+use backend::{AUTH_ENABLED_KEY, Bucket};
 use bolt::{Db, Options, Scope};
 use cobra::Input;
 use platform::OsDisk;
@@ -10,7 +10,7 @@ use platform::OsDisk;
 use super::output_file::OutputFile;
 use crate::command::{Out, limit_flag};
 use crate::failure::{Failure, Result};
-use crate::{damage, log, progress, salvage};
+use crate::{damage, database, log, progress, salvage};
 
 /// bbolt's tool fills the pages of the copy completely.
 const FILL_PERCENT: f64 = 1.0;
@@ -62,8 +62,7 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
         let rows = salvage.write(copy, SALVAGE_FILL_PERCENT)?;
         if input.bool("disable-auth") {
             let mut tx = copy.begin_write()?;
-            tx.create_bucket_if_missing(Bucket::Auth.name())?
-                .put(cluster::AUTH_ENABLED_KEY, &[0])?;
+            tx.create_bucket_if_missing(Bucket::Auth.name())?.put(AUTH_ENABLED_KEY, &[0])?;
             tx.commit()?;
             copy.repeat_commit()?;
         }
@@ -74,13 +73,8 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
     }
     // The copy takes the place of a member's database, and that member is rarely the user who runs this.
     let source = super::source(input)?;
-    if let Err(error) =
-        fs::metadata(source).and_then(|old| platform::keep_owner(&output.partial, &old))
-    {
-        let message =
-            "failed to keep the owner of the database; check that the member can open the copy";
-        log::warn(message, &[("error", gotext::os_error(&error).into())]);
-    }
+    let kept = fs::metadata(source).and_then(|old| platform::keep_owner(&output.partial, &old));
+    database::warn_of_lost_owner(kept, "the copy");
     output.publish_durably()?;
     let verdict = if salvage.is_lossless() {
         "None is lost."
