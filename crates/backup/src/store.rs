@@ -1,7 +1,7 @@
 //! Reads and writes the objects of a backup, in a directory or in an S3 bucket.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -47,8 +47,8 @@ pub struct Store {
     encryption: Arc<Encryption>,
     /// Whether the bucket has refused a write without a checksum, and accepted it with one.
     needs_checksums: AtomicBool,
-    has_checked_versions: AtomicBool,
-    keeps_versions: AtomicBool,
+    /// Whether the bucket keeps versions, once a read has shown it.
+    keeps_versions: OnceLock<bool>,
 }
 
 impl Store {
@@ -58,7 +58,7 @@ impl Store {
         let clients = location::open(location, options).map_err(|error| {
             Error::Refused(format!("cannot open the store {location:?}: {error}"))
         })?;
-        let (needs_checksums, has_checked_versions, keeps_versions) = Default::default();
+        let (needs_checksums, keeps_versions) = Default::default();
         let encryption = Arc::clone(&options.encryption);
         Ok(Self {
             name,
@@ -67,7 +67,6 @@ impl Store {
             timeout: options.timeout,
             encryption,
             needs_checksums,
-            has_checked_versions,
             keeps_versions,
         })
     }
@@ -91,7 +90,7 @@ impl Store {
     /// Whether a write has shown that the bucket keeps versions. Then a deletion frees no space.
     #[must_use]
     pub fn keeps_versions(&self) -> bool {
-        self.keeps_versions.load(Ordering::Relaxed)
+        self.keeps_versions.get() == Some(&true)
     }
 
     /// Writes a message. Segments and parts are compressed and encrypted; all else is readable without a key.
@@ -185,21 +184,16 @@ impl Store {
 
     async fn write_with(&self, client: &impl ObjectStore, name: &str, bytes: Bytes) -> Result {
         let written = self.request("write", name, client.put(&name.into(), bytes.into())).await?;
-        if !is_version(written.version.as_deref())
-            || self.has_checked_versions.load(Ordering::Relaxed)
-        {
+        if !is_version(written.version.as_deref()) || self.keeps_versions.get().is_some() {
             return Ok(());
         }
         // Cloudflare's R2 has no versions. It names one in its answer to a write, but not in that to a read.
         let Ok(read) = self.request("read", name, client.get(&name.into())).await else {
             return Ok(());
         };
-        self.has_checked_versions.store(true, Ordering::Relaxed);
-        if !is_version(read.meta.version.as_deref()) {
-            return Ok(());
-        }
-        let was_known = self.keeps_versions.swap(true, Ordering::Relaxed);
-        if !was_known {
+        let keeps_versions = is_version(read.meta.version.as_deref());
+        let is_news = self.keeps_versions.set(keeps_versions).is_ok();
+        if is_news && keeps_versions {
             tracing::warn!(
                 "the bucket keeps versions, so objects that are replaced or removed still take space. \
                  Add a lifecycle rule that expires noncurrent versions"
