@@ -222,9 +222,11 @@ impl Process {
         self.inputs.push_back(Input::Command { token, command });
     }
 
-    /// Queues an input for the apply stage.
-    pub fn tell_apply(&mut self, input: Input) {
-        self.inputs.push_back(input);
+    /// Gives the apply stage its settings and the state of its disk.
+    pub fn tell_space(&mut self, settings: &apply::Settings, is_disk_full: bool) {
+        self.inputs.push_back(Input::Reconfigure(settings.clone()));
+        let free = if is_disk_full { 100 << 20 } else { 1 << 30 };
+        self.inputs.push_back(Input::DiskFree(Some(free)));
     }
 
     /// Has the apply stage send a snapshot.

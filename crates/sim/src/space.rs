@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apply::{
-    Applier, Command, DefragNeed, DefragSlots, Input, Settings, SlotAnswer, SlotStep, SpaceEvent,
+    Applier, Command, DefragNeed, DefragSlots, Settings, SlotAnswer, SlotStep, SpaceEvent,
 };
 
 use self::tenants::Tenants;
@@ -148,9 +148,7 @@ impl Run<'_> {
         let Some(process) = &mut place.process else { return };
         if machine.configured != Some(place.life) {
             machine.configured = Some(place.life);
-            process.tell_apply(Input::Reconfigure(machine.settings.clone()));
-            let free = if machine.is_disk_full { 100 << 20 } else { 1 << 30 };
-            process.tell_apply(Input::DiskFree(Some(free)));
+            process.tell_space(&machine.settings, machine.is_disk_full);
         }
         if machine.slots.as_ref().is_none_or(|(life, _)| *life != place.life) {
             machine.slots = Some((place.life, DefragSlots::new(process.id, place.life << 32)));

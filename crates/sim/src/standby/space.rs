@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
-use apply::Input;
 use mvcc::RangeArgs;
 use mvcc::quota::Rules;
 use prost::Message as _;
@@ -41,9 +40,7 @@ impl Sites {
     pub(super) fn tell_space(&mut self, number: usize) {
         let machine = &mut self.machines[number];
         let (Some(settings), Some(running)) = (&self.space, &mut machine.running) else { return };
-        running.process.tell_apply(Input::Reconfigure(settings.clone()));
-        let free = if machine.is_disk_full { 100 << 20 } else { 1 << 30 };
-        running.process.tell_apply(Input::DiskFree(Some(free)));
+        running.process.tell_space(settings, machine.is_disk_full);
     }
 
     pub(super) fn set_disk_full(&mut self, number: usize, is_full: bool) {
