@@ -9,14 +9,14 @@ use harness::tools::Tools;
 
 use crate::{Side, anonymous_memory, benchmark, median, read_report};
 
-pub(crate) const KEY_BYTES: u64 = 32;
-pub(crate) const VALUE_BYTES: u64 = 256;
+const KEY_BYTES: u64 = 32;
+const VALUE_BYTES: u64 = 256;
 
 /// A running member with many keys.
 pub(crate) struct Filled<'a> {
     side: &'a Side,
-    pub(crate) member: Member,
-    pub(crate) server: Server,
+    member: Member,
+    server: Server,
 }
 
 impl<'a> Filled<'a> {

@@ -27,7 +27,7 @@ use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::{block_on, on_schedule};
 use crate::rounds::{Figure, Result, Setup, figure};
-use crate::upkeep::percentiles;
+use crate::steady::percentiles;
 use crate::{Row, Side, cpu_seconds, device, settle};
 
 /// The sizes of a cluster for which there is a load. The largest stays below the quota.

@@ -2,24 +2,20 @@
 //!
 //! The load comes from etcd's own benchmark tool. Measured are the tool's rate and percentiles, the
 //! CPU time of the server processes per operation, their anonymous memory with many keys, and the
-//! times of a first start and of a restart after SIGKILL. `tls` adds certificates and users, `echo`
-//! compares the front door alone with tonic, `proxy` compares the gRPC proxies, and `limit` puts the limits of the
-//! machine beside both servers. The [`SCENARIOS`] have clients of their own: the load of a Kubernetes cluster, long lists,
-//! heavy neighbours, failing leaders, overload, a load that jumps, a large database and many leases.
+//! times of a first start and of a restart after SIGKILL. `tls` adds certificates and users, and `proxy`
+//! compares the gRPC proxies. The [`SCENARIOS`] have clients of their own: the load of a Kubernetes cluster, long lists,
+//! heavy neighbours, failing leaders, overload, a large database and many leases.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
 mod activity;
 mod cluster;
 mod device;
-mod echo;
 mod failures;
 mod filled;
-mod jumps;
 mod kubernetes;
 mod large;
 mod leases;
-mod limit;
 mod list;
 mod memory;
 mod neighbours;
@@ -53,12 +49,12 @@ use self::rounds::Setup;
 
 const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--ours PATH] [--etcd PATH] [--markdown FILE] [--only NAME,...]
-with --only kubernetes, nodes, pages, neighbours, failures or limit:
+with --only kubernetes, nodes, pages, neighbours or failures:
   --rounds N   the runs of each server, whose median and spread are printed (3)
 with --only kubernetes or nodes:
   --nodes N    the size of the Kubernetes cluster, or where the search begins (3000)
   --seconds N  the length of a run (45)
-with --only overload, jumps or large, which run only our server and take --seconds, too (300, 45, 45):
+with --only overload or large, which run only our server and take --seconds, too (300, 45):
   --gigabytes N  the size of the large database (30)
   --rounds N     how often large runs its load without a snapshot and with one (3)
 with --only leases, which takes --rounds (1) and --seconds (300), too:
@@ -71,25 +67,20 @@ const SPREAD_TITLES: [&str; 2] = ["etcd's rounds", "our rounds"];
 type LongRun = fn(&Tools, &Setup, &mut Outcome) -> Result<String, String>;
 
 /// These take many minutes, so they run only if they are named.
-const LONG_RUNS: [(&str, LongRun); 4] = [
-    ("limit", limit::run),
-    ("upkeep", upkeep::run),
-    ("scale", scale::run),
-    ("activity", activity::run),
-];
+const LONG_RUNS: [(&str, LongRun); 3] =
+    [("upkeep", upkeep::run), ("scale", scale::run), ("activity", activity::run)];
 
 /// A comparison that needs nothing but the two servers, and runs them in alternating rounds.
 type Scenario = fn(&Setup, &mut Outcome) -> rounds::Result<Vec<Row>>;
 
 /// These, too, run only if they are named.
-const SCENARIOS: [(&str, Scenario); 9] = [
+const SCENARIOS: [(&str, Scenario); 8] = [
     ("kubernetes", kubernetes::run),
     ("nodes", nodes::run),
     ("pages", pages::run),
     ("neighbours", neighbours::run),
     ("failures", failures::run),
     ("overload", overload::run),
-    ("jumps", jumps::run),
     ("large", large::run),
     ("leases", leases::run),
 ];
@@ -208,8 +199,6 @@ struct Figures {
     rate: f64,
     p50_ms: f64,
     p99_ms: f64,
-    p999_ms: f64,
-    max_ms: f64,
     cpu_us: f64,
 }
 
@@ -250,18 +239,12 @@ fn run(options: Options) -> Result<bool, String> {
     }
     let begun = Instant::now();
     let mut tables = String::new();
-    let has_own_table = |name: &String| {
-        name == "echo" || is_scenario(name) || LONG_RUNS.iter().any(|(it, _)| it == name)
-    };
+    let has_own_table =
+        |name: &String| is_scenario(name) || LONG_RUNS.iter().any(|(it, _)| it == name);
     if options.only.is_empty() || !options.only.iter().all(has_own_table) {
         let rows = compare_servers(&tools, &options, &mut outcome)?;
         print_table(&rows);
         tables = markdown(&rows, options.quick);
-    }
-    if options.wants("echo") {
-        let table = echo::run(&tools, options.quick, &mut outcome)?;
-        println!("{table}");
-        let _ = write!(tables, "\n{table}");
     }
     for (name, run) in LONG_RUNS.iter().filter(|(name, _)| options.only.iter().any(|it| it == name))
     {
@@ -390,7 +373,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
 /// Reads the value of `--only`. A wrong name is refused before anything is built.
 fn names(list: &str) -> Result<Vec<String>, String> {
     let mut known: Vec<_> = LOADS.iter().map(|load| load.name).collect();
-    known.extend(["start", "keys", "tls", "proxy", "echo"]);
+    known.extend(["start", "keys", "tls", "proxy"]);
     known.extend(LONG_RUNS.map(|(name, _)| name));
     known.extend(SCENARIOS.map(|(name, _)| name));
     match list.split(',').find(|name| !known.contains(name)) {
@@ -560,9 +543,9 @@ fn read_report(text: &str) -> Result<Figures, String> {
         rest.split_whitespace().next()?.parse::<f64>().ok()
     };
     let rate = number_after("Requests/sec:").ok_or("no rate in the benchmark's report")?;
-    let [p50_ms, p99_ms, p999_ms, max_ms] = [" 50% in", " 99% in", " 99.9% in", "Slowest:"]
-        .map(|mark| number_after(mark).unwrap_or_default() * 1e3);
-    Ok(Figures { rate, p50_ms, p99_ms, p999_ms, max_ms, cpu_us: 0.0 })
+    let [p50_ms, p99_ms] =
+        [" 50% in", " 99% in"].map(|mark| number_after(mark).unwrap_or_default() * 1e3);
+    Ok(Figures { rate, p50_ms, p99_ms, cpu_us: 0.0 })
 }
 
 fn median(values: &mut [f64]) -> f64 {
@@ -685,7 +668,7 @@ mod tests {
 
     #[test]
     fn a_wrong_name_is_refused_with_the_right_ones() {
-        assert_eq!(names("put1,tls,limit,jumps").map(|names| names.len()), Ok(4));
+        assert_eq!(names("put1,tls,upkeep,overload").map(|names| names.len()), Ok(4));
         assert!(names("put1,node").is_err_and(|text| text.contains(" nodes,")));
     }
 
@@ -695,7 +678,6 @@ mod tests {
             Watch events received summary:\n  Requests/sec:\t1250.5\n  50% in 0.0005 secs.\n  99% in 0.002 secs.\n  99.9% in 0.1 secs.\n";
         let figures = read_report(text).expect("a report");
         assert_eq!((figures.rate, figures.p50_ms, figures.p99_ms), (1250.5, 0.5, 2.0));
-        assert_eq!(figures.p999_ms, 100.0);
         assert!(read_report("Requests/sec: 5\nError distribution:\n  [3] no").is_err());
     }
 }

@@ -1,9 +1,11 @@
 //! `--only overload`: three members get ten times the writes that they can carry, while a modest client goes on.
+//! Before that, the load jumps every second between nothing and what they can carry.
 //!
 //! A heavy request writes 4 KB if the values of 2,000 keys pass a comparison. Each member must read those values, so a request
 //! costs the cluster far more than the load generator, which can therefore offer the tenfold load from the same machine.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::rc::Rc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -30,6 +32,10 @@ const WRITTEN_BYTES: usize = 4000;
 const CALLS_AT_ONCE: usize = 120;
 /// How long the capacity and the normal latency are measured.
 const SAMPLE: Duration = Duration::from_secs(5);
+/// How long the load jumps, unless the overload is shorter.
+const JUMPING: Duration = Duration::from_secs(45);
+/// How long the jumping load is off, and how long it is on.
+const PHASE: Duration = Duration::from_secs(1);
 /// The time after the load's end within which the latency must be normal again.
 const RECOVERY: Duration = Duration::from_secs(10);
 /// The median write counts as normal up to this multiple of that before the load.
@@ -61,10 +67,11 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
 
 fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figure>> {
     let cluster = start(setup, side)?;
+    let term = block_on(cluster.term())?;
     let before = without_load(&cluster)?;
+    let [idle, busy, constant] = measure_jumps(&cluster, setup.duration.min(JUMPING))?;
     let capacity = block_on(async { saturate(&connect(&cluster).await?, SAMPLE).await })?;
     eprintln!("bench: the cluster carries {capacity:.0} heavy requests a second");
-    let term = block_on(cluster.term())?;
 
     let memory = Sampler::start(cluster.pids());
     let flooding = || {
@@ -90,6 +97,8 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     judge("no renewed lease expires", flood.expired_leases as f64, 0.0);
     judge("health checks and lists of members succeed", flood.checks.failed.into(), 0.0);
     judge("the modest client's writes succeed", during.failed, 0.0);
+    let failed = before.failed + idle.failed + busy.failed + constant.failed;
+    judge("they also succeed while the load jumps or is constant", failed, 0.0);
     judge(
         "the load's requests have ended in time",
         waited.as_secs() as f64,
@@ -104,19 +113,47 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
         figure("overload: longest health check", "ms", flood.checks.longest.as_secs_f64() * 1e3),
     ];
     figures.extend(memory);
-    for (when, writes) in [("before", before), ("during", during), ("10 s after", after)] {
-        figures.push(figure(
-            format!("modest client {when} the overload: median"),
-            "ms",
-            writes.median,
-        ));
-        figures.push(figure(format!("modest client {when} the overload: p99"), "ms", writes.p99));
+    for (when, writes) in [
+        ("without load", before),
+        ("in the idle seconds of the jumps", idle),
+        ("in the busy seconds of the jumps", busy),
+        ("under constant load", constant),
+        ("during the overload", during),
+        ("10 s after the overload", after),
+    ] {
+        figures.push(figure(format!("modest client {when}: median"), "ms", writes.median));
+        figures.push(figure(format!("modest client {when}: p99"), "ms", writes.p99));
     }
     Ok(figures)
 }
 
+/// The latency of the modest client in the idle and in the busy seconds of a load that jumps, and under the same load
+/// when it is constant.
+fn measure_jumps(cluster: &MeasuredCluster, duration: Duration) -> Result<[Summary; 3]> {
+    let (writes, busy_times) = steady::during(cluster, 0, || block_on(jump(cluster, duration)))?;
+    let (busy, idle): (Vec<_>, Vec<_>) =
+        writes.iter().partition(|write| busy_times.iter().any(|time| time.contains(&write.time)));
+    let hold = async || saturate(&connect(cluster).await?, duration / 2).await;
+    let (constant, _) = steady::during(cluster, 0, || block_on(hold()))?;
+    Ok([Summary::of(idle), Summary::of(busy), Summary::of(&constant)])
+}
+
+/// Switches the load off and on, and returns the times since the call in which heavy requests were in flight.
+async fn jump(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Range<Duration>>> {
+    let begun = Instant::now();
+    let clients = connect(cluster).await?;
+    let mut busy_times = Vec::new();
+    while begun.elapsed() < duration {
+        sleep(PHASE).await;
+        let from = begun.elapsed();
+        saturate(&clients, PHASE).await?;
+        busy_times.push(from..begun.elapsed());
+    }
+    Ok(busy_times)
+}
+
 /// Starts a cluster that has the keys which heavy requests compare.
-pub(crate) fn start(setup: &Setup, side: &Side) -> Result<MeasuredCluster> {
+fn start(setup: &Setup, side: &Side) -> Result<MeasuredCluster> {
     let cluster = MeasuredCluster::plain(side, &setup.work, MEMBERS)?;
     let puts = (0..COMPARED_KEYS).map(|number| Put::new(key(number), VALUE));
     block_on(async { write(&cluster.connect(0).await?, puts).await })?;
@@ -124,7 +161,7 @@ pub(crate) fn start(setup: &Setup, side: &Side) -> Result<MeasuredCluster> {
 }
 
 /// The latency of the modest client when it is alone.
-pub(crate) fn without_load(cluster: &MeasuredCluster) -> Result<Summary> {
+fn without_load(cluster: &MeasuredCluster) -> Result<Summary> {
     let wait = || {
         thread::sleep(SAMPLE);
         Ok(())
@@ -132,7 +169,7 @@ pub(crate) fn without_load(cluster: &MeasuredCluster) -> Result<Summary> {
     steady::during(cluster, 0, wait).map(|(writes, ())| Summary::of(&writes))
 }
 
-pub(crate) async fn connect(cluster: &MeasuredCluster) -> Result<Vec<Client>> {
+async fn connect(cluster: &MeasuredCluster) -> Result<Vec<Client>> {
     let mut clients = Vec::new();
     for number in 0..CONNECTIONS {
         clients.push(cluster.connect(number % MEMBERS).await?);
@@ -149,7 +186,7 @@ fn heavy(clients: &[Client], number: usize) -> impl Future<Output = bool> + use<
 }
 
 /// Keeps a constant number of heavy requests in flight, which must all succeed. Returns how many do in a second.
-pub(crate) async fn saturate(clients: &[Client], duration: Duration) -> Result<f64> {
+async fn saturate(clients: &[Client], duration: Duration) -> Result<f64> {
     let begun = Instant::now();
     let mut running = JoinSet::new();
     let mut sent = 0;

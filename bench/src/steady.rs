@@ -1,19 +1,26 @@
-//! A modest client that writes at a steady rate while something else happens to its cluster.
+//! Steady loads, whose latency shows how much something else disturbs the clients of a cluster.
+//!
+//! The modest client of [`during`] writes new keys, and checks them afterwards. [`puts_and_reads_during`] uses keys that
+//! exist, so that the database keeps its size.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::mpsc::{self, TryRecvError};
-use std::thread;
+use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
-use client::Client;
+use client::{Client, Code};
 
 use crate::cluster::MeasuredCluster;
 use crate::list;
 use crate::pace::{block_on, on_schedule};
 use crate::rounds::Result;
-use crate::upkeep::{VALUE, percentiles};
+use crate::upkeep::{VALUE, connect, key};
 
+/// The time between two writes of the modest client.
 const INTERVAL: Duration = Duration::from_millis(5);
+/// Puts and reads alternate at this interval, so there are 1,000 of each per second.
+const MIXED_INTERVAL: Duration = Duration::from_micros(500);
 
 /// One write of the client. Each has a key of its own.
 pub(crate) struct Write {
@@ -55,13 +62,6 @@ pub(crate) fn during<T: Send>(
             // The revision keeps these keys apart from those of an earlier call.
             let revision = client.put("/steady", "").await?.header.unwrap_or_default().revision;
             let prefix = format!("/steady/{revision}/");
-            let (running, ended) = mpsc::channel::<()>();
-            let worker = scope.spawn(move || {
-                let _running = running;
-                work().map_err(|err| err.to_string())
-            });
-            let jobs = (0..u32::MAX).map(|number| (INTERVAL * number, number));
-            let jobs = jobs.take_while(move |_| ended.try_recv() == Err(TryRecvError::Empty));
             let start = |due: Instant, number: u32| {
                 let key = format!("{prefix}{number:09}");
                 let put = client.put(key.as_str(), VALUE);
@@ -70,12 +70,61 @@ pub(crate) fn during<T: Send>(
                     Write { key, time: INTERVAL * number, took: due.elapsed(), has_failed }
                 }
             };
-            let writes = on_schedule(jobs, start).await;
-            let result = worker.join().expect("the work does not panic")?;
+            let (writes, result) = repeat_beside(scope, work, INTERVAL, start).await?;
             check(&client, &prefix, &writes).await?;
             Ok((writes, result))
         })
     })
+}
+
+/// Puts and reads random keys among the first `keys` for as long as `work` runs on another thread. Returns the latencies
+/// of the puts and of the reads.
+pub(crate) fn puts_and_reads_during<T: Send>(
+    endpoint: &str,
+    keys: u64,
+    work: impl FnOnce() -> Result<T> + Send,
+) -> Result<([Vec<Duration>; 2], T)> {
+    thread::scope(|scope| {
+        block_on(async {
+            let client = connect(endpoint).await?;
+            let random = RefCell::new(fastrand::Rng::with_seed(1));
+            let start = |due: Instant, number: u32| {
+                let is_put = number.is_multiple_of(2);
+                let client = client.clone();
+                let key = key(random.borrow_mut().u64(..keys));
+                async move { request(&client, &key, is_put).await.map(|()| (is_put, due.elapsed())) }
+            };
+            let (calls, result) = repeat_beside(scope, work, MIXED_INTERVAL, start).await?;
+            let mut puts = Vec::new();
+            let mut reads = Vec::new();
+            for call in calls {
+                match call? {
+                    (true, took) => puts.push(took),
+                    (false, took) => reads.push(took),
+                }
+            }
+            Ok(([puts, reads], result))
+        })
+    })
+}
+
+/// Runs `work` on a thread of `scope`, and starts a call after each `interval` until it ends. `start` gets the moment at
+/// which the call was due, and its number.
+async fn repeat_beside<'scope, T: Send + 'scope, Call: Future + 'static>(
+    scope: &'scope Scope<'scope, '_>,
+    work: impl FnOnce() -> Result<T> + Send + 'scope,
+    interval: Duration,
+    start: impl Fn(Instant, u32) -> Call,
+) -> Result<(Vec<Call::Output>, T)> {
+    let (running, ended) = mpsc::channel::<()>();
+    let worker = scope.spawn(move || {
+        let _running = running;
+        work().map_err(|err| err.to_string())
+    });
+    let jobs = (0..u32::MAX).map(move |number| (interval * number, number));
+    let jobs = jobs.take_while(move |_| ended.try_recv() == Err(TryRecvError::Empty));
+    let calls = on_schedule(jobs, start).await;
+    Ok((calls, worker.join().expect("the work does not panic")?))
 }
 
 /// Checks that each acknowledged write is there, and that none was applied twice.
@@ -96,5 +145,44 @@ async fn check(client: &Client, prefix: &str, writes: &[Write]) -> Result {
     match missing.len() {
         0 => Ok(()),
         count => Err(format!("{count} acknowledged writes are lost").into()),
+    }
+}
+
+/// Makes a request, and repeats it while the server is too busy for it.
+async fn request(client: &Client, key: &str, is_put: bool) -> client::Result<()> {
+    const PATIENCE: Duration = Duration::from_secs(60);
+    let begun = Instant::now();
+    loop {
+        let result = match is_put {
+            true => client.put(key, VALUE).await.map(drop),
+            false => client.get(key).await.map(drop),
+        };
+        let is_busy =
+            |err: &client::Error| matches!(err.code(), Code::ResourceExhausted | Code::Unavailable);
+        if !result.as_ref().is_err_and(is_busy) || begun.elapsed() > PATIENCE {
+            return result;
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+/// p50, p99, p99.9 and the maximum in milliseconds, by the nearest rank.
+pub(crate) fn percentiles(latencies: &mut [Duration]) -> [f64; 4] {
+    latencies.sort_unstable();
+    [500, 990, 999, 1000].map(|per_mille| {
+        let rank = (latencies.len() * per_mille).div_ceil(1000);
+        latencies.get(rank.saturating_sub(1)).map_or(f64::NAN, |took| took.as_secs_f64() * 1e3)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_the_values_at_the_nearest_rank() {
+        let mut latencies: Vec<_> = (1..=2000).rev().map(Duration::from_secs).collect();
+        assert_eq!(percentiles(&mut latencies), [1000e3, 1980e3, 1998e3, 2000e3]);
+        assert_eq!(percentiles(&mut latencies[..1]), [1e3; 4]);
     }
 }

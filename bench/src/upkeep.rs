@@ -1,7 +1,6 @@
 //! `--only upkeep`: the latency of a steady load while a member compacts, defragments, sends snapshots, lets keys
 //! expire, and serves large lists.
 
-mod probe;
 mod work;
 
 use std::fmt::Write as _;
@@ -14,10 +13,10 @@ use harness::server::{Member, Server};
 use harness::tools::Tools;
 use tokio::runtime::{Builder, Runtime};
 
-pub(crate) use self::probe::percentiles;
 pub(crate) use self::work::write;
 use self::work::{Target, Work};
 use crate::rounds::Setup;
+use crate::steady::{percentiles, puts_and_reads_during};
 use crate::{Side, digits, median};
 
 pub(crate) const KEY_PREFIX: &str = "/keys/";
@@ -98,20 +97,20 @@ fn measure(side: &Side, folder: &Path, size: &Size) -> Result<Vec<Figures>, Stri
         for ((work, name), rounds) in Work::ALL.into_iter().zip(&mut rounds) {
             let failed = |err| format!("{name} in {}: {err}", side.name);
             runtime.block_on(target.prepare(&client, work)).map_err(failed)?;
-            let mut seconds = 0.0;
-            let mut latencies = probe::during(&member.endpoint(), size.keys, || {
+            let perform = || {
                 work::yield_to_others()?;
                 let begun = Instant::now();
                 let mut times = 0;
                 while times == 0 || work.is_repeatable() && begun.elapsed() < size.duration_min {
-                    runtime.block_on(target.perform(&client, work)).map_err(failed)?;
+                    runtime.block_on(target.perform(&client, work))?;
                     times += 1;
                 }
-                seconds = begun.elapsed().as_secs_f64() / f64::from(times);
-                Ok(())
-            })?;
-            let puts = percentiles(&mut latencies.puts);
-            let figures = Figures { puts, reads: percentiles(&mut latencies.reads), seconds };
+                Ok(begun.elapsed().as_secs_f64() / f64::from(times))
+            };
+            let (latencies, seconds) =
+                puts_and_reads_during(&member.endpoint(), size.keys, perform).map_err(failed)?;
+            let [puts, reads] = latencies.map(|mut latencies| percentiles(&mut latencies));
+            let figures = Figures { puts, reads, seconds };
             eprintln!("bench: {name} in {}, {seconds:.1} s: {}", side.name, figures.cells());
             rounds.push(figures);
         }
@@ -151,7 +150,7 @@ pub(crate) fn runtime() -> Result<Runtime, String> {
     Builder::new_current_thread().enable_all().build().map_err(|err| err.to_string())
 }
 
-async fn connect(endpoint: &str) -> Result<Client, String> {
+pub(crate) async fn connect(endpoint: &str) -> Result<Client, String> {
     let client = Client::connect(Config::new([endpoint])).await.map_err(|err| err.to_string())?;
     client.get("/").await.map_err(|err| err.to_string())?;
     Ok(client)

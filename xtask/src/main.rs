@@ -35,7 +35,6 @@ const USAGE: &str = "usage: cargo xtask TASK
   bench [...]         etcd and ours under the same load
   cost [--record]     instructions and allocations per request, against recorded limits
   known-bugs [...]    put past bugs back, and check that a test, the simulator or a cluster with etcd finds each
-  bench-raft [...]    our raft, Go's and the crate raft 0.7 at the same work
   sim [...]           whole clusters against faults, from seeds
   crash [...]         a member's disk after a power failure at each of its operations
   fuzz http2 [--executions N] [--first-seed F] [--threads T] [--input HEX]

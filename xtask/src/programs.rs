@@ -19,9 +19,9 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
             cargo.args(["--package", task]);
             args
         }
-        "bench" | "bench-raft" => {
+        "bench" => {
             // `bench` measures latency with a client of its own.
-            cargo.args(["--release", "--package", "bench", "--bin", task]);
+            cargo.args(["--release", "--package", task]);
             args
         }
         "cost" => {
@@ -78,7 +78,7 @@ mod tests {
             words.collect::<Vec<_>>().join(" ")
         };
         assert_eq!(words("faults", &["--seed", "7"]), "run --package faults -- --seed 7");
-        assert_eq!(words("bench-raft", &[]), "run --release --package bench --bin bench-raft --");
+        assert_eq!(words("bench", &[]), "run --release --package bench --");
         assert!(words("fuzz", &["http2", "--threads", "1"]).ends_with(" -- --threads 1"));
         assert!(command("nothing", &[]).is_none());
         assert!(command("fuzz", &["http3".to_owned()]).is_some_and(|command| command.is_err()));

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::thread::{self, ScopedJoinHandle};
@@ -14,14 +14,13 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::limit::machine::{connected_pair, read_all};
-
 /// About the mean size of a value in the load of Kubernetes.
 const WRITE_BYTES: usize = 2700;
 /// An event has the value and the previous one.
 const EVENT: &[u8] = &[1; 2 * WRITE_BYTES];
 /// An acknowledgement, or the news of a commit.
 const NOTE_BYTES: usize = 40;
+const BUFFER_BYTES: usize = 128 << 10;
 
 /// The result of one run.
 #[derive(Clone, Copy)]
@@ -48,6 +47,25 @@ pub(super) fn measure(folder: &Path, rate: f64, duration: Duration) -> io::Resul
     let (sent, cpu) = run(members, &clients, writes, duration)?;
     let sent = f64::from(sent);
     Ok(Floor { cpu_us: cpu * 1e6 / sent, rate: sent / begun.elapsed().as_secs_f64() })
+}
+
+fn connected_pair() -> io::Result<[TcpStream; 2]> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let pair = [TcpStream::connect(listener.local_addr()?)?, listener.accept()?.0];
+    pair.iter().try_for_each(|socket| socket.set_nodelay(true))?;
+    Ok(pair)
+}
+
+/// Reads to the end without keeping anything. Returns the number of bytes.
+fn read_all(mut source: &TcpStream) -> io::Result<u64> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut total = 0;
+    loop {
+        match source.read(&mut buffer)? {
+            0 => return Ok(total),
+            len => total += len as u64,
+        }
+    }
 }
 
 /// The members, and the client of each. The leader comes first.

@@ -54,7 +54,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     use super::*;
-    use crate::upkeep::percentiles;
+    use crate::steady::percentiles;
 
     #[test]
     fn a_run_ends_early_exactly_if_its_whole_p99_is_too_high() {

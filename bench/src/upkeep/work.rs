@@ -45,11 +45,14 @@ pub(super) struct Target<'a> {
 }
 
 impl Work {
-    pub(super) const ALL: [(Self, &str); 7] = [
+    /// The order of a round. The disk can stall while it frees the files that a defragmentation has replaced, so only the
+    /// first snapshot to a client shows what a snapshot costs by itself.
+    pub(super) const ALL: [(Self, &str); 8] = [
         (Self::Idle, "idle"),
+        (Self::ClientSnapshot, "snapshot to a client"),
         (Self::Compaction, "compaction"),
         (Self::Defragmentation, "defragmentation"),
-        (Self::ClientSnapshot, "snapshot to a client"),
+        (Self::ClientSnapshot, "snapshot to a client after a defragmentation"),
         (Self::MemberSnapshot, "snapshot to a member"),
         (Self::Expiry, "expiry"),
         (Self::Lists, "large lists"),
