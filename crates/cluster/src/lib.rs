@@ -2,7 +2,7 @@
 //!
 //! Start with [`Cluster`], [`Member`], [`Alarms`] and [`Version`]; [`InitialCluster`] is for the first start, and
 //! [`Url`] is the type of all URLs. The apply thread owns the state, and other threads read clones. The crate checks
-//! and applies changes. It resolves no names and connects to no peers.
+//! and applies changes. It resolves no names and connects to no peers. [`hashes`] compares the data of members.
 //!
 //! The data in the backend has etcd's format: members are JSON with the same order of fields,
 //! escapes and omissions, and ids are unpadded hexadecimal. [`Cluster::v2_snapshot`] also
@@ -13,6 +13,7 @@ mod alarm;
 mod bootstrap;
 mod cluster;
 mod conf_change;
+pub mod hashes;
 mod initial;
 mod json;
 mod member;
@@ -48,3 +49,8 @@ pub use repair::{Correction, LoggedMembers};
 pub use urls::{InitialError, Url};
 pub use v2store::is_loadable_v2_store;
 pub use version::Version;
+
+/// Whether `some` members are more than half of `all`.
+fn is_majority(some: usize, all: usize) -> bool {
+    some > all / 2
+}

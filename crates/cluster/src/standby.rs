@@ -17,6 +17,4 @@ pub use refusal::Refusal;
 pub use report::{Contact, Report, Seat};
 pub use survey::Survey;
 
-fn is_majority(some: usize, all: usize) -> bool {
-    some > all / 2
-}
+use crate::is_majority;

@@ -58,4 +58,4 @@ pub use obstacle::{Obstacle, Refusal};
 pub use precheck::Precheck;
 pub use status::{LastAudit, Repairs, Replacement, Status};
 pub use successor::is_replaced;
-pub use witness::{PeerHash, Testimony, Witness};
+pub use witness::{PeerHash, Testimony, Witness, to_hash};

@@ -3,6 +3,7 @@
 use api::etcdserverpb::{HashKvRequest, HashKvResponse};
 use api::service::Rpc;
 use client::relay::{Relay, Retry};
+use cluster::hashes::{Hash, NEWEST, hashed_revision, tally};
 use prost::Message;
 use tokio::time::timeout;
 use tracing::warn;
@@ -13,7 +14,7 @@ use crate::{ClusterHash, Result};
 
 /// The hashes of distinct members at one revision.
 #[derive(Default)]
-pub(super) struct Votes(Vec<(u64, ClusterHash)>);
+pub(super) struct Votes(Vec<(u64, Hash)>);
 
 impl Votes {
     /// Asks one member after the other, since hashing holds up the commits of Go's etcd. Hashes that are relative to a
@@ -24,13 +25,13 @@ impl Votes {
             if votes.0.iter().any(|(id, _)| *id == member.probe.member) {
                 continue;
             }
-            let is_usable = |hash: &ClusterHash| {
+            let is_usable = |hash: &Hash| {
                 hash.revision == revision && hash.compact_revision.max(0) >= compact_min
             };
             let mut answer = ask(member, revision).await;
-            // For the revision of a compaction, a member repeats the hash from before it, unless it is asked for revision 0.
+            // A member that has repeated the hash of a compaction may still stand at that revision.
             if answer.as_ref().is_ok_and(|(_, hash)| !is_usable(hash)) {
-                answer = ask(member, 0).await;
+                answer = ask(member, NEWEST).await;
             }
             match answer {
                 Ok((id, hash)) => {
@@ -47,25 +48,20 @@ impl Votes {
 
     /// The distinct hashes with the numbers of their members, the most frequent first.
     pub(super) fn tally(&self) -> Vec<ClusterHash> {
-        let mut tally: Vec<ClusterHash> = Vec::new();
-        for (_, hash) in &self.0 {
-            let is_same = |it: &&mut ClusterHash| {
-                (it.compact_revision, it.hash) == (hash.compact_revision, hash.hash)
-            };
-            match tally.iter_mut().find(is_same) {
-                Some(same) => same.members += 1,
-                None => tally.push(*hash),
-            }
-        }
-        tally.sort_by_key(|hash| std::cmp::Reverse(hash.members));
-        tally
+        let count = |(hash, ids): (Hash, Vec<u64>)| ClusterHash {
+            revision: hash.revision,
+            compact_revision: hash.compact_revision,
+            hash: hash.value,
+            members: ids.len() as u32,
+        };
+        tally(self.0.iter().copied()).into_iter().map(count).collect()
     }
 
-    /// The members that contradict a hash. Only hashes with the same compact revision can.
+    /// The members that contradict a hash.
     pub(super) fn against(&self, hash: &ClusterHash) -> Vec<u64> {
-        let differs =
-            |it: &ClusterHash| it.compact_revision == hash.compact_revision && it.hash != hash.hash;
-        self.0.iter().filter(|(_, it)| differs(it)).map(|(id, _)| *id).collect()
+        let ClusterHash { revision, compact_revision, hash: value, .. } = *hash;
+        let hash = Hash { value, compact_revision, revision };
+        self.0.iter().filter(|(_, it)| it.contradicts(hash)).map(|(id, _)| *id).collect()
     }
 
     /// The most frequent hash, if more members have it than contradict it.
@@ -78,14 +74,14 @@ impl Votes {
 
     /// Lists the hashes for a message.
     pub(super) fn describe(&self) -> String {
-        let votes = self.0.iter().map(|(id, hash)| format!("member {id:x} has {}", hash.hash));
+        let votes = self.0.iter().map(|(id, hash)| format!("member {id:x} has {}", hash.value));
         Vec::from_iter(votes).join(", ")
     }
 }
 
 /// Returns the id of the member that has answered, and its hash. `Client::hash_kv` would make a new connection, which a load
 /// balancer may lead to another member.
-async fn ask(member: &Member, revision: i64) -> Result<(u64, ClusterHash)> {
+async fn ask(member: &Member, revision: i64) -> Result<(u64, Hash)> {
     let relay = Relay::new(&member.client, None, false);
     let request = HashKvRequest { revision }.encode_to_vec().into();
     let call = Box::pin(relay.unary(Rpc::MaintenanceHashKv, Retry::IfUnsent, request));
@@ -95,12 +91,8 @@ async fn ask(member: &Member, revision: i64) -> Result<(u64, ClusterHash)> {
     let header = header.filter(|header| header.cluster_id == member.probe.cluster);
     let (response, header) =
         response.zip(header).ok_or(client::Error::Unexpected("a hash of another cluster"))?;
-    let hash = ClusterHash {
-        revision: if revision == 0 { header.revision } else { revision },
-        compact_revision: response.compact_revision,
-        hash: response.hash,
-        members: 1,
-    };
+    let revision = hashed_revision(revision, header.revision);
+    let hash = Hash { value: response.hash, compact_revision: response.compact_revision, revision };
     Ok((header.member_id, hash))
 }
 
@@ -111,13 +103,8 @@ mod tests {
     #[test]
     fn a_tie_has_no_majority_and_another_compaction_is_no_contradiction() {
         let majority = |votes: &[(i64, u32)]| {
-            let hashes = votes.iter().map(|&(compact_revision, hash)| ClusterHash {
-                compact_revision,
-                hash,
-                members: 1,
-                ..ClusterHash::default()
-            });
-            let votes = Votes((1..).zip(hashes).collect());
+            let hash = |&(compact_revision, value)| Hash { value, compact_revision, revision: 9 };
+            let votes = Votes((1..).zip(votes.iter().map(hash)).collect());
             votes.majority().map(|hash| (hash.hash, votes.against(&hash)))
         };
         assert_eq!(majority(&[(1, 7), (1, 8), (1, 8)]), Some((8, vec![1])));

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use cluster::Cluster;
+use cluster::hashes::majority;
 use mvcc::KvHash;
 
-use super::witness::{Claim, Relation, are_comparable};
+use super::witness::{Claim, Relation, to_hash};
 use super::{PeerHash, Testimony, Witness};
 
 /// Checks the structure of a database.
@@ -154,20 +155,20 @@ impl Audit {
 
     /// Whether this member's own hash differs from an earlier one over the same revisions. That needs no witness.
     pub(super) fn has_changed(&self, earlier: KvHash) -> bool {
-        self.hashes.iter().any(|own| are_comparable(*own, earlier) && *own != earlier)
+        self.hashes.iter().any(|own| to_hash(*own).contradicts(to_hash(earlier)))
     }
 
     /// The comparable answers for the requested revision at position `at`. `None` stands for a member that has caught up and
     /// still lacks it.
     fn votes(&self, at: usize) -> Votes<Option<u32>> {
-        let local = self.hashes[at];
+        let local = to_hash(self.hashes[at]);
         let vote = |witness: &Witness| match witness.hashes.get(at).copied()?? {
-            PeerHash::Known(hash) => are_comparable(hash, local).then_some(Some(hash.hash)),
+            PeerHash::Known(hash) => local.is_comparable(to_hash(hash)).then_some(Some(hash.hash)),
             PeerHash::Future => witness.is_current.then_some(None),
             PeerHash::Compacted => None,
         };
         let others = self.witnesses.iter().filter_map(|(id, witness)| Some((*id, vote(witness)?)));
-        Votes { local: Some(local.hash), others: others.collect() }
+        Votes { local: Some(local.value), others: others.collect() }
     }
 
     /// Whether this member has a hash that a majority contradicts.
@@ -268,12 +269,11 @@ struct Votes<T> {
 fn majority_verdict<T: PartialEq>(votes: &Votes<T>, cluster: &Cluster) -> Verdict {
     let local = &votes.local;
     let vote = |id| if id == cluster.local_id() { Some(local) } else { votes.others.get(&id) };
-    let cast: Vec<&T> = cluster.voters().filter_map(|voter| vote(voter.id)).collect();
-    let wins = |vote: &&&T| is_majority(cast.iter().filter(|it| it == vote).count(), cluster);
-    match cast.iter().find(wins) {
-        Some(majority) if *majority == local => Verdict::Confirmed,
+    let cast = || cluster.voters().filter_map(|voter| Some((voter.id, vote(voter.id)?)));
+    match majority(cast(), cluster.voters().count()) {
+        Some(winner) if winner == local => Verdict::Confirmed,
         Some(_) => Verdict::Outvoted,
-        None if cast.iter().all(|vote| *vote == local) => Verdict::Unknown,
+        None if cast().all(|(_, vote)| vote == local) => Verdict::Unknown,
         None => Verdict::Disputed,
     }
 }

@@ -7,6 +7,7 @@ use std::io;
 
 use backend::Backend;
 use cluster::Cluster;
+use cluster::hashes::revision_to_ask;
 use mvcc::KvHash;
 use platform::Disk;
 use raft::{EntryId, HardState, Snapshot, SnapshotMetadata};
@@ -14,7 +15,6 @@ use wal::Wal;
 use wal::snap::{Snapshotter, db_name};
 
 use super::holdings::{IntactLog, applied_in};
-use super::witness::comparable_revision;
 use super::{Files, check_pages};
 use crate::{LogStep, LogWriter};
 
@@ -24,7 +24,7 @@ pub fn revision_to_compare(file: &bolt::ReadTx) -> Option<i64> {
     let rows = backend::Reader::of_file(file.clone());
     let revision = mvcc::stored_revision(&rows).ok()?.max(1);
     let compacted = mvcc::stored_compact_revision(&rows).ok()?;
-    Some(comparable_revision(revision, compacted.unwrap_or(-1)))
+    Some(revision_to_ask(revision, compacted.unwrap_or(-1)))
 }
 
 /// A copy whose pages are sound, and which continues a member's log.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use cluster::hashes::revision_to_ask;
 use cluster::{Cluster, Member, PeerRelease};
 use known_bugs::known_bug;
 use mvcc::KvHash;
@@ -13,7 +14,7 @@ use raft::Message;
 use super::audit::is_majority;
 use super::journal::{Journal, Stage};
 use super::successor::Role;
-use super::witness::{Claim, Relation, Witness, comparable_revision};
+use super::witness::{Claim, Relation, Witness};
 use super::{Audit, Files, History, LastAudit, Loss, Obstacle, Repairs, Start, Status, Verdict};
 use crate::{ConfProposal, Event};
 
@@ -679,7 +680,7 @@ fn awaits_promotion(cluster: &Cluster) -> bool {
 
 /// The newest revision, and during an alarm that of the last compaction, whose hash may have caused the alarm.
 fn revisions_to_compare(current: i64, facts: Facts<'_>) -> Vec<i64> {
-    let newest = comparable_revision(current, facts.reader.compact_revision());
+    let newest = revision_to_ask(current, facts.reader.compact_revision());
     let compaction = facts.reader.compaction_hashes().pop().filter(|_| !facts.alarms.is_empty());
     [newest].into_iter().chain(compaction.map(|hash| hash.revision)).collect()
 }

@@ -2,6 +2,7 @@
 
 use apply::TablesHash;
 use cluster::Cluster;
+use cluster::hashes::Hash;
 use known_bugs::known_bug;
 use mvcc::KvHash;
 use serde::{Deserialize, Serialize};
@@ -176,17 +177,12 @@ impl Claim<'_> {
         else {
             return false;
         };
-        are_comparable(own, theirs) && own != theirs
+        to_hash(own).contradicts(to_hash(theirs))
     }
 }
 
-/// The revision to ask others for, to compare data that stands at `current`; 0 is their newest. For the compact revision, a
-/// member that has run the compaction answers with the hash from before it.
-pub(super) fn comparable_revision(current: i64, compacted: i64) -> i64 {
-    if current == compacted { 0 } else { current }
-}
-
-/// Whether two hashes cover the same revisions. Otherwise a difference proves nothing.
-pub(super) fn are_comparable(a: KvHash, b: KvHash) -> bool {
-    a.compact_revision == b.compact_revision && a.revision == b.revision
+/// A store's hash in the form that [`cluster::hashes`] compares.
+#[must_use]
+pub fn to_hash(hash: KvHash) -> Hash {
+    Hash { value: hash.hash, compact_revision: hash.compact_revision, revision: hash.revision }
 }

@@ -1,10 +1,11 @@
 //! Compares the hashes of members that are being written to.
 //!
-//! A hash covers the history from the last compaction up to a revision. Two hashes say something only if both revisions
-//! are the same, so a compaction between two answers makes the comparison start again.
+//! A compaction between two answers leaves hashes that are not comparable, so the comparison then starts again.
 
 use std::time::Duration;
 
+pub(super) use cluster::hashes::Hash;
+use cluster::hashes::{NEWEST, revision_to_ask};
 use tokio::time::{Instant, sleep};
 
 use super::POLL_PAUSE;
@@ -13,13 +14,6 @@ use super::POLL_PAUSE;
 pub(super) const HASH_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often a comparison is made before compactions are reported as the obstacle.
 const ATTEMPTS_MAX: usize = 3;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Hash {
-    pub(super) value: u32,
-    pub(super) revision: i64,
-    pub(super) compact_revision: i64,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum HashError {
@@ -64,7 +58,7 @@ pub(super) async fn compare(
 ) -> Result<Comparison, String> {
     let mut attempts = 0;
     loop {
-        let expected = reference.hash(0).await.map_err(|error| no_hash(reference, &error))?;
+        let expected = reference.hash(NEWEST).await.map_err(|error| no_hash(reference, &error))?;
         let mut verdicts = Vec::new();
         for other in others {
             verdicts.push(judge(reference, expected, *other, patience).await);
@@ -84,10 +78,8 @@ async fn judge(
     other: &impl Replica,
     patience: Duration,
 ) -> Verdict {
-    let Hash { revision, compact_revision, .. } = expected;
-    // At the revision of a compaction, etcd 3.5 refuses the request, and later releases return the hash from before the
-    // compaction. Both compute the current hash if no revision is named.
-    let asked = if revision == compact_revision { 0 } else { revision };
+    let revision = expected.revision;
+    let asked = revision_to_ask(revision, expected.compact_revision);
     let deadline = Instant::now() + patience;
     let found = loop {
         match other.hash(asked).await {
@@ -100,7 +92,7 @@ async fn judge(
     };
     if found == expected {
         Verdict::Equal
-    } else if found.revision != revision || found.compact_revision != compact_revision {
+    } else if !found.is_comparable(expected) {
         Verdict::Overtaken
     } else {
         Verdict::Differs(format!(
