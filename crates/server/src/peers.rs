@@ -4,11 +4,11 @@ mod answer;
 pub(crate) mod ask_leader;
 pub(crate) mod donor;
 pub(crate) mod members;
+pub(crate) mod pages;
 pub(crate) mod promotion;
 mod promotion_line;
 pub(crate) mod requests;
 pub(crate) mod snapshot;
-pub(crate) mod version_page;
 
 use std::sync::Arc;
 

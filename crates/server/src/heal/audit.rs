@@ -25,7 +25,7 @@ pub(super) struct Auditor {
 impl Auditor {
     /// Returns the findings. Unless `hears_all` is set, it does not wait for voters that cannot change a confirmation.
     pub(super) async fn audit(&self, revisions: Vec<i64>, hears_all: bool) -> Audit {
-        let read = timeout(self.inquiry.timeout, self.requests.linearizable_read()).await;
+        let read = timeout(self.inquiry.pages.timeout, self.requests.linearizable_read()).await;
         let is_current = matches!(read, Ok(Ok(())));
         let Some(own) = self.requests.testify(&self.record).await else { return Audit::default() };
         let mut audit = Audit { is_current, own, ..Audit::default() };
@@ -104,7 +104,7 @@ async fn hear(
     has_quorum: bool,
 ) -> Option<Witness> {
     for url in urls {
-        let is_current = has_quorum && inquiry.catch_up(url).await;
+        let is_current = has_quorum && inquiry.pages.catch_up(url).await.is_ok();
         if let Some(witness) = inquiry.hear(url, question, is_current).await {
             return Some(witness);
         }

@@ -218,7 +218,7 @@ impl Rounds<'_> {
                 Step::Propose { url, cluster_id, purpose, message } => {
                     report.working(&format!("self-heal: proposing to {purpose}"));
                     let proposing = self.inquiry.propose(&url, cluster_id, &message);
-                    let error = self.runtime.block_on(proposing).err();
+                    let error = self.runtime.block_on(proposing).err().map(|it| it.to_string());
                     if last_line.is_due(&purpose) {
                         info!(through = url, error, "self-heal: proposed to {purpose}");
                     }
@@ -232,8 +232,8 @@ impl Rounds<'_> {
                         _ => report.waiting(&format!("self-heal: {reason}")),
                     }
                     // The first calls of the others may take a moment.
-                    let is_early =
-                        obstacle == Obstacle::NotCalled && round.elapsed < self.inquiry.timeout;
+                    let is_early = obstacle == Obstacle::NotCalled
+                        && round.elapsed < self.inquiry.pages.timeout;
                     if !is_early && last_line.is_due(&reason) {
                         let damaged = self.clearance.holes().first().map(mvcc::describe_hole);
                         warn!(reason, damaged, unanswered = ?List::new(&failures), "self-heal: waiting");

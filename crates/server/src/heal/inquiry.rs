@@ -1,4 +1,4 @@
-//! The requests of a healing member to the others. None needs a user's token, and etcd has all pages but those of the history and of the data.
+//! The requests of a healing member to the others. etcd has all pages but those of the history and of the data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -6,14 +6,13 @@ use std::time::{Duration, Instant};
 
 use api::page::PeerPage;
 use bytes::Bytes;
-use cluster::{Cluster, Member, PeerRelease, hex};
+use cluster::{Cluster, Member, PeerRelease};
 use mvcc::KvHash;
 use replica::heal::{Answer, PeerHash, Round, Testimony, Witness};
 use tokio::task::JoinSet;
-use transport::{Call, Connections, Download, PeerUrl, Tls};
+use transport::{Call, Download, HashKv, PeerUrl, Tls};
 
-use crate::monitors::corruption::hashes::{self, Refusal};
-use crate::peers::version_page;
+use crate::peers::pages::{HashRefusal, PageClient, PageError, expect_status};
 
 /// The least speed at which a member is expected to hash its database, in bytes per second.
 const HASH_SPEED_MIN: u64 = 20 << 20;
@@ -24,6 +23,8 @@ const FIRST_WRITE: i64 = 2;
 pub(super) const EMPTY: &str = "this member has no data and waits for the other founders";
 /// What any other member without usable data answers in the same way.
 pub(super) const WAITING: &str = "this member waits to join";
+/// Why a URL has no page `/members`.
+const NOT_A_PEER: &str = "status 404: this is not a peer port. Is it the one for clients?";
 
 /// The hashes that a witness is asked for.
 #[derive(Clone, Debug)]
@@ -47,15 +48,12 @@ pub(super) struct Replies {
 /// Makes requests to other members.
 #[derive(Clone)]
 pub(super) struct Inquiry {
-    tls: Tls,
-    connections: Connections,
-    /// The time limit for a request.
-    pub(super) timeout: Duration,
+    pub(super) pages: PageClient,
 }
 
 impl Inquiry {
     pub(super) fn new(tls: &Tls, timeout: Duration) -> Self {
-        Self { tls: tls.clone(), connections: Connections::new(Some(tls)), timeout }
+        Self { pages: PageClient::new(tls, timeout) }
     }
 
     /// Asks all URLs for the members at the same time. With a revision and the size of a database, it hears them as witnesses.
@@ -80,6 +78,9 @@ impl Inquiry {
             replies.round.witnesses.extend(witness.map(|witness| (url.clone(), witness)));
             match answer {
                 Ok(answer) => drop(replies.round.answers.insert(url, answer)),
+                Err(PageError::Status(404, _)) => {
+                    replies.failures.push(format!("{url}: {NOT_A_PEER}"))
+                }
                 Err(why) => replies.failures.push(format!("{url}: {why}")),
             }
         }
@@ -90,18 +91,15 @@ impl Inquiry {
     pub(super) async fn ask_for_releases(&self, urls: BTreeSet<String>, round: &mut Round) {
         let mut asking = JoinSet::new();
         for url in urls {
-            let inquiry = self.clone();
-            asking.spawn(async move { inquiry.get(&url, "/version").await.map(|it| (url, it)) });
+            let pages = self.pages.clone();
+            asking.spawn(async move { pages.version(&url).await.map(|it| (url, it)) });
         }
         for (url, page) in asking.join_all().await.into_iter().flatten() {
-            let is_healing = page.status == 503
-                && [EMPTY, WAITING].map(str::as_bytes).contains(&page.body.trim_ascii());
-            let release = version_page::release(&page);
-            if is_healing || matches!(release, Some(PeerRelease::Quorate { .. })) {
+            let is_healing = page.status == 503 && [EMPTY, WAITING].contains(&page.text.trim());
+            if is_healing || matches!(page.release, Some(PeerRelease::Quorate { .. })) {
                 round.quorate_urls.insert(url);
             }
-            let version = version_page::version(&page, "etcdcluster");
-            round.cluster_version = round.cluster_version.max(version);
+            round.cluster_version = round.cluster_version.max(page.cluster);
         }
     }
 
@@ -116,42 +114,34 @@ impl Inquiry {
     }
 
     pub(super) async fn testimony(&self, url: &str) -> Option<Testimony> {
-        Testimony::from_json(&self.get(url, PeerPage::History.path()).await.ok()?.body)
+        Testimony::from_json(&self.pages.get(url, PeerPage::History).await.ok()?.body)
     }
 
-    async fn ask(&self, url: &str) -> Result<Answer, String> {
-        let page = self.get(url, "/members").await?;
-        if page.status == 503 && page.body.trim_ascii() == EMPTY.as_bytes() {
-            return Ok(Answer::Empty);
-        }
-        let stale = read_members(page)?;
+    async fn ask(&self, url: &str) -> Result<Answer, PageError> {
+        let stale = match self.pages.members(url).await {
+            Err(PageError::Status(503, text)) if text == EMPTY => return Ok(Answer::Empty),
+            result => result?,
+        };
         // A cluster that is being founded may have no leader, and a read would wait for one.
         if !stale.members().any(Member::is_published) {
             return self.ask_for_data(url, stale).await;
         }
-        if !self.catch_up(url).await {
+        if self.pages.catch_up(url).await.is_err() {
             return Ok(Answer::Stale(stale));
         }
-        self.members(url).await.map(Answer::Current)
+        self.pages.members(url).await.map(Answer::Current)
     }
 
     /// Finds out whether a member of a cluster that has not served has keys all the same.
-    async fn ask_for_data(&self, url: &str, cluster: Cluster) -> Result<Answer, String> {
+    async fn ask_for_data(&self, url: &str, cluster: Cluster) -> Result<Answer, PageError> {
         // A member with a large database is slow to hash it, but one without keys answers at once.
-        let hash =
-            hashes::fetch(url, &hex(cluster.id()), FIRST_WRITE, self.timeout, &self.tls).await;
-        if hash == Err(Refusal::Future) {
+        if self.pages.hash(url, cluster.id(), FIRST_WRITE).await == Err(HashRefusal::Future) {
             return Ok(Answer::Stale(cluster));
         }
         // The keys may also have been written since the first answer, or the member may be gone.
-        let cluster = self.members(url).await?;
+        let cluster = self.pages.members(url).await?;
         let has_served = cluster.members().any(Member::is_published);
         Ok(if has_served { Answer::Stale(cluster) } else { Answer::Restored(cluster) })
-    }
-
-    /// The members as the one at `url` knows them.
-    pub(super) async fn members(&self, url: &str) -> Result<Cluster, String> {
-        read_members(self.get(url, "/members").await?)
     }
 
     async fn hear_sender(
@@ -171,50 +161,34 @@ impl Inquiry {
         self.hear(url, &question, is_current).await
     }
 
-    /// Fetches a member's testimony and hashes. `is_current` says whether it has just [caught up](Inquiry::catch_up).
+    /// Fetches a member's testimony and hashes. `is_current` says whether it has just [caught up](PageClient::catch_up).
     pub(super) async fn hear(
         &self,
         url: &str,
         question: &Question,
         is_current: bool,
     ) -> Option<Witness> {
-        let page = self.get(url, PeerPage::History.path()).await.ok()?;
+        let page = self.pages.get(url, PeerPage::History).await.ok()?;
         let testimony = match page.status {
             200 => Some(Testimony::from_json(&page.body)?),
             404 => None,
             _ => return None,
         };
+        let hashing = Duration::from_secs(question.database_bytes / HASH_SPEED_MIN);
+        let patient = self.pages.with_timeout(2 * self.pages.timeout + hashing);
         let mut hashes = Vec::new();
         for revision in &question.revisions {
-            match self.hash(url, question, *revision).await {
-                Ok(hash) => hashes.push(Some(PeerHash::Known(hash))),
-                Err(Refusal::Compacted) => hashes.push(Some(PeerHash::Compacted)),
-                Err(Refusal::Future) => hashes.push(Some(PeerHash::Future)),
-                Err(Refusal::Failed(_)) => hashes.push(None),
-                Err(Refusal::OtherCluster) => return None,
-            }
+            hashes.push(match patient.hash(url, question.cluster_id, *revision).await {
+                Ok(HashKv { hash, compact_revision, hash_revision: revision, .. }) => {
+                    Some(PeerHash::Known(KvHash { hash, compact_revision, revision }))
+                }
+                Err(HashRefusal::Compacted) => Some(PeerHash::Compacted),
+                Err(HashRefusal::Future) => Some(PeerHash::Future),
+                Err(HashRefusal::Failed(_)) => None,
+                Err(HashRefusal::OtherCluster) => return None,
+            });
         }
         Some(Witness { is_current, testimony, hashes })
-    }
-
-    async fn hash(&self, url: &str, question: &Question, revision: i64) -> Result<KvHash, Refusal> {
-        let limit =
-            2 * self.timeout + Duration::from_secs(question.database_bytes / HASH_SPEED_MIN);
-        let answer =
-            hashes::fetch(url, &hex(question.cluster_id), revision, limit, &self.tls).await?;
-        // etcd 3.5 does not say which revision it has hashed.
-        let revision = match (answer.hash_revision, revision) {
-            (0, 0) => answer.revision,
-            (0, asked) => asked,
-            (hashed, _) => hashed,
-        };
-        Ok(KvHash { hash: answer.hash, compact_revision: answer.compact_revision, revision })
-    }
-
-    /// Has a member apply everything that is committed; returns whether it did. This is the one page of the peer port that
-    /// makes a linearizable read.
-    pub(super) async fn catch_up(&self, url: &str) -> bool {
-        self.get(url, "/downgrade/enabled").await.is_ok_and(|page| page.status == 200)
     }
 
     pub(super) async fn propose(
@@ -222,47 +196,23 @@ impl Inquiry {
         url: &str,
         cluster_id: u64,
         message: &raft::Message,
-    ) -> Result<(), String> {
-        let url = PeerUrl::parse(url).map_err(|err| err.to_string())?;
+    ) -> Result<(), PageError> {
+        let url = PeerUrl::parse(url).map_err(io::Error::other)?;
         // A proposal must not be sent twice, so it gets a connection of its own.
-        let call = Call::raft(url, cluster_id, message, self.timeout).with_tls(Some(&self.tls));
-        expect_status(&call.send().await.map_err(|err| err.to_string())?, 204)
+        let call = Call::raft(url, cluster_id, message, self.pages.timeout);
+        expect_status(call.with_tls(Some(&self.pages.tls)).send().await?, 204).map(drop)
     }
 
     /// Passes the question of a [`backend::Mender`] to a member.
     pub(super) async fn rows(&self, url: &str, cluster_id: u64, question: Bytes) -> Option<Bytes> {
-        let call = Call::rows(PeerUrl::parse(url).ok()?, cluster_id, question, self.timeout);
-        let page = self.connections.send(call).await.ok()?;
+        let call = Call::rows(PeerUrl::parse(url).ok()?, cluster_id, question, self.pages.timeout);
+        let page = self.pages.connections.send(call).await.ok()?;
         (page.status == 200).then_some(page.body)
     }
 
     /// Asks a member for its database.
     pub(super) async fn database(&self, url: &str, cluster_id: u64) -> io::Result<Download> {
-        let url = PeerUrl::parse(url).map_err(|err| io::Error::other(err.to_string()))?;
-        Download::begin(url, Some(&self.tls), cluster_id, self.timeout).await
+        let url = PeerUrl::parse(url).map_err(io::Error::other)?;
+        Download::begin(url, Some(&self.pages.tls), cluster_id, self.pages.timeout).await
     }
-
-    async fn get(&self, url: &str, path: &str) -> Result<transport::Answer, String> {
-        let url = PeerUrl::parse(url).map_err(|err| err.to_string())?;
-        let call = Call::get(url, path, self.timeout);
-        self.connections.send(call).await.map_err(|err| err.to_string())
-    }
-}
-
-fn expect_status(page: &transport::Answer, status: u16) -> Result<(), String> {
-    if page.status == status {
-        return Ok(());
-    }
-    Err(format!("status {}: {:.100}", page.status, String::from_utf8_lossy(&page.body).trim()))
-}
-
-fn read_members(page: transport::Answer) -> Result<Cluster, String> {
-    if page.status == 404 {
-        return Err("status 404: this is not a peer port. Is it the one for clients?".to_owned());
-    }
-    expect_status(&page, 200)?;
-    let members = cluster::members_from_json(&page.body).map_err(|err| err.to_string())?;
-    let id = page.headers.get("x-etcd-cluster-id");
-    let id = id.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
-    Ok(Cluster::from_members(id.ok_or("no cluster ID")?, members))
 }

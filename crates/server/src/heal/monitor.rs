@@ -158,7 +158,11 @@ impl MonitorThread {
             asking.spawn(async move {
                 // In this order, the addition of the successor cannot fall between the two answers unseen.
                 inquiry.testimony(&url).await.is_some_and(|it| it.keeps_place_of(&own))
-                    || inquiry.members(&url).await.is_ok_and(|it| heal::is_replaced(&own, &it))
+                    || inquiry
+                        .pages
+                        .members(&url)
+                        .await
+                        .is_ok_and(|it| heal::is_replaced(&own, &it))
             });
         }
         while let Some(answer) = asking.join_next().await {

@@ -10,12 +10,11 @@ use api::internal::OpRef;
 use cluster::{Cluster, Member, Version};
 use prost::Message as _;
 use tracing::{info, warn};
-use transport::Connections;
 
 use crate::VERSION;
 use crate::config::version_hold::VersionHold;
+use crate::peers::pages::{PageClient, VERSION_TIMEOUT};
 use crate::peers::requests::PeerRequests;
-use crate::peers::version_page;
 
 /// The time between two checks, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -27,7 +26,7 @@ const SHORT_INTERVALS: u32 = 100;
 /// Checks the cluster version while this member leads. Runs as long as the runtime.
 pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
     let highest = hold.highest();
-    let connections = Connections::new(Some(&requests.tls));
+    let pages = PageClient::new(&requests.tls, VERSION_TIMEOUT);
     let mut has_warned = false;
     let mut term = 0;
     let mut checks_in_term = 0;
@@ -48,7 +47,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
         {
             continue;
         }
-        let versions = versions(&cluster, &connections, !is_new_term).await;
+        let versions = versions(&cluster, &pages, !is_new_term).await;
         if let Some(version) = decide(&cluster, &versions, highest) {
             let proposal = Some((term, version));
             if is_new_term && proposed == proposal {
@@ -89,14 +88,14 @@ fn warn_about_way_back(cluster: &Cluster, hold: VersionHold) -> bool {
 
 /// Checks at each `interval` whether a downgrade is complete, and ends it then. Runs as long as the runtime.
 pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Duration) {
-    let connections = Connections::new(Some(&requests.tls));
+    let pages = PageClient::new(&requests.tls, VERSION_TIMEOUT);
     while !interval.is_zero() {
         tokio::time::sleep(interval).await;
         let term = requests.state.term.load(Ordering::Relaxed);
         let cluster = requests.state.cluster();
         if requests.state.is_leader()
             && cluster.downgrade().enabled
-            && is_downgraded(&cluster, &versions(&cluster, &connections, false).await)
+            && is_downgraded(&cluster, &versions(&cluster, &pages, false).await)
         {
             let version = cluster.downgrade().target_version.as_str();
             info!("cluster-version" = version, "the cluster has been downgraded");
@@ -135,11 +134,11 @@ fn is_downgraded(cluster: &Cluster, versions: &[Version]) -> bool {
 }
 
 /// The server versions of all members. Empty if one does not answer, which is logged if `warns` is set.
-async fn versions(cluster: &Cluster, connections: &Connections, warns: bool) -> Vec<Version> {
+async fn versions(cluster: &Cluster, pages: &PageClient, warns: bool) -> Vec<Version> {
     let mut versions = vec![VERSION];
     let mut is_complete = true;
     for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
-        match server_version(member, connections, warns).await {
+        match server_version(member, pages, warns).await {
             Ok(version) => versions.push(version),
             Err(error) => {
                 is_complete = false;
@@ -155,12 +154,11 @@ async fn versions(cluster: &Cluster, connections: &Connections, warns: bool) -> 
 
 async fn server_version(
     member: &Member,
-    connections: &Connections,
+    pages: &PageClient,
     warns: bool,
 ) -> Result<Version, String> {
-    let page = version_page::fetch(member, connections, warns).await?;
-    version_page::version(&page, "etcdserver")
-        .ok_or_else(|| format!("not a version: {}", String::from_utf8_lossy(&page.body)))
+    let page = pages.version_of(member, warns).await.map_err(|error| error.to_string())?;
+    page.server.ok_or_else(|| format!("not a version: {}", page.text))
 }
 
 #[cfg(test)]

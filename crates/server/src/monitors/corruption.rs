@@ -2,7 +2,7 @@
 //! gets a CORRUPT alarm, and from then on the cluster refuses writes.
 
 mod compactions;
-pub(crate) mod hashes;
+mod hashes;
 mod revisions;
 mod start;
 #[cfg(test)]

@@ -14,8 +14,9 @@ use platform::{Clock, OsClock};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
-use transport::{Call, Connections, PeerUrl};
+use transport::Call;
 
+use crate::peers::pages::PageClient;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 
@@ -31,7 +32,7 @@ pub(crate) struct SlotTaker {
     slots: Mutex<DefragSlots>,
     state: watch::Receiver<DefragState>,
     requests: Arc<PeerRequests>,
-    connections: Connections,
+    pages: PageClient,
     clock: OsClock,
 }
 
@@ -42,7 +43,7 @@ impl SlotTaker {
             slots: Mutex::new(DefragSlots::new(shared.state.member_id, seed)),
             state: shared.defrag_state.subscribe(),
             requests: Arc::clone(requests),
-            connections: Connections::new(Some(&requests.tls)),
+            pages: PageClient::new(&requests.tls, ANSWER_TIMEOUT),
             clock: shared.clock,
         })
     }
@@ -97,19 +98,18 @@ impl SlotTaker {
         let mut asking = JoinSet::new();
         for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
             let member = member.clone();
-            let connections = self.connections.clone();
-            asking.spawn(async move { (member.id, ask(&member, &connections).await) });
+            let pages = self.pages.clone();
+            asking.spawn(async move { (member.id, ask(&member, &pages).await) });
         }
         asking.join_all().await.into_iter().collect()
     }
 }
 
 /// Asks a member at each of its URLs, until one has its report.
-async fn ask(member: &Member, connections: &Connections) -> SlotAnswer {
+async fn ask(member: &Member, pages: &PageClient) -> SlotAnswer {
     let mut result = SlotAnswer::Absent;
-    for url in member.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok()) {
-        let call = Call::get(url, PeerPage::DefragTurn.path(), ANSWER_TIMEOUT);
-        match connections.send(Call { answer_bytes_max: REPORT_BYTES_MAX, ..call }).await {
+    for call in member.peer_urls.iter().flat_map(|url| pages.call(url, PeerPage::DefragTurn)) {
+        match pages.connections.send(Call { answer_bytes_max: REPORT_BYTES_MAX, ..call }).await {
             Ok(page) if page.status == 200 => {
                 let text = String::from_utf8_lossy(&page.body);
                 if let Some(report) = SlotReport::parse(&text, member.id) {

@@ -13,10 +13,9 @@ use prometheus::IntGauge;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
-use transport::Connections;
 
+use crate::peers::pages::{PageClient, VERSION_TIMEOUT};
 use crate::peers::requests::PeerRequests;
-use crate::peers::version_page;
 
 /// The time after which the warnings are logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -93,10 +92,10 @@ async fn ask(members: Vec<Member>, requests: &PeerRequests) -> Answers {
     let mut asking = JoinSet::new();
     for member in members {
         // A release is asked for once after each start of a member, so no connection is kept.
-        let connections = Connections::new(Some(&requests.tls));
+        let pages = PageClient::new(&requests.tls, VERSION_TIMEOUT);
         asking.spawn(async move {
-            let page = version_page::fetch(&member, &connections, false).await.ok()?;
-            Some((member.id, (version_page::release(&page)?, version_page::contact(&page))))
+            let page = pages.version_of(&member, false).await.ok()?;
+            Some((member.id, (page.release?, page.contact)))
         });
     }
     asking.join_all().await.into_iter().flatten().collect()

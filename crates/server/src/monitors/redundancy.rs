@@ -6,18 +6,15 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::page::PeerPage;
 use cluster::{Member, Partner};
 use rpc::Redundancy;
 use tokio::task::JoinSet;
 use tracing::info;
-use transport::{AWAITS_REDUNDANCY_HEADER, Call, Connections, PeerUrl, Transport};
+use transport::Transport;
 
+use crate::peers::pages::{CATCH_UP_TIMEOUT, PageClient, VERSION_TIMEOUT};
 use crate::peers::requests::PeerRequests;
-use crate::peers::version_page;
 
-/// How long a member may take for its linearizable read.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before the members are asked again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -26,7 +23,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, transport: Weak<Transport>)
     let state = &requests.state;
     // The state outlives this task, and with it the sender.
     let _ = state.redundancy().subscribe().wait_for(|it| *it == Redundancy::Awaited).await;
-    let connections = Arc::new(Connections::new(Some(&requests.tls)));
+    let pages = PageClient::new(&requests.tls, CATCH_UP_TIMEOUT);
     let mut logged = Vec::new();
     loop {
         let cluster = state.cluster();
@@ -35,7 +32,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, transport: Weak<Transport>)
         for member in others() {
             let has_connected =
                 transport.upgrade().is_some_and(|it| it.open_streams(member.id) > 0);
-            asking.spawn(ask(member.clone(), has_connected, Arc::clone(&connections)));
+            asking.spawn(ask(member.clone(), has_connected, pages.clone()));
         }
         let partners: Vec<Partner> = asking.join_all().await.into_iter().flatten().collect();
         if cluster.is_ready_for_restart(&partners) {
@@ -57,17 +54,11 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, transport: Weak<Transport>)
 }
 
 /// `None` if the member does not answer, or has not caught up with a quorum.
-async fn ask(
-    member: Member,
-    has_connected: bool,
-    connections: Arc<Connections>,
-) -> Option<Partner> {
-    let version = version_page::fetch(&member, &connections, false).await.ok()?;
-    let is_waiting = version.headers.contains_key(AWAITS_REDUNDANCY_HEADER);
-    for url in PeerUrl::parse_all(&member.peer_urls).ok()? {
-        // Members of etcd, too, answer this page after a linearizable read.
-        let read = Call::get(url, PeerPage::DowngradeEnabled.path(), READ_TIMEOUT);
-        if connections.send(read).await.is_ok_and(|answer| answer.status == 200) {
+async fn ask(member: Member, has_connected: bool, pages: PageClient) -> Option<Partner> {
+    let version = pages.with_timeout(VERSION_TIMEOUT).version_of(&member, false).await.ok()?;
+    let is_waiting = version.awaits_redundancy;
+    for url in &member.peer_urls {
+        if pages.catch_up(url).await.is_ok() {
             return Some(Partner { id: member.id, has_connected, is_waiting });
         }
     }

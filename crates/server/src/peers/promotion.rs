@@ -14,13 +14,11 @@ use metrics::Metrics;
 use replica::{ConfProposal, Event};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-use transport::{Answer, Call, PeerUrl};
 
+use super::pages::{CATCH_UP_TIMEOUT, PageClient};
 use super::requests::PeerRequests;
 use crate::shared::Shared;
 
-/// How long a learner that is ready may take for a linearizable read.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the members are looked at until the promotion is applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -86,15 +84,10 @@ impl OwnPromotions {
         if learner.name.is_empty() {
             return false;
         }
-        let cluster_id = cluster::hex(self.requests.state.cluster_id);
-        let has_read = |answer: Answer| {
-            answer.status == 200
-                && answer.headers.get("x-etcd-cluster-id").is_some_and(|id| *id == *cluster_id)
-        };
-        for url in PeerUrl::parse_all(&learner.peer_urls).unwrap_or_default() {
-            // This is the one page of the peer port that makes a linearizable read.
-            let call = Call::get(url, "/downgrade/enabled", READ_TIMEOUT);
-            if call.with_tls(Some(&self.requests.tls)).send().await.is_ok_and(has_read) {
+        let pages = PageClient::new(&self.requests.tls, CATCH_UP_TIMEOUT);
+        let cluster_id = Some(self.requests.state.cluster_id);
+        for url in &learner.peer_urls {
+            if pages.catch_up(url).await.is_ok_and(|answer| answer.cluster_id == cluster_id) {
                 return true;
             }
         }

@@ -12,11 +12,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tracing::{error, warn};
-use transport::Connections;
 
 use super::{RestartToTakeOver, Role, lag};
+use crate::peers::pages::{PageClient, VERSION_TIMEOUT};
 use crate::peers::requests::PeerRequests;
-use crate::peers::version_page;
 use crate::shared::fatal::end_with;
 
 /// How long a cluster that has a quorum may take for a linearizable read.
@@ -56,8 +55,8 @@ async fn answer(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall)
 /// Asks these members and the quorum, and then looks at this member.
 async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Report {
     let state = &requests.state;
-    let connections = Connections::new(Some(&requests.tls));
-    let asking: JoinSet<_> = members.into_iter().map(|it| ask(it, connections.clone())).collect();
+    let pages = PageClient::new(&requests.tls, VERSION_TIMEOUT);
+    let asking: JoinSet<_> = members.into_iter().map(|it| ask(it, pages.clone())).collect();
     let has_quorum = timeout(READ_TIMEOUT, lag::read(role, requests)).await.unwrap_or(false);
     let mut members = asking.join_all().await;
     members.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
@@ -84,9 +83,9 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
     }
 }
 
-async fn ask(seat: Seat, connections: Connections) -> Seat {
-    let page = version_page::fetch(&seat.clone().into(), &connections, false).await;
-    Seat { contact: page.map_or(Contact::Silent, |page| version_page::contact(&page)), ..seat }
+async fn ask(seat: Seat, pages: PageClient) -> Seat {
+    let page = pages.version_of(&seat.clone().into(), false).await;
+    Seat { contact: page.map_or(Contact::Silent, |page| page.contact), ..seat }
 }
 
 /// Ends the process, unless the plan is refused. A plan that arrives while another is examined gets no answer.

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::io;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use cluster::{Cluster, InitialCluster, Member, Version};
 use daemon::log::List;
 use tracing::{error, info, warn};
-use transport::{Call, PeerUrl, Tls};
+use transport::Tls;
 
 use super::resolve;
-use crate::peers::version_page;
+use crate::peers::pages::{PageClient, PageError, VersionPage};
 use crate::{Config, LaunchError, VERSION};
 
 /// How long all other members together may take to return the list of members, as in etcd.
@@ -109,46 +110,32 @@ fn fetch(
     timeout: Duration,
     tls: &Tls,
     log_failure: impl Fn(&str, &str, &dyn Display),
-) -> Result<Cluster, String> {
-    const NO_ANSWER: &str = "could not retrieve cluster information from the given URLs";
+) -> Result<Cluster, &'static str> {
+    const NO_RESPONSE: &str = "failed to get cluster response";
     let end = Instant::now() + timeout;
-    for url in PeerUrl::parse_all(urls).map_err(|_| NO_ANSWER.to_owned())? {
+    for url in urls {
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {
             break;
         }
-        let address = format!("{url}/members");
-        let answer = match Call::get(url, "/members", left).with_tls(Some(tls)).send_blocking() {
-            Ok(answer) if answer.status == 200 => answer,
-            Ok(answer) => {
-                let status = format!("status {}", answer.status);
-                log_failure(&address, "failed to get cluster response", &status);
-                continue;
+        let (message, error) = match block_on(PageClient::new(tls, left).members(url)) {
+            Ok(cluster) if cluster.members().next().is_some() => return Ok(cluster),
+            Ok(_) => return Err("failed to get raft cluster member(s) from the given URLs"),
+            Err(PageError::Status(status, _)) => (NO_RESPONSE, format!("status {status}")),
+            Err(PageError::Unreachable(error)) => (NO_RESPONSE, error.to_string()),
+            Err(PageError::Json(error)) => {
+                ("failed to unmarshal cluster response", error.to_string())
             }
-            Err(error) => {
-                log_failure(&address, "failed to get cluster response", &error);
-                continue;
-            }
+            Err(PageError::ClusterId(text)) => ("failed to parse cluster ID", text),
         };
-        let members = match cluster::members_from_json(&answer.body) {
-            Ok(members) => members,
-            Err(error) => {
-                log_failure(&address, "failed to unmarshal cluster response", &error);
-                continue;
-            }
-        };
-        let id = answer.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
-        let Some(id) = id.and_then(|id| u64::from_str_radix(id, 16).ok()) else {
-            log_failure(&address, "failed to parse cluster ID", &id.unwrap_or("no such header"));
-            continue;
-        };
-        if members.is_empty() {
-            let none = "failed to get raft cluster member(s) from the given URLs";
-            return Err(none.to_owned());
-        }
-        return Ok(Cluster::from_members(id, members));
+        log_failure(&format!("{url}/members"), message, &error);
     }
-    Err(NO_ANSWER.to_owned())
+    Err("could not retrieve cluster information from the given URLs")
+}
+
+/// Waits for a request, since the member has no runtime yet. No connection outlives the request.
+fn block_on<T, E: From<io::Error>>(request: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(request)
 }
 
 /// Whether at least one other member reports a cluster version, and this server can serve all versions that are
@@ -189,32 +176,26 @@ fn versions_to_join(is_downgrading: bool) -> RangeInclusive<Version> {
 
 /// Whether a downgrade is enabled, according to the first member that answers.
 fn is_downgrading(others: &[&Member], timeout: Duration, tls: &Tls) -> bool {
-    for member in others {
-        for url in PeerUrl::parse_all(&member.peer_urls).unwrap_or_default() {
-            let call = Call::get(url.clone(), "/downgrade/enabled", timeout).with_tls(Some(tls));
-            match call.send_blocking() {
-                Ok(answer) if answer.status == 200 => return answer.body.trim_ascii() == b"true",
-                // Releases before 3.5 have no such page.
-                Ok(answer) if answer.status == 404 => {}
-                Ok(answer) => {
-                    warn!(%url, status = answer.status, "failed to get downgrade enabled status");
-                }
-                Err(error) => warn!(%url, %error, "failed to get downgrade enabled status"),
+    for url in others.iter().flat_map(|member| &member.peer_urls) {
+        match block_on(PageClient::new(tls, timeout).catch_up(url)) {
+            Ok(answer) => return answer.is_downgrading,
+            // Releases before 3.5 have no such page.
+            Err(PageError::Status(404, _)) => {}
+            Err(PageError::Status(status, _)) => {
+                warn!(%url, status, "failed to get downgrade enabled status");
             }
+            Err(error) => warn!(%url, %error, "failed to get downgrade enabled status"),
         }
     }
     false
 }
 
 fn cluster_version(member: &Member, timeout: Duration, tls: &Tls) -> Option<Version> {
-    for url in PeerUrl::parse_all(&member.peer_urls).ok()? {
-        match Call::get(url.clone(), "/version", timeout).with_tls(Some(tls)).send_blocking() {
-            Ok(answer) => {
-                let text = String::from_utf8_lossy(&answer.body).into_owned();
-                match version_page::field(&text, "etcdcluster").and_then(Version::parse) {
-                    Some(version) => return Some(version),
-                    None => error!(%url, text, "failed to parse cluster version of remote member"),
-                }
+    for url in &member.peer_urls {
+        match block_on(PageClient::new(tls, timeout).version(url)) {
+            Ok(VersionPage { cluster: Some(version), .. }) => return Some(version),
+            Ok(VersionPage { text, .. }) => {
+                error!(%url, text, "failed to parse cluster version of remote member");
             }
             Err(error) => warn!(%url, %error, "failed to reach the peer URL"),
         }

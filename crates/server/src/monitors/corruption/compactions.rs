@@ -1,13 +1,13 @@
 //! The comparison of the hashes that compactions computed.
 
-use std::collections::BTreeMap;
-
+use cluster::hashes::{majority, tally};
 use cluster::hex;
 use gotext::std_duration;
 use mvcc::KvHash;
+use replica::heal::to_hash;
 use tracing::{error, info, warn};
 
-use super::hashes::{Peer, fetch_all};
+use super::hashes::{Peer, fetch_all, hash_in};
 use crate::peers::requests::PeerRequests;
 
 /// Compares the hashes that the last compactions computed, the newest first, until a comparison has a result. `checked`
@@ -54,13 +54,11 @@ pub(super) enum Verdict {
 }
 
 pub(super) fn judge(local_id: u64, local: KvHash, peers: &[Peer]) -> Verdict {
-    let mut by_hash = BTreeMap::from([(local.hash, vec![local_id])]);
-    let mut known = 0;
+    let mut votes = vec![(local_id, local.hash)];
     for peer in peers {
         let reason = match &peer.answer {
-            Ok(remote) if remote.compact_revision == local.compact_revision => {
-                known += 1;
-                by_hash.entry(remote.hash).or_insert_with(Vec::new).push(peer.id);
+            Ok(remote) if hash_in(remote).is_comparable(to_hash(local)) => {
+                votes.push((peer.id, remote.hash));
                 continue;
             }
             Ok(remote) => format!(
@@ -77,9 +75,10 @@ pub(super) fn judge(local_id: u64, local: KvHash, peers: &[Peer]) -> Verdict {
             "Skipped peer's hash"
         );
     }
-    if by_hash.len() > 1 {
-        return Verdict::Differ(minorities(local_id, local, by_hash, peers.len() + 1));
+    if votes.iter().any(|(_, hash)| *hash != local.hash) {
+        return Verdict::Differ(minorities(local_id, local, &votes, peers.len() + 1));
     }
+    let known = votes.len() - 1;
     if known < peers.len() {
         warn!(
             "number-of-peers-checked" = known,
@@ -100,23 +99,18 @@ pub(super) fn judge(local_id: u64, local: KvHash, peers: &[Peer]) -> Verdict {
 }
 
 /// The members whose hash is not that of the majority; 0 if no hash has a majority.
-fn minorities(
-    local_id: u64,
-    local: KvHash,
-    mut by_hash: BTreeMap<u32, Vec<u64>>,
-    members: usize,
-) -> Vec<u64> {
-    let quorum = members / 2 + 1;
-    let most = by_hash.iter().find(|(_, ids)| ids.len() >= quorum).map(|(hash, _)| *hash);
-    match most {
-        Some(hash) => drop(by_hash.remove(&hash)),
-        None => error!(
+fn minorities(local_id: u64, local: KvHash, votes: &[(u64, u32)], members: usize) -> Vec<u64> {
+    let most = majority(votes.iter().copied(), members);
+    let mut by_hash = tally(votes.iter().copied().filter(|(_, hash)| Some(*hash) != most));
+    by_hash.sort_unstable();
+    if most.is_none() {
+        error!(
             "leader-id" = hex(local_id),
             "leader-revision" = local.revision,
             "leader-compact-revision" = local.compact_revision,
             "leader-hash" = local.hash,
             "Detected compaction hash mismatch but cannot identify the corrupted members, so intentionally set the memberID as 0"
-        ),
+        );
     }
     for (hash, ids) in &by_hash {
         let ids: Vec<String> = ids.iter().map(|id| hex(*id)).collect();
@@ -132,7 +126,7 @@ fn minorities(
         );
     }
     match most {
-        Some(_) => by_hash.into_values().flatten().collect(),
+        Some(_) => by_hash.into_iter().flat_map(|(_, ids)| ids).collect(),
         None => vec![0],
     }
 }

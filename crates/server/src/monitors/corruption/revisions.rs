@@ -2,9 +2,10 @@
 
 use cluster::hex;
 use mvcc::KvHash;
+use replica::heal::to_hash;
 use tracing::{info, warn};
 
-use super::hashes::{Peer, fetch_all};
+use super::hashes::{Peer, fetch_all, hash_in};
 use crate::peers::requests::PeerRequests;
 
 /// Compares the hashes of all revisions.
@@ -33,10 +34,7 @@ pub(super) fn find_corrupt(
     peers: &[Peer],
 ) -> Option<u64> {
     let mut found = None;
-    if after.hash != before.hash
-        && after.revision == before.revision
-        && after.compact_revision == before.compact_revision
-    {
+    if to_hash(after).contradicts(to_hash(before)) {
         warn!(
             "revision-1" = before.revision,
             "compact-revision-1" = before.compact_revision,
@@ -68,7 +66,7 @@ pub(super) fn find_corrupt(
             );
             found = found.or(Some(peer.id));
         }
-        if remote.compact_revision == before.compact_revision && remote.hash != before.hash {
+        if hash_in(remote).contradicts(to_hash(before)) {
             warn!(
                 "leader-compact-revision" = after.compact_revision,
                 "leader-hash" = before.hash,

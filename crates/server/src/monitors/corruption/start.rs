@@ -6,11 +6,13 @@ use std::time::Duration;
 use cluster::{Cluster, hex};
 use gotext::std_duration;
 use mvcc::{KvHash, Reader};
+use replica::heal::to_hash;
 use tracing::{error, info, warn};
 use transport::Tls;
 
-use super::hashes::{Peer, Refusal, fetch_all};
+use super::hashes::{Peer, fetch_all, hash_in};
 use crate::LaunchError;
+use crate::peers::pages::HashRefusal;
 
 /// Compares the data with that of the other members before clients are served. A member that can't be asked, or that
 /// has other revisions, proves nothing.
@@ -47,16 +49,16 @@ pub(crate) fn check_at_start(
 pub(super) fn differs(local_id: &str, local: KvHash, peer: &Peer) -> bool {
     let (differs, message) = match &peer.answer {
         Ok(remote) if remote.hash == local.hash => return false,
-        Ok(remote) if remote.compact_revision == local.compact_revision => {
+        Ok(remote) if hash_in(remote).contradicts(to_hash(local)) => {
             (true, "found different hash values from remote peer")
         }
         Ok(_) => (false, "found different compact revision values from remote peer"),
-        Err(Refusal::Future) => (false, "cannot fetch hash from slow remote peer"),
-        Err(Refusal::Compacted) => {
+        Err(HashRefusal::Future) => (false, "cannot fetch hash from slow remote peer"),
+        Err(HashRefusal::Compacted) => {
             (false, "cannot fetch hash from remote peer; local member is behind")
         }
-        Err(Refusal::OtherCluster) => (false, "cluster ID mismatch"),
-        Err(Refusal::Failed(_)) => return false,
+        Err(HashRefusal::OtherCluster) => (false, "cluster ID mismatch"),
+        Err(HashRefusal::Failed(_)) => return false,
     };
     let remote = peer.answer.clone().unwrap_or_default();
     let error = peer.answer.as_ref().err().map(ToString::to_string);

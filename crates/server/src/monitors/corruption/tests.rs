@@ -2,17 +2,19 @@ use mvcc::KvHash;
 use transport::HashKv;
 
 use super::compactions::{Verdict, judge};
-use super::hashes::{Peer, Refusal};
+use super::hashes::Peer;
 use super::revisions::find_corrupt;
 use super::start::differs;
+use crate::peers::pages::HashRefusal as Refusal;
 
 /// Hash, compact revision, revision.
 fn local(hash: u32, compact_revision: i64, revision: i64) -> KvHash {
     KvHash { hash, compact_revision, revision }
 }
 
+/// A member that stands at `revision`, and was asked for revision 9.
 fn peer(id: u64, hash: u32, compact_revision: i64, revision: i64) -> Peer {
-    let answer = HashKv { revision, hash, compact_revision, hash_revision: revision };
+    let answer = HashKv { revision, hash, compact_revision, hash_revision: 9 };
     Peer { id, urls: Vec::new(), answer: Ok(answer) }
 }
 

@@ -1,0 +1,224 @@
+//! Reads the pages of other members' peer ports. None of them needs a user's token.
+
+use std::io;
+use std::time::Duration;
+
+use api::page::PeerPage;
+use cluster::standby::Contact;
+use cluster::{Cluster, InitialError, Member, PeerRelease, Version, hashes, hex};
+use http::{HeaderName, HeaderValue};
+use tracing::warn;
+use transport::{
+    AWAITS_REDUNDANCY_HEADER, Answer, Call, Connections, HashKv, MAX_LEARNERS_HEADER, PeerUrl,
+    STANDBY_HEADER, Tls,
+};
+
+/// How long a running member may take to return its version.
+pub(crate) const VERSION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a member that has caught up may take for a linearizable read.
+pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
+
+/// Asks other members. It keeps its connections until its last clone is dropped.
+#[derive(Clone)]
+pub(crate) struct PageClient {
+    pub(crate) tls: Tls,
+    pub(crate) connections: Connections,
+    /// The time limit for a request.
+    pub(crate) timeout: Duration,
+}
+
+/// Why a page cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PageError {
+    #[error(transparent)]
+    Unreachable(#[from] io::Error),
+    #[error("status {0}: {1:.100}")]
+    Status(u16, String),
+    #[error(transparent)]
+    Json(#[from] cluster::JsonError),
+    /// It holds what stands in the place of the id.
+    #[error("no cluster ID")]
+    ClusterId(String),
+}
+
+/// Why a member does not return its hash.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum HashRefusal {
+    #[error("{}", api::Error::Compacted.internal_message())]
+    Compacted,
+    #[error("{}", api::Error::FutureRev.internal_message())]
+    Future,
+    #[error("cluster ID mismatch")]
+    OtherCluster,
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// What a member says about itself on `/version`.
+pub(crate) struct VersionPage {
+    pub(crate) status: u16,
+    pub(crate) text: String,
+    pub(crate) server: Option<Version>,
+    pub(crate) cluster: Option<Version>,
+    /// What the member runs; `None` if it is starting or stopping.
+    pub(crate) release: Option<PeerRelease>,
+    pub(crate) contact: Contact,
+    pub(crate) awaits_redundancy: bool,
+}
+
+/// The answer of a member that has applied everything that is committed.
+pub(crate) struct CaughtUp {
+    pub(crate) cluster_id: Option<u64>,
+    pub(crate) is_downgrading: bool,
+}
+
+impl PageClient {
+    pub(crate) fn new(tls: &Tls, timeout: Duration) -> Self {
+        Self { tls: tls.clone(), connections: Connections::new(Some(tls)), timeout }
+    }
+
+    /// A client with the same connections and another time limit.
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
+    pub(crate) async fn version(&self, url: &str) -> io::Result<VersionPage> {
+        self.get(url, PeerPage::Version).await.map(|page| VersionPage::read(&page))
+    }
+
+    /// Reads `/version` at the first URL of a member that answers. The others are logged if `warns` is set.
+    pub(crate) async fn version_of(&self, member: &Member, warns: bool) -> io::Result<VersionPage> {
+        let mut last_error = io::Error::other(InitialError::NoUrls);
+        for url in &member.peer_urls {
+            match self.version(url).await {
+                Ok(page) => return Ok(page),
+                Err(error) => last_error = error,
+            }
+            if warns {
+                warn!(
+                    address = format!("{url}/version"),
+                    "remote-member-id" = hex(member.id),
+                    error = last_error.to_string(),
+                    "failed to reach the peer URL"
+                );
+            }
+        }
+        Err(last_error)
+    }
+
+    /// The cluster as the member at `url` knows it.
+    pub(crate) async fn members(&self, url: &str) -> Result<Cluster, PageError> {
+        let page = expect_status(self.get(url, PeerPage::Members).await?, 200)?;
+        let members = cluster::members_from_json(&page.body)?;
+        Ok(Cluster::from_members(cluster_id(&page)?, members))
+    }
+
+    /// Has a member apply everything that is committed. `/downgrade/enabled` is the one page of etcd's peer port that makes a
+    /// linearizable read.
+    pub(crate) async fn catch_up(&self, url: &str) -> Result<CaughtUp, PageError> {
+        let page = expect_status(self.get(url, PeerPage::DowngradeEnabled).await?, 200)?;
+        let is_downgrading = page.body.trim_ascii() == b"true";
+        Ok(CaughtUp { cluster_id: cluster_id(&page).ok(), is_downgrading })
+    }
+
+    /// The hash of the member at `url` at a revision. The answer has a `hash_revision` even if the member has sent none.
+    pub(crate) async fn hash(
+        &self,
+        url: &str,
+        cluster_id: u64,
+        revision: i64,
+    ) -> Result<HashKv, HashRefusal> {
+        let failed = |err: &dyn std::fmt::Display| HashRefusal::Failed(err.to_string());
+        let cluster_id = HeaderValue::try_from(hex(cluster_id)).map_err(|err| failed(&err))?;
+        // Written as in Go's JSON, where a zero is left out.
+        let content =
+            if revision == 0 { "{}".to_owned() } else { format!("{{\"revision\":{revision}}}") };
+        let call = Call {
+            headers: vec![(CLUSTER_ID, cluster_id)],
+            content: Some(("application/json", content.into())),
+            ..self.call(url, PeerPage::HashKv).map_err(|err| failed(&err))?
+        };
+        // A hash takes long and is rare. Over a kept connection, the silence would make the member compute it twice.
+        let page = call.with_tls(Some(&self.tls)).send().await.map_err(|err| failed(&err))?;
+        if page.status == 200 {
+            let hash = HashKv::from_json(&page.body).map_err(|err| failed(&err))?;
+            let hash_revision = hashes::hashed_revision(revision, hash.revision);
+            return Ok(HashKv { hash_revision, ..hash });
+        }
+        let text = String::from_utf8_lossy(&page.body);
+        Err(match page.status {
+            400 if text.contains(&mvcc::Error::Compacted.to_string()) => HashRefusal::Compacted,
+            400 if text.contains(&mvcc::Error::Future.to_string()) => HashRefusal::Future,
+            412 if text.contains("cluster ID mismatch") => HashRefusal::OtherCluster,
+            _ => HashRefusal::Failed(format!("unknown error: {text}")),
+        })
+    }
+
+    /// Gets a page, whatever its status is.
+    pub(crate) async fn get(&self, url: &str, page: PeerPage) -> io::Result<Answer> {
+        self.connections.send(self.call(url, page)?).await
+    }
+
+    pub(crate) fn call(&self, url: &str, page: PeerPage) -> io::Result<Call> {
+        Ok(Call::get(PeerUrl::parse(url).map_err(io::Error::other)?, page.path(), self.timeout))
+    }
+}
+
+impl VersionPage {
+    fn read(page: &Answer) -> Self {
+        let text = String::from_utf8_lossy(&page.body).into_owned();
+        let server = field(&text, "etcdserver").and_then(Version::parse);
+        let cluster = field(&text, "etcdcluster").and_then(Version::parse);
+        let learners = page.headers.get(MAX_LEARNERS_HEADER);
+        let release = match learners.and_then(|value| value.to_str().ok()?.parse().ok()) {
+            Some(max_learners) => PeerRelease::Quorate { max_learners },
+            None => server.map_or(PeerRelease::Unnamed, PeerRelease::Other),
+        };
+        let standby = page.headers.get(STANDBY_HEADER).map(HeaderValue::as_bytes);
+        // An error comes from a proxy, or from a member that takes no part in its cluster.
+        let takes_part = page.status < 500;
+        Self {
+            status: page.status,
+            text,
+            server,
+            cluster,
+            release: takes_part.then_some(release),
+            contact: if takes_part { Contact::from_header(standby) } else { Contact::Silent },
+            awaits_redundancy: page.headers.contains_key(AWAITS_REDUNDANCY_HEADER),
+        }
+    }
+}
+
+pub(crate) fn expect_status(page: Answer, status: u16) -> Result<Answer, PageError> {
+    if page.status == status {
+        return Ok(page);
+    }
+    Err(PageError::Status(page.status, String::from_utf8_lossy(&page.body).trim().to_owned()))
+}
+
+fn cluster_id(page: &Answer) -> Result<u64, PageError> {
+    let text = page.headers.get(CLUSTER_ID).and_then(|id| id.to_str().ok());
+    let text = text.unwrap_or("no such header");
+    u64::from_str_radix(text, 16).map_err(|_| PageError::ClusterId(text.to_owned()))
+}
+
+/// The value of `name` in a flat JSON object whose strings have no escapes, like a version.
+fn field<'a>(json: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = json.split_once(&format!("\"{name}\""))?;
+    let rest = rest.trim_start().strip_prefix(':')?.trim_start().strip_prefix('"')?;
+    rest.split('"').next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_are_found() {
+        let json = r#"{"etcdserver":"3.7.5","etcdcluster": "3.6.0","storage":"3.6.0"}"#;
+        assert_eq!(field(json, "etcdcluster"), Some("3.6.0"));
+        assert_eq!(field(json, "etcd"), None);
+        assert_eq!(field("", "etcdcluster"), None);
+    }
+}
