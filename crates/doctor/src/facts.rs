@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use client::cluster::Member as Entry;
 use client::maintenance::StatusResponse;
-
-use crate::metrics::Metrics;
+use cluster::hashes::Hash;
+use metrics::Readings;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
@@ -94,7 +94,7 @@ pub(crate) struct Observation {
 #[derive(Clone, Debug)]
 pub(crate) struct Look {
     pub(crate) status: StatusResponse,
-    pub(crate) metrics: Result<Metrics, Failure>,
+    pub(crate) metrics: Result<Readings, Failure>,
     /// The members as this one knows them. `None` for a learner, which does not tell.
     pub(crate) list: Option<Result<Vec<Entry>, Failure>>,
     /// The result of a linearizable read. `None` for a learner, and for a member without a leader.
@@ -113,13 +113,6 @@ pub(crate) enum Hashes {
     Skipped(String),
     /// The answer of each voter, by its id.
     Asked(Vec<(u64, Result<Hash, Failure>)>),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hash {
-    pub(crate) value: u32,
-    /// The compacted revision and the last revision. Only hashes with equal ranges can be compared.
-    pub(crate) range: (i64, i64),
 }
 
 /// A port with TLS.

@@ -11,10 +11,10 @@ use client::cluster::Member as Entry;
 use client::maintenance::StatusResponse;
 use client::{Client, Code, EtcdError};
 use futures_util::future::join_all;
+use metrics::Readings;
 
 use crate::Options;
 use crate::facts::{Endpoint, Facts, Failure, Identity, Look, Member, Observation};
-use crate::metrics::Metrics;
 
 /// The most members and URLs of each that are contacted, so that a list cannot cause any number of connections.
 const MEMBERS_MAX: usize = 64;
@@ -196,12 +196,9 @@ async fn look(
     Ok((time, look))
 }
 
-async fn metrics(client: &Client, url: &str) -> Result<Metrics, Failure> {
+async fn metrics(client: &Client, url: &str) -> Result<Readings, Failure> {
     let missing = |why: String| Failure::new(format!("no metrics at {url}/metrics: {why}"));
     let response = client.http(url, "/metrics", None).await;
     let response = response.map_err(|error| missing(Failure::from(error).text))?;
-    match response.status {
-        200 => Ok(Metrics::parse(&String::from_utf8_lossy(&response.body))),
-        status => Err(missing(format!("HTTP status {status}"))),
-    }
+    Readings::from_response(response.status, &response.body).map_err(missing)
 }

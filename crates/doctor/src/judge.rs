@@ -15,10 +15,10 @@ mod versions;
 
 use std::cmp::Reverse;
 
+use metrics::Readings;
 use stdio::words::shell_word;
 
 use crate::facts::{Facts, Member, Observation};
-use crate::metrics::Metrics;
 use crate::{Check, Options, Report};
 use sheet::Sheet;
 
@@ -186,7 +186,7 @@ impl<'a> Seen<'a> {
     }
 
     /// Returns the metrics of the second look at this member. Without them, notes on `sheet` that the check could not be made.
-    fn metrics(self, sheet: &mut Sheet) -> Option<&'a Metrics> {
+    fn metrics(self, sheet: &mut Sheet) -> Option<&'a Readings> {
         let metrics = self.observation.last.metrics.as_ref();
         metrics.inspect_err(|failure| sheet.fail_for(self.member, &failure.text)).ok()
     }

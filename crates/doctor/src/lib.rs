@@ -7,7 +7,6 @@ mod check;
 mod facts;
 mod gather;
 mod judge;
-mod metrics;
 mod releases;
 mod report;
 mod text;

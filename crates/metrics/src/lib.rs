@@ -2,7 +2,7 @@
 //!
 //! The threads of a member share one [`Metrics`], and update its fields directly. Each thread that serves clients counts
 //! its calls in [`CallCounters`] of its own. Other programs add a [`ProcessCollector`] and an [`ExpiryCollector`] to their
-//! own registry.
+//! own registry. The tools interpret a member's page with [`Readings`].
 
 mod calls;
 mod expiry;
@@ -11,6 +11,7 @@ mod go;
 mod member;
 mod process;
 pub mod quotas;
+mod readings;
 mod scrub;
 pub mod text;
 
@@ -18,4 +19,5 @@ pub use calls::{CallCounters, call_labels};
 pub use expiry::ExpiryCollector;
 pub use member::Metrics;
 pub use process::ProcessCollector;
+pub use readings::{Readings, Tail};
 pub use scrub::ScrubMetrics;

@@ -1,10 +1,10 @@
 //! The quotas by prefix, and the members' settings for freeing space.
 
+use metrics::Readings;
 use metrics::quotas::{PrefixQuota, Quotas};
 
 use super::{Cluster, Seen, Sheet};
 use crate::Severity::{Critical, Info, Warning};
-use crate::metrics::Metrics;
 use crate::text::{size, span};
 
 /// The percentage of a limit from which a prefix is named.
@@ -20,7 +20,7 @@ pub(super) fn check(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     pages.iter().for_each(|(seen, metrics)| disk(*seen, metrics, sheet));
 }
 
-fn prefixes(pages: &[(Seen<'_>, &Metrics)], sheet: &mut Sheet) {
+fn prefixes(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
     let all: Vec<_> = pages.iter().map(|(seen, it)| (seen, Quotas::read(it.samples()))).collect();
     let checksum = |quotas: &Option<Quotas>| quotas.as_ref().map(|it| it.rules_checksum);
     if all.windows(2).any(|pair| checksum(&pair[0].1) != checksum(&pair[1].1)) {
@@ -63,11 +63,11 @@ fn describe(quota: &PrefixQuota) -> String {
 }
 
 /// The seconds of `--auto-free-retention`, if it is on.
-pub(super) fn retention(metrics: &Metrics) -> Option<i64> {
+pub(super) fn retention(metrics: &Readings) -> Option<i64> {
     metrics.number("etcd_server_auto_free_retention_seconds")
 }
 
-fn retentions(pages: &[(Seen<'_>, &Metrics)], sheet: &mut Sheet) {
+fn retentions(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
     if pages.windows(2).all(|pair| retention(pair[0].1) == retention(pair[1].1)) {
         return;
     }
@@ -81,7 +81,7 @@ fn retentions(pages: &[(Seen<'_>, &Metrics)], sheet: &mut Sheet) {
     );
 }
 
-fn disk(seen: Seen<'_>, metrics: &Metrics, sheet: &mut Sheet) {
+fn disk(seen: Seen<'_>, metrics: &Readings, sheet: &mut Sheet) {
     let available = metrics.number("etcd_server_auto_free_disk_available_bytes");
     let needed = metrics.number("etcd_server_auto_free_disk_needed_bytes");
     // A defragmentation takes that space for a while.

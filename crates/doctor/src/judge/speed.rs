@@ -1,8 +1,9 @@
 //! Slow disks and links, and what follows from them.
 
+use metrics::Tail;
+
 use super::{Cluster, Seen, Sheet, standby};
 use crate::Severity::{self, Critical, Warning};
-use crate::metrics::Tail;
 use crate::text::{HOUR, span};
 
 /// A histogram of a disk's operations. The bounds are those of its buckets, in seconds.

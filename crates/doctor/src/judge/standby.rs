@@ -68,6 +68,5 @@ fn revisions(cluster: &Cluster<'_>, seen: Seen<'_>) -> Option<i64> {
 }
 
 fn value(seen: Seen<'_>, name: &str) -> Option<f64> {
-    let (_, value) = seen.last.metrics.as_ref().ok()?.series(name).next()?;
-    value.is_finite().then_some(value)
+    seen.last.metrics.as_ref().ok()?.value(name).filter(|value| value.is_finite())
 }

@@ -6,7 +6,7 @@ use client::maintenance::StatusResponse;
 
 use super::*;
 use crate::Severity::{self, Critical, Info, Warning};
-use crate::facts::{Certificate, Endpoint, Failure, Hash, Hashes, Identity, Look, Port};
+use crate::facts::{Certificate, Endpoint, Failure, Hashes, Identity, Look, Port};
 use crate::text::{DAY, HOUR};
 
 const NOW: i64 = 2_000_000_000;
@@ -22,12 +22,12 @@ fn histogram(name: &str, label: &str, [low, high]: [f64; 2], slow: u64, all: u64
 }
 
 /// The page of a healthy member, after `lines`, which take precedence.
-fn page(lines: &str) -> Result<Metrics, Failure> {
+fn page(lines: &str) -> Result<Readings, Failure> {
     let round_trips = (1..=3).map(|id| {
         let name = "etcd_network_peer_round_trip_time_seconds";
         histogram(name, &format!("To=\"{id}\","), [0.1024, 0.2048], 0, 10)
     });
-    Ok(Metrics::parse(&format!(
+    Ok(Readings::parse(&format!(
         "{lines}\netcd_server_quota_backend_bytes 2.147483648e+09\nprocess_open_fds 30\nprocess_max_fds 1000\n\
          process_start_time_seconds {}\netcd_server_leader_changes_seen_total 1\netcd_debugging_mvcc_keys_total 10\n\
          etcd_debugging_mvcc_compact_revision 1\netcd_cluster_version{{cluster_version=\"3.7\"}} 1\n{}{}{}",
@@ -78,7 +78,8 @@ fn healthy() -> Facts {
 
 /// The hash and the hashed revision of each member.
 fn hashes(answers: [(u32, i64); 3]) -> Hashes {
-    let hash = |(value, revision)| Ok(Hash { value, range: (1, revision) });
+    let hash =
+        |(value, revision)| Ok(cluster::hashes::Hash { value, compact_revision: 1, revision });
     Hashes::Asked((1..).zip(answers.map(hash)).collect())
 }
 

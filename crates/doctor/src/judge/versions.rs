@@ -54,7 +54,7 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         return;
     }
     let Some(metrics) = newest.metrics(sheet) else { return };
-    let Some(version) = metrics.text("etcd_cluster_version", "cluster_version") else {
+    let Some(version) = metrics.texts("etcd_cluster_version", "cluster_version").next() else {
         return sheet.fail_for(newest.member, "it reports no version of the cluster");
     };
     let are_all_newer = cluster.seen.len() == cluster.members.len()

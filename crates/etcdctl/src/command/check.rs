@@ -9,7 +9,6 @@ use client::Client;
 use tokio::task::LocalSet;
 
 use crate::exit::{BAD_FEATURE, ERROR, Exit, INVALID_INPUT};
-use crate::metrics::Metrics;
 use crate::output;
 use crate::session::Session;
 use crate::terminal::{self, Unit};
@@ -310,9 +309,9 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
 /// Reads the server's memory usage from its metrics. The error is a line for the output.
 async fn resident_bytes(client: &Client, endpoint: &str) -> Result<f64, String> {
     const NAME: &str = "process_resident_memory_bytes";
-    let metrics = Metrics::fetch(&client.with_timeout(FETCH_TIMEOUT), endpoint).await;
+    let metrics = crate::metrics::fetch(&client.with_timeout(FETCH_TIMEOUT), endpoint).await;
     let metrics = metrics.map_err(|error| format!("fetch error: {error}"))?;
-    metrics.value(NAME).ok_or_else(|| format!("could not find: {NAME}"))
+    metrics.sum(NAME).ok_or_else(|| format!("could not find: {NAME}"))
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 
 mod hashes;
 mod plan;
-mod readings;
 mod shadow;
 mod survey;
 

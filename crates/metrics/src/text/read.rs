@@ -72,15 +72,6 @@ impl<'a> Line<'a> {
 pub struct Series<'a>(pub &'a str);
 
 impl<'a> Series<'a> {
-    /// Whether the member is quorate, if this series tells. It reports etcd's version, but names its compiler where etcd names
-    /// that of Go.
-    #[must_use]
-    pub fn shows_quorate(self) -> Option<bool> {
-        let compiler =
-            (self.name() == "etcd_server_go_version").then(|| self.label("server_go_version"))?;
-        compiler.map(|name| name.starts_with("rust"))
-    }
-
     /// The name, with a suffix such as `_bucket`.
     #[must_use]
     pub fn name(self) -> &'a str {

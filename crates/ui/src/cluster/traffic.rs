@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use client::Client;
 use futures_util::future::join_all;
 use jiff::Timestamp;
-use metrics::text::{self, Line};
+use metrics::Readings;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
@@ -49,13 +49,13 @@ struct Point {
     sync_seconds: Option<f64>,
 }
 
-/// Values by the name of their counter.
-type Counters = BTreeMap<&'static str, f64>;
+/// The increase in a second, by the name of the counter.
+type Rates = BTreeMap<&'static str, f64>;
 
 /// Adds a point after each interval, until the future is dropped.
 pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch::Sender<Traffic>) {
     let client = client.with_timeout(INTERVAL);
-    let mut before: BTreeMap<Id, (Instant, Counters)> = BTreeMap::new();
+    let mut before: BTreeMap<Id, (Instant, Readings)> = BTreeMap::new();
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -69,13 +69,12 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
         let mut quorate = Vec::new();
         for (id, answer) in join_all(answers).await {
             match answer {
-                Ok((at, page)) => {
-                    quorate.extend(is_of_quorate(&page).then_some(id));
-                    let counters = parse(&page);
+                Ok((at, readings)) => {
+                    quorate.extend((readings.is_quorate() == Some(true)).then_some(id));
                     let old = before.get(&id);
                     rates
-                        .extend(old.and_then(|(then, old)| per_second(old, &counters, at - *then)));
-                    now.insert(id, (at, counters));
+                        .extend(old.and_then(|(then, old)| per_second(old, &readings, at - *then)));
+                    now.insert(id, (at, readings));
                 }
                 Err(why) => error = Some(why),
             }
@@ -95,47 +94,23 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
     }
 }
 
-async fn read(client: &Client, endpoint: &str) -> Result<(Instant, String), String> {
+async fn read(client: &Client, endpoint: &str) -> Result<(Instant, Readings), String> {
     let failure = |why| format!("The member at {endpoint} does not give its metrics ({why}).");
     let response = client.http(endpoint, "/metrics", None).await;
     let response = response.map_err(|error| failure(error.to_string()))?;
-    match response.status {
-        200 => Ok((Instant::now(), String::from_utf8_lossy(&response.body).into_owned())),
-        status => Err(failure(format!("HTTP status {status}"))),
-    }
+    let at = Instant::now();
+    Ok((at, Readings::from_response(response.status, &response.body).map_err(failure)?))
 }
 
-fn is_of_quorate(page: &str) -> bool {
-    text::lines(page).any(
-        |line| matches!(line, Line::Sample { series, .. } if series.shows_quorate() == Some(true)),
-    )
-}
-
-/// Reads the counters of a page, and adds up those that differ only in their labels.
-fn parse(page: &str) -> Counters {
-    let mut counters = Counters::new();
-    for line in text::lines(page) {
-        if let Line::Sample { series, value } = line
-            && let Some(name) = COUNTERS.into_iter().find(|name| *name == series.name())
-        {
-            *counters.entry(name).or_default() += value;
-        }
-    }
-    counters
-}
-
-/// The increase of each counter in a second; `None` if one has fallen, as after a restart.
-fn per_second(before: &Counters, now: &Counters, time: Duration) -> Option<Counters> {
-    let rate = |(name, value): (&&'static str, &f64)| {
-        let increase = value - before.get(name).unwrap_or(&0.0);
-        (increase >= 0.0).then(|| (*name, increase / time.as_secs_f64()))
-    };
-    now.iter().map(rate).collect()
+/// The rates of the counters that the member has; `None` if one has fallen, as after a restart.
+fn per_second(before: &Readings, now: &Readings, time: Duration) -> Option<Rates> {
+    let present = COUNTERS.into_iter().filter(|name| now.sum(name).is_some());
+    present.map(|name| Some((name, now.rate(name, before, time)?))).collect()
 }
 
 impl Point {
     /// A read is served by one member, so reads are added up. A write is applied by all, so it counts once.
-    fn new(time: i64, members: &[Counters]) -> Self {
+    fn new(time: i64, members: &[Rates]) -> Self {
         let each = |name| members.iter().filter_map(move |rates| rates.get(name).copied());
         let sum = |name| each(name).reduce(|a, b| a + b);
         let mean = |seconds: Option<f64>, count: Option<f64>| {
@@ -159,10 +134,10 @@ impl Point {
 mod tests {
     use std::time::Duration;
 
-    use super::{Counters, Point, parse, per_second};
+    use super::{Point, Readings, per_second};
 
-    fn page(reads: u32, puts: u32, sync_seconds: u32) -> Counters {
-        parse(&format!(
+    fn page(reads: u32, puts: u32, sync_seconds: u32) -> Readings {
+        Readings::parse(&format!(
             "etcd_mvcc_range_total {reads}\netcd_mvcc_put_total {puts}\n\
              etcd_server_request_duration_seconds_count{{type=\"Range\"}} {reads}\n\
              etcd_server_request_duration_seconds_count{{type=\"Put\"}} {puts}\n\

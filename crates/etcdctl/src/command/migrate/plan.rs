@@ -15,6 +15,7 @@ use cluster::Version;
 use cluster::releases::oldest_safe;
 use cobra::{Command, Flag, Kind};
 use gotext::json;
+use metrics::Readings;
 use serde::Serialize;
 
 use self::checks::Check;
@@ -225,12 +226,19 @@ async fn identify(node: &Node) -> Result<(Server, Option<Version>), String> {
         format!("cannot read the metrics of {name}: {why}; name their URL with --metrics-urls")
     };
     let readings = node.readings().await.map_err(|why| unknown(&why))?;
-    let server = match readings.is_quorate {
-        Some(true) => Server::Quorate { max_cluster_version: readings.max_cluster_version },
+    let server = match readings.is_quorate() {
+        Some(true) => Server::Quorate {
+            max_cluster_version: version_in(&readings, "etcd_server_max_cluster_version"),
+        },
         Some(false) => Server::Etcd { release: node.status.version.clone() },
         None => return Err(unknown("they are not those of a member")),
     };
-    Ok((server, readings.cluster_version))
+    Ok((server, version_in(&readings, "etcd_cluster_version")))
+}
+
+/// The highest cluster version that the metric `name` reports.
+fn version_in(readings: &Readings, name: &str) -> Option<Version> {
+    readings.texts(name, "cluster_version").filter_map(Version::parse_downgrade_target).max()
 }
 
 impl Plan {
@@ -259,5 +267,20 @@ impl Plan {
             }
         }
         text + &escape(&self.advice) + "\n"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Readings, Version, version_in};
+
+    #[test]
+    fn the_current_version_is_read_and_not_an_earlier_one() {
+        let readings = Readings::parse(
+            "etcd_cluster_version{cluster_version=\"3.6\"} 1\n\
+             etcd_cluster_version{cluster_version=\"3.7\"} 0\n",
+        );
+        assert_eq!(version_in(&readings, "etcd_cluster_version"), Some(Version::new(3, 6, 0)));
+        assert_eq!(version_in(&readings, "etcd_server_max_cluster_version"), None);
     }
 }

@@ -10,9 +10,9 @@ use client::{Client, EtcdError};
 pub(super) use cluster::SHADOW_NAME;
 use cluster::Version;
 use cluster::releases::oldest_safe;
+use metrics::Readings;
 
 use super::hashes::{HASH_TIMEOUT, Hash, HashError, Replica};
-use super::readings::Readings;
 use crate::command::cluster::NO_URL;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit};
 use crate::session::Session;
@@ -151,7 +151,7 @@ impl Node {
     }
 
     pub(super) async fn readings(&self) -> Result<Readings, String> {
-        Readings::from_response(self.client.http(&self.metrics_url, "/metrics", None).await)
+        crate::metrics::read(self.client.http(&self.metrics_url, "/metrics", None).await)
     }
 
     /// A sentence about the member, if it has keys that a move would drop.

@@ -6,11 +6,11 @@ pub(super) mod view;
 use std::collections::BTreeMap;
 
 use api::etcdserverpb::StatusResponse;
+use metrics::Readings;
 use tokio::time::Instant;
 
 use super::Member;
 use super::feed::ask_all;
-use crate::metrics::Metrics;
 
 /// A sample of a member's state.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ struct Look {
     at: Instant,
     status: Result<StatusResponse, String>,
     /// `None` if the endpoint does not serve metrics.
-    metrics: Option<Metrics>,
+    metrics: Option<Readings>,
 }
 
 /// The data to show: the last two samples of each member, and the members' names.
@@ -63,7 +63,8 @@ impl Look {
                 Err(exit) => Err(exit.message.unwrap_or_default()),
             }
         };
-        let metrics = async { Metrics::fetch(metrics_client.as_ref()?, &endpoint).await.ok() };
+        let metrics =
+            async { crate::metrics::fetch(metrics_client.as_ref()?, &endpoint).await.ok() };
         let (status, metrics) = tokio::join!(status, metrics);
         Self { endpoint, at: Instant::now(), status, metrics }
     }

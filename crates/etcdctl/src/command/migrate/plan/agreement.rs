@@ -33,7 +33,7 @@ pub(super) async fn lists(nodes: &[Node], patience: Duration) -> Check {
 /// Reads the revision from the metrics, because `AuthStatus` adds an entry to the log and learners refuse it.
 pub(super) async fn users(nodes: &[Node], patience: Duration) -> Check {
     let read = async |node: &Node| {
-        let revision = node.readings().await?.auth_revision;
+        let revision = node.readings().await?.count("etcd_debugging_auth_revision");
         let revision = revision.ok_or("it has no metric etcd_debugging_auth_revision")?;
         Ok([format!("revision {revision} of the users and roles")].into())
     };

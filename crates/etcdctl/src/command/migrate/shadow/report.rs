@@ -3,10 +3,11 @@
 use std::time::Instant;
 
 use gotext::json;
+use metrics::Readings;
 use serde::Serialize;
 
+use super::server::APPLIED_INDEX;
 use super::{End, failure};
-use crate::command::migrate::readings::Readings;
 use crate::exit::{Exit, INTERRUPTED};
 use crate::printable::{escape, escape_json};
 
@@ -76,14 +77,16 @@ impl Usage {
     }
 
     /// Adds readings. The time since the previous ones counts only if `is_continued`.
-    pub(super) fn add(&mut self, readings: Readings, committed: u64, is_continued: bool) {
-        if readings.is_quorate == Some(true) {
+    pub(super) fn add(&mut self, readings: &Readings, committed: u64, is_continued: bool) {
+        if readings.is_quorate() == Some(true) {
             "quorate".clone_into(&mut self.server);
         }
-        let lag = readings.applied_index.map(|applied| committed.saturating_sub(applied));
+        let lag = readings.count(APPLIED_INDEX).map(|applied| committed.saturating_sub(applied));
         self.lag_entries_max = self.lag_entries_max.max(lag);
-        self.resident_bytes_max = self.resident_bytes_max.max(readings.resident_bytes);
-        let now = readings.cpu_seconds.map(|seconds| (Instant::now(), seconds));
+        let resident_bytes = readings.count("process_resident_memory_bytes");
+        self.resident_bytes_max = self.resident_bytes_max.max(resident_bytes);
+        let now =
+            readings.value("process_cpu_seconds_total").map(|seconds| (Instant::now(), seconds));
         let before = std::mem::replace(&mut self.cpu.last, now).filter(|_| is_continued);
         // After a restart, a member counts from zero.
         if let (Some((then, before)), Some((now, seconds))) = (before, now)

@@ -12,6 +12,7 @@ use std::process::Child;
 use std::time::Duration;
 
 use client::cluster::Member;
+use metrics::Readings;
 use tokio::time::{sleep, timeout};
 
 use super::failure;
@@ -20,10 +21,12 @@ use super::options::Options;
 use super::ranges::Login;
 use crate::command::migrate::POLL_PAUSE;
 use crate::command::migrate::hashes::{Hash, HashError, Replica};
-use crate::command::migrate::readings::Readings;
 use crate::command::migrate::survey::SHADOW_NAME;
 use crate::exit::Exit;
 use crate::server_program;
+
+/// The metric with the index of the last entry that a member has applied.
+pub(super) const APPLIED_INDEX: &str = "etcd_server_proposals_applied_total";
 
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of the end of the log is searched for the last complaint.
@@ -135,7 +138,7 @@ impl Server {
         let tls = client::Tls::default();
         let page = Box::pin(client::http_get(&self.metrics_url, "/metrics", &tls));
         let response = timeout(METRICS_TIMEOUT, page).await;
-        Readings::from_response(response.map_err(|_| "no answer in time".to_owned())?)
+        crate::metrics::read(response.map_err(|_| "no answer in time".to_owned())?)
     }
 }
 
@@ -145,7 +148,7 @@ impl Replica for Server {
     }
 
     async fn applied_index(&self) -> Result<u64, String> {
-        self.readings().await?.applied_index.ok_or_else(|| "no applied index".to_owned())
+        self.readings().await?.count(APPLIED_INDEX).ok_or_else(|| "no applied index".to_owned())
     }
 
     async fn hash(&self, revision: i64) -> Result<Hash, HashError> {

@@ -204,16 +204,16 @@ impl Trial<'_> {
             if let Ok(Progress { committed, .. }) = self.progress().await {
                 // The shadow is read first, so that the order does not favour its lag.
                 let readings = self.server.readings().await.unwrap_or_default();
-                if readings.is_learner == Some(false) {
+                if readings.value("etcd_server_is_learner") == Some(0.0) {
                     return Err(failure(
                         "another program has promoted the shadow; turn off what promotes learners before the next one",
                     ));
                 }
-                shadow.add(readings, committed, is_continued);
+                shadow.add(&readings, committed, is_continued);
                 for (voter, usage) in self.voters.iter().zip(&mut *voters) {
                     let readings =
                         if self.answers(voter) { voter.readings().await.ok() } else { None };
-                    usage.add(readings.unwrap_or_default(), committed, is_continued);
+                    usage.add(&readings.unwrap_or_default(), committed, is_continued);
                 }
                 is_continued = true;
             }

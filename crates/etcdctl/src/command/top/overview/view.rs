@@ -49,14 +49,12 @@ impl<'p> Rates<'p> {
     /// The increase per second; `None` without an earlier sample, or if the member was restarted.
     fn rate(&self, name: &str) -> Option<f64> {
         let before = self.before?;
-        let since = self.now.metrics.as_ref()?.value(name)?
-            - before.metrics.as_ref()?.value(name).unwrap_or_default();
-        let seconds = self.now.at.duration_since(before.at).as_secs_f64();
-        (since >= 0.0 && seconds > 0.0).then_some(since / seconds)
+        let elapsed = self.now.at.duration_since(before.at);
+        self.now.metrics.as_ref()?.rate(name, before.metrics.as_ref()?, elapsed)
     }
 
     fn level(&self, name: &str) -> Option<f64> {
-        self.now.metrics.as_ref()?.value(name)
+        self.now.metrics.as_ref()?.sum(name)
     }
 
     fn quantile(&self, name: &str, part: f64) -> Option<f64> {

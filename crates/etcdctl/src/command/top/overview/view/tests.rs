@@ -1,10 +1,10 @@
 use std::time::Duration;
 
 use api::etcdserverpb::{ResponseHeader, StatusResponse};
+use metrics::Readings;
 use tokio::time::Instant;
 
 use super::{Canvas, Look, Picture, duration, json, short, text};
-use crate::metrics::Metrics;
 use crate::printable::tests::{HOSTILE, assert_harmless};
 use crate::terminal::Paint;
 
@@ -25,8 +25,8 @@ fn status(id: u64, index: u64) -> StatusResponse {
     }
 }
 
-fn page(puts: u32, fast: u32) -> Metrics {
-    Metrics::parse(&format!(
+fn page(puts: u32, fast: u32) -> Readings {
+    Readings::parse(&format!(
         "etcd_mvcc_put_total {puts}\netcd_debugging_mvcc_slow_watcher_total 2\n\
          etcd_disk_wal_fsync_duration_seconds_bucket{{le=\"0.001\"}} {fast}\n\
          etcd_disk_wal_fsync_duration_seconds_bucket{{le=\"+Inf\"}} {fast}\n"
