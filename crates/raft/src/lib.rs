@@ -2,7 +2,7 @@
 //!
 //! Start with [`RawNode`], [`Ready`], [`Config`], [`Storage`] and [`Message`]. The library is a state machine that its
 //! caller owns. It reads no clock, uses no random numbers of the system, no disks and no sockets, and starts no
-//! threads. The tests run etcd's scripts (`tests/scripts.rs`) and random schedules (`tests/random_schedules.rs`).
+//! threads. The tests run etcd's scripts (`tests/raft/scripts.rs`) and random schedules (`tests/raft/random_schedules.rs`).
 //!
 //! ```text
 //!  tick, propose, read_index ──┐                ┌── hard state, entries, snapshot ──> stable storage ─┐
@@ -118,7 +118,7 @@
 //!
 //! Mistakes that a peer or client can make are returned as an [`Error`]. Mistakes that only your own program can make
 //! (a storage that returns entries other than those it was given, an `advance` without a `Ready`) cause a panic whose
-//! text names the broken rule. `tests/bad_input.rs` has an example of each.
+//! text names the broken rule. `tests/raft/bad_input.rs` has an example of each.
 //!
 //! Differences from etcd's library are marked `DIFF(etcd)` in the source. None changes the output of a replayed script.
 //! Most make the library more robust; for example, a message that no correct peer sends is an error here, not a panic.

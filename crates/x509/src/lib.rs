@@ -9,7 +9,7 @@
 //! - `constraints` and `policies` check such a path as a whole;
 //! - `host` compares a certificate with the name of a server.
 //!
-//! `tests/go.rs` compares all of this with Go on generated chains.
+//! `tests/x509/go.rs` compares all of this with Go on generated chains.
 
 mod certificate;
 mod chain;

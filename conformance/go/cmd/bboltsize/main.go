@@ -1,5 +1,5 @@
 // Command bboltsize tells how large bbolt's files become under loads like etcd's: revisions are written, and compactions
-// remove what later ones have replaced. crates/bolt/tests/size.rs runs the same loads and holds the table that this
+// remove what later ones have replaced. crates/bolt/tests/bolt/size.rs runs the same loads and holds the table that this
 // program prints.
 package main
 

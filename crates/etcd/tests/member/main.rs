@@ -13,6 +13,7 @@ mod discovery;
 mod disk;
 mod downgrade;
 mod embedded;
+mod failpoints;
 mod healing;
 mod healing_mistakes;
 mod healing_repair;

@@ -1,0 +1,12 @@
+//! Tests of the applier with a real backend on an in-memory disk.
+
+mod defragment;
+mod deletion;
+mod entries;
+mod member;
+mod permissions;
+mod precautions;
+mod scans;
+mod scripts;
+mod ticks;
+mod txn_text;

@@ -1,0 +1,118 @@
+//! An applier on an in-memory disk.
+//!
+//! [`Member`] hands each output to the test. The tests of ticks, defragmentation and deletion decide themselves when a batch
+//! is written, so they have drivers of their own around [`empty`].
+
+use std::path::Path;
+use std::time::Duration;
+
+use api::internal::{InternalRequestRef, OpRef};
+use api::wire::Encode as _;
+use apply::{Applier, Input, Options, Output, Settings};
+use backend::{Backend, Committer};
+use bytes::Bytes;
+use cluster::Cluster;
+use mvcc::watch::Hub;
+use platform::MemDisk;
+use raft::{ConfState, Entry, EntryType};
+
+/// The high bits of the request ids of member 1.
+pub(crate) const LOCAL: u64 = 1 << 48;
+
+/// The state of a single voter on a new disk.
+pub(crate) fn empty(options: Options) -> (Applier, Committer<MemDisk>, Hub) {
+    empty_on(MemDisk::new(), options)
+}
+
+fn empty_on(disk: MemDisk, options: Options) -> (Applier, Committer<MemDisk>, Hub) {
+    let opened = Backend::open(disk, Path::new("db"), backend::Options::default());
+    let (backend, committer) = opened.expect("a backend");
+    let cluster = Cluster::from_members(1, []);
+    let voters = ConfState::from_voters(vec![1]);
+    let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
+    let (applier, hub) = restored.expect("a state");
+    (applier, committer, hub)
+}
+
+/// Member 1 with its disk. The modules of the tests add the methods that only they need.
+pub(crate) struct Member {
+    pub(crate) disk: MemDisk,
+    pub(crate) applier: Applier,
+    pub(crate) committer: Committer<MemDisk>,
+    /// The index of the last entry that the member has received.
+    pub(crate) index: u64,
+    pub(crate) now: Duration,
+}
+
+impl Member {
+    pub(crate) fn new() -> Self {
+        Self::open(MemDisk::new(), None, Duration::ZERO)
+    }
+
+    /// A member with the state of [`empty`].
+    pub(crate) fn with(options: Options) -> Self {
+        let disk = MemDisk::new();
+        let (applier, committer, _) = empty_on(disk.clone(), options);
+        Self { disk, applier, committer, index: 0, now: Duration::ZERO }
+    }
+
+    /// Restores the member from a disk.
+    pub(crate) fn open(disk: MemDisk, quota: Option<u64>, now: Duration) -> Self {
+        let opened = Backend::open(disk.clone(), Path::new("db"), backend::Options::default());
+        let (backend, committer) = opened.expect("backend");
+        let mut cluster = Cluster::restore(&backend).expect("cluster");
+        cluster.set_ids(1, 7);
+        let settings = Settings { quota, compaction_batch_limit: 2, ..Settings::default() };
+        let options = Options { settings, ..Options::default() };
+        let conf_state = ConfState::from_voters(vec![1]);
+        let (applier, _) =
+            Applier::restore(backend, options, cluster, conf_state, 0, now).expect("state");
+        let index = applier.applied_index();
+        Self { disk, applier, committer, index, now }
+    }
+
+    /// Writes everything to the file, and restores the member from it.
+    pub(crate) fn restart(mut self) -> Self {
+        while let Some(batch) = self.applier.close() {
+            let done = self.committer.commit(batch).expect("a disk in memory");
+            self.handle(Input::Committed(done));
+        }
+        let Self { disk, applier, committer, now, .. } = self;
+        drop((applier, committer));
+        Self::open(disk, None, now)
+    }
+
+    pub(crate) fn handle(&mut self, input: Input) -> Output {
+        let mut out = Output::default();
+        self.applier.handle(input, self.now, &mut out);
+        out
+    }
+
+    /// Writes the batch of an output, and all batches that follow from that.
+    pub(crate) fn commit(&mut self, out: &mut Output) {
+        while let Some(batch) = out.commit.take() {
+            let done = self.committer.commit(batch).expect("a disk in memory");
+            self.applier.handle(Input::Committed(done), self.now, out);
+        }
+    }
+
+    /// Applies the next entry, and writes the batches that it causes.
+    pub(crate) fn entry(&mut self, entry_type: EntryType, data: impl Into<Bytes>) -> Output {
+        let mut out = self.receive(entry_type, data.into());
+        self.commit(&mut out);
+        out
+    }
+
+    /// Applies a request that this member has proposed for a user, who has logged in at a revision. Writes no batch.
+    pub(crate) fn apply_as(&mut self, user: (&[u8], u64), op: OpRef<'_>) -> Output {
+        let (username, auth_revision) = user;
+        let id = LOCAL | (self.index + 1);
+        let request = InternalRequestRef { id, username, auth_revision, op: Some(op) };
+        self.receive(EntryType::Normal, request.encode_to_vec().into())
+    }
+
+    fn receive(&mut self, entry_type: EntryType, data: Bytes) -> Output {
+        self.index += 1;
+        self.handle(Input::Entries(vec![Entry { term: 1, index: self.index, data, entry_type }]))
+    }
+}

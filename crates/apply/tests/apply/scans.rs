@@ -1,0 +1,127 @@
+//! A transaction has the same outcome whether its long ranges are read in its place or later.
+
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::internal::{InternalRequestRef, OpRef};
+use api::wire::Encode as _;
+use apply::{Options, Output};
+use pb::request_op::Request;
+use prost::Message as _;
+use raft::EntryType;
+
+use crate::member::{LOCAL, Member};
+
+/// Enough for a range to be long.
+const KEYS: usize = 150;
+
+impl Member {
+    /// A member with [`KEYS`] keys that begin with `m`, all of revision 2, and one more revision.
+    fn with_keys(defers_long_ranges: bool) -> Self {
+        let mut member = Self::with(Options { defers_long_ranges, ..Options::default() });
+        member.txn((0..KEYS).map(|number| put(&format!("m{number:03}"))).collect());
+        member.txn(vec![put("m000")]);
+        member
+    }
+
+    fn propose(&mut self, op: OpRef<'_>) -> Output {
+        let request = InternalRequestRef { id: LOCAL, op: Some(op), ..Default::default() };
+        self.entry(EntryType::Normal, request.encode_to_vec())
+    }
+
+    fn txn(&mut self, requests: Vec<Request>) -> Output {
+        self.propose(OpRef::Txn(&txn(requests).encode_to_vec()))
+    }
+
+    /// Deletes all keys, and compacts as far as it can.
+    fn erase_history(&mut self) {
+        self.txn(vec![delete("a", "\0")]);
+        let revision = self.applier.reader().current_revision();
+        self.propose(OpRef::Compaction(
+            &pb::CompactionRequest { revision, physical: false }.encode_to_vec(),
+        ));
+        self.work();
+    }
+
+    fn work(&mut self) {
+        for _ in 0..10 {
+            self.now += Duration::from_secs(1);
+            let mut out = Output::default();
+            self.applier.tick(self.now, &mut out);
+            self.commit(&mut out);
+        }
+    }
+}
+
+fn txn(requests: Vec<Request>) -> pb::TxnRequest {
+    let success = requests.into_iter().map(|it| pb::RequestOp { request: Some(it) }).collect();
+    pb::TxnRequest { success, ..Default::default() }
+}
+
+fn put(key: &str) -> Request {
+    Request::RequestPut(pb::PutRequest {
+        key: key.to_owned().into(),
+        value: "v".into(),
+        ..Default::default()
+    })
+}
+
+fn delete(key: &'static str, range_end: &'static str) -> Request {
+    Request::RequestDeleteRange(pb::DeleteRangeRequest {
+        key: key.into(),
+        range_end: range_end.into(),
+        prev_kv: false,
+    })
+}
+
+fn range(range_end: &'static str, revision: i64) -> Request {
+    Request::RequestRange(pb::RangeRequest {
+        key: "m".into(),
+        range_end: range_end.into(),
+        revision,
+        ..Default::default()
+    })
+}
+
+#[test]
+fn a_range_that_is_put_off_sees_what_it_would_have_seen_in_its_place() {
+    // Each write, and whether it is within the keys from `m` to `n`.
+    let writes = [
+        (put("l"), false),
+        (put("m"), true),
+        (put("n"), false),
+        (delete("a", "m"), false),
+        (delete("l", "m001"), true),
+        (delete("m149", "\0"), true),
+    ];
+    let nested = Request::RequestTxn(txn(vec![delete("b", ""), range("n", 0)]));
+    for (earlier, is_earlier_within) in &writes {
+        for (later, is_later_within) in &writes {
+            let is_between = *is_earlier_within && *is_later_within;
+            for (read, is_put_off) in [
+                (range("n", 0), !is_between),
+                (nested.clone(), !is_between),
+                (range("\0", 2), true),
+                (range("m010", 0), false),
+            ] {
+                let requests = vec![earlier.clone(), read, later.clone()];
+                let expected =
+                    Member::with_keys(false).txn(requests.clone()).replies.remove(0).result;
+                let mut member = Member::with_keys(true);
+                let mut out = member.txn(requests.clone());
+                assert_eq!(out.unfinished.len(), usize::from(is_put_off), "{requests:?}");
+                member.erase_history();
+                assert_eq!(
+                    member.applier.is_busy(),
+                    is_put_off,
+                    "the compaction waits for the range"
+                );
+                out.replies.extend(out.unfinished.drain(..).map(|it| it.finish(&|| {})));
+                assert!(expected.is_ok() && out.replies.len() == 1);
+                assert_eq!(out.replies[0].result, expected, "{requests:?}");
+                member.work();
+                assert!(!member.applier.is_busy());
+            }
+        }
+    }
+}

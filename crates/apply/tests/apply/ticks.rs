@@ -1,0 +1,163 @@
+//! An applier that is ticked only at the times that it names leaves nothing undone, and names no time without work.
+
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::internal::{InternalRequestRef, OpRef};
+use api::wire::Encode;
+use apply::{Applier, AutoCompaction, Input, Options, Output, Settings};
+use backend::Committer;
+use bytes::Bytes;
+use platform::MemDisk;
+use prost::Message;
+use raft::Entry;
+
+use crate::member::empty;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A lone leader whose proposals are committed at once.
+struct Driver {
+    applier: Applier,
+    committer: Committer<MemDisk>,
+    now: Duration,
+    /// When batches were committed.
+    commits: Vec<Duration>,
+    /// The index of the last snapshot that was handed out.
+    snapshot_index: u64,
+}
+
+impl Driver {
+    fn new(auto_compaction: Option<AutoCompaction>) -> Self {
+        let settings = Settings { auto_compaction, ..Settings::default() };
+        Self::with(Options { settings, ..Options::default() })
+    }
+
+    fn with(options: Options) -> Self {
+        let (applier, committer, _) = empty(options);
+        let mut member = Self {
+            applier,
+            committer,
+            now: Duration::ZERO,
+            commits: Vec::new(),
+            snapshot_index: 0,
+        };
+        member.handle(Input::LeaderChanged { term: 1, leader: 1 });
+        member
+    }
+
+    fn handle(&mut self, input: Input) {
+        let mut out = Output::default();
+        self.applier.handle(input, self.now, &mut out);
+        self.perform(out);
+    }
+
+    fn perform(&mut self, out: Output) {
+        self.snapshot_index = out.snapshot.map_or(self.snapshot_index, |it| it.metadata.index);
+        if let Some(batch) = out.commit {
+            self.commits.push(self.now);
+            let done = self.committer.commit(batch).expect("a commit");
+            self.handle(Input::Committed(done));
+        }
+        let of_leader = out.leader_proposals.into_iter().map(|(_, data)| data);
+        out.proposals.into_iter().chain(of_leader).for_each(|data| self.apply(data));
+    }
+
+    fn apply(&mut self, data: Bytes) {
+        let index = self.applier.applied_index() + 1;
+        self.handle(Input::Entries(vec![Entry { term: 1, index, data, ..Entry::default() }]));
+    }
+
+    fn put(&mut self) {
+        let put = pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
+        let request = InternalRequestRef { op: Some(OpRef::Put(&put)), ..Default::default() };
+        self.apply(request.encode_to_vec().into());
+    }
+
+    /// Lets time pass. Returns the number of ticks that the applier has asked for.
+    fn wait(&mut self, time: Duration) -> usize {
+        let end = self.now + time;
+        let mut ticks = 0;
+        while let Some(at) = self.applier.next_tick().filter(|at| *at <= end) {
+            ticks += 1;
+            assert!(ticks < 10_000, "a tick does not do what was due");
+            self.now = self.now.max(at);
+            let mut out = Output::default();
+            self.applier.tick(self.now, &mut out);
+            self.perform(out);
+        }
+        self.now = end;
+        ticks
+    }
+}
+
+#[test]
+fn a_put_needs_one_tick_and_rest_needs_none() {
+    let mut member = Driver::new(None);
+    member.wait(HOUR);
+    assert_eq!(member.applier.next_tick(), None);
+    member.commits.clear();
+    member.put();
+    assert_eq!(member.wait(HOUR), 1);
+    assert_eq!(member.commits, [HOUR + backend::Options::default().batch_interval]);
+    assert_eq!(member.applier.next_tick(), None);
+}
+
+#[test]
+fn automatic_compactions_come_without_requests() {
+    for (mode, expected) in [(AutoCompaction::Periodic(HOUR), 6), (AutoCompaction::Revision(2), 4)]
+    {
+        let mut member = Driver::new(Some(mode));
+        (0..5).for_each(|_| member.put());
+        assert!(member.wait(3 * HOUR) < 100, "{mode:?}");
+        assert_eq!(member.applier.reader().compact_revision(), expected, "{mode:?}");
+        assert!(!member.applier.is_busy(), "{mode:?}");
+        assert_eq!(member.applier.backend().pending(), 0, "{mode:?}");
+    }
+}
+
+#[test]
+fn a_tick_marks_the_end_of_the_pause_after_a_defragmentation() {
+    let mut member = Driver::new(None);
+    member.wait(HOUR);
+    member.handle(Input::Defragmented(Err("no space".to_owned())));
+    assert_eq!(member.wait(HOUR), 1);
+    assert_eq!(member.applier.next_tick(), None);
+}
+
+/// A follower with a full backlog gets no further input.
+#[test]
+fn the_last_snapshot_that_is_due_needs_no_further_input() {
+    let mut member = Driver::with(Options { snapshot_bytes: 100, ..Options::default() });
+    member.wait(HOUR);
+    member.put();
+    member.now += HOUR;
+    // The first entry begins a commit, the second makes a snapshot due, and the third the next one.
+    let mut out = Output::default();
+    for bytes in [1, 101, 101] {
+        let index = member.applier.applied_index() + 1;
+        let entry = Entry { term: 1, index, data: vec![0; bytes].into(), ..Entry::default() };
+        member.applier.handle(Input::Entries(vec![entry]), member.now, &mut out);
+    }
+    member.perform(out);
+    member.wait(HOUR);
+    assert_eq!(member.snapshot_index, member.applier.applied_index());
+}
+
+#[test]
+fn the_writes_with_which_a_member_catches_up_do_not_count_for_the_period() {
+    let prefix_quotas = mvcc::quota::Rules::parse(&["k written=1MB/24h"]).expect("a rule");
+    let settings = Settings { prefix_quotas, ..Settings::default() };
+    let options = Options { settings, first_request_id: 1 << 48, ..Options::default() };
+    let mut member = Driver::with(options);
+    let written = |it: &Driver| it.applier.reader().quotas().expect("quotas").usages[0].written;
+    member.put();
+    assert_eq!(written(&member), 1);
+    member.handle(Input::LeaderChanged { term: 1, leader: 0 });
+    member.handle(Input::LeaderChanged { term: 2, leader: 2 });
+    member.put();
+    assert_eq!(written(&member), 1);
+    member.wait(HOUR);
+    member.put();
+    assert_eq!(written(&member), 2);
+}

@@ -1,0 +1,6 @@
+//! Tests of the backend: its batches, and the defragmentation, scrubbing and mending of its file.
+
+mod defrag;
+mod mender;
+mod model;
+mod scrubber;

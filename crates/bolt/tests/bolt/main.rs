@@ -1,0 +1,10 @@
+//! Tests of the database file: its format and contents, its size, and what happens when it is damaged.
+
+mod bulk;
+mod checksums;
+mod damage;
+mod file;
+mod model;
+mod salvage;
+mod shape;
+mod size;

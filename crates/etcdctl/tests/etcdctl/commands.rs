@@ -1,0 +1,86 @@
+//! How the commands that etcd does not have are listed and suggested, and how they end after a wrong command line.
+
+use crate::mock::etcdctl;
+
+#[test]
+fn new_commands_take_no_abbreviation() {
+    for (short, command) in [("u", "user"), ("s", "snapshot"), ("t", "txn")] {
+        let help = etcdctl(&[short, "--help"]);
+        assert_eq!((help.code, help.stdout), (0, etcdctl(&[command, "--help"]).stdout));
+    }
+}
+
+#[test]
+fn new_commands_are_listed_completed_and_suggested() {
+    let lists =
+        |text: &str, name| text.lines().any(|line| line.split_whitespace().next() == Some(name));
+    for (parent, name) in [
+        (&[][..], "doctor"),
+        (&[], "migrate"),
+        (&[], "settings"),
+        (&[], "standby"),
+        (&[], "top"),
+        (&[], "ui"),
+        (&[], "usage"),
+        (&["endpoint"], "self-heal"),
+        (&["member"], "scale"),
+    ] {
+        let run = |before: &[&str], after: &[&str]| etcdctl(&[before, parent, after].concat());
+        let path = [parent, &[name]].concat().join(" ");
+        let help = run(&["help"], &[]).stdout;
+        let (_, additions) = help.split_once("Additional Commands:").expect("a paragraph");
+        assert!(lists(additions, name), "{name}: {help}");
+        assert!(lists(&run(&["__complete"], &[&name[..1]]).stdout, name), "{name}");
+        let misspelt = run(&[], &[&format!("x{}", &name[1..])]);
+        assert!(misspelt.stderr.contains(name), "{name}: {misspelt:?}");
+        assert!(run(&[], &[name, "--help"]).stdout.contains(&format!("etcdctl {path}")), "{name}");
+    }
+}
+
+#[test]
+fn an_unknown_subcommand_is_named_with_what_was_meant() {
+    // etcd's commands keep their exit codes, and ours fail.
+    for (line, code, expected) in [
+        (
+            "member lsit",
+            0,
+            "unknown command \"lsit\" for \"etcdctl member\", so nothing was done; did you mean `etcdctl member list`?",
+        ),
+        ("user g", 0, "`etcdctl user get` or `etcdctl user grant-role`?"),
+        ("lease nonsense", 0, "`etcdctl lease --help` lists the commands"),
+        ("snapshot restore x.db", 0, "use `etcdutl snapshot restore`"),
+        ("snapshot restore x.db --data-dir d", 1, "use `etcdutl snapshot restore`"),
+        ("-w table snapshot status x.db", 0, "use `etcdutl snapshot status`"),
+        ("settings relaod", 1, "did you mean `etcdctl settings reload`?"),
+    ] {
+        let run = etcdctl(&line.split(' ').collect::<Vec<_>>());
+        assert!(run.code == code && run.stderr.contains(expected), "{line}: {run:?}");
+    }
+    assert_eq!(etcdctl(&["member", "-w", "json"]).stderr, "");
+}
+
+#[test]
+fn the_doctor_reports_after_a_failed_login_with_any_number_of_endpoints() {
+    for endpoints in ["unix:///missing/a", "unix:///missing/a,unix:///missing/b"] {
+        let timeouts = ["--dial-timeout=100ms", "--command-timeout=100ms", "--observe=1s"];
+        let run = etcdctl(
+            &[&["doctor", "--user=root:x", "--endpoints", endpoints], &timeouts[..]].concat(),
+        );
+        assert!(run.code == 2 && run.stdout.contains("reachability"), "{endpoints}: {run:?}");
+    }
+}
+
+#[test]
+fn monitoring_does_not_take_a_wrong_command_line_of_the_doctor_for_a_finding() {
+    for line in [
+        "doctor --nonsense",
+        "doctor --observe=soon",
+        "doctor --observe=0s",
+        "doctor --skip=nonsense",
+        "doctor confg",
+        "doctor config --nonsense",
+    ] {
+        let run = etcdctl(&line.split(' ').collect::<Vec<_>>());
+        assert!(run.code == 3 && run.stderr.starts_with("Error: "), "{line}: {run:?}");
+    }
+}

@@ -1,0 +1,4 @@
+//! Tests of the real disk and the disk in memory.
+
+mod behaviour;
+mod cache;

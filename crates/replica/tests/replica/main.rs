@@ -1,0 +1,7 @@
+//! Tests of the replica: its start, its healing, its checks, and members that exchange messages.
+
+mod boot;
+mod heal;
+mod invariants;
+mod members;
+mod scripts;

@@ -1,0 +1,69 @@
+//! A follower's membership change that reaches a leader which has not applied the log of its predecessor.
+
+use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
+use replica::{Effect, Event, Replica};
+
+use super::{append, elect, from, member, persists, settle, step};
+
+fn change(change_type: ConfChangeType) -> Entry {
+    let data = ConfChange { change_type, node_id: 3, ..ConfChange::default() }.encode_to_vec();
+    Entry { entry_type: EntryType::ConfChange, data: data.into(), ..Entry::default() }
+}
+
+/// A leader that has inherited an entry at index 2, and has committed its own first one. It has applied neither.
+fn new_leader(inherited: Entry) -> Replica {
+    let mut replica = member(1, 7);
+    let entries = vec![Entry { term: 1, index: 2, ..inherited }];
+    let effects = step(&mut replica, Event::Peer(Message { entries, ..append(1, 1, 1) }));
+    settle(&mut replica, effects);
+    let mut leader = elect(replica);
+    let stored = Message { index: 3, ..from(2, MessageType::AppResp, 2) };
+    let effects = step(&mut leader, Event::Peer(stored));
+    settle(&mut leader, effects);
+    leader
+}
+
+fn forward(entry: Entry) -> Event {
+    Event::Peer(Message { entries: vec![entry], ..from(2, MessageType::Prop, 0) })
+}
+
+fn applied() -> Event {
+    Event::Applied { index: 3, conf_changes: Vec::new(), snapshot: None }
+}
+
+/// The number of membership changes that enter the log. None may be passed on.
+fn logged_changes(mut leader: Replica, events: Vec<Event>) -> usize {
+    let mut effects = Vec::new();
+    events.into_iter().for_each(|event| leader.handle(event, &mut effects));
+    leader.flush(&mut effects);
+    let passes_on = |it: &Effect| matches!(it, Effect::Send(m) if m.msg_type == MessageType::Prop);
+    assert!(!effects.iter().any(passes_on), "{effects:?}");
+    let entries = persists(effects).into_iter().flat_map(|persist| persist.entries);
+    entries.filter(|entry| entry.entry_type.is_conf_change()).count()
+}
+
+#[test]
+fn each_kind_of_change_waits_until_the_leader_has_applied_its_log() {
+    use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
+    for kind in [AddNode, AddLearnerNode, RemoveNode, UpdateNode] {
+        let mut leader = new_leader(Entry::default());
+        assert!(persists(step(&mut leader, forward(change(kind)))).is_empty(), "{kind:?}");
+        assert!(leader.awaits_applied());
+        assert_eq!(logged_changes(leader, vec![applied()]), 1, "{kind:?}");
+    }
+}
+
+#[test]
+fn a_change_does_not_wait_behind_another() {
+    let removal = || change(ConfChangeType::RemoveNode);
+    let events = vec![forward(removal()), forward(removal()), applied()];
+    assert_eq!(logged_changes(new_leader(Entry::default()), events), 1);
+    assert_eq!(logged_changes(new_leader(removal()), vec![forward(removal()), applied()]), 0);
+}
+
+#[test]
+fn a_waiting_change_ends_with_the_leadership() {
+    let successor = Event::Peer(from(2, MessageType::Heartbeat, 3));
+    let events = vec![forward(change(ConfChangeType::RemoveNode)), successor, applied()];
+    assert_eq!(logged_changes(new_leader(Entry::default()), events), 0);
+}

@@ -1,0 +1,8 @@
+//! Short runs of each kind of simulation.
+
+mod crash;
+mod healing;
+mod mistakes;
+mod seeds;
+mod space;
+mod standby;

@@ -1,0 +1,224 @@
+//! Requests over kept connections, to a transport and to peers that misbehave.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::timeout;
+use transport::{Call, Connections, LeasesPerRequest, PeerUrl, RENEWALS_PER_REQUEST_MAX};
+
+use super::node::{LIMIT, Node, SLOW_LEASE};
+
+const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+
+/// What a [`Peer`] does with a request.
+#[derive(Clone, Copy)]
+enum Reaction {
+    Answer(&'static [u8]),
+    Close,
+    Ignore,
+}
+
+/// A peer port whose reactions the test decides.
+struct Peer {
+    url: PeerUrl,
+    accepted: Arc<AtomicUsize>,
+    /// Gets a message for each connection that has ended.
+    ended: mpsc::UnboundedReceiver<()>,
+    acceptor: JoinHandle<()>,
+}
+
+impl Peer {
+    /// `react` gets the number of the request on its connection, from 0.
+    async fn start(react: impl Fn(usize) -> Reaction + Copy + Send + 'static) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("http://{}", listener.local_addr().expect("an address"));
+        let accepted = Arc::new(AtomicUsize::new(0));
+        let (on_end, ended) = mpsc::unbounded_channel();
+        let counter = Arc::clone(&accepted);
+        let acceptor = tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                counter.fetch_add(1, Ordering::Relaxed);
+                let on_end = on_end.clone();
+                tokio::spawn(async move {
+                    serve(socket, react).await;
+                    let _ = on_end.send(());
+                });
+            }
+        });
+        Self { url: PeerUrl::parse(&url).expect("a URL"), accepted, ended, acceptor }
+    }
+
+    fn call(&self) -> Call {
+        Call::get(self.url.clone(), "/version", LIMIT)
+    }
+
+    fn accepted(&self) -> usize {
+        self.accepted.load(Ordering::Relaxed)
+    }
+
+    async fn wait_for_end(&mut self) {
+        timeout(LIMIT, self.ended.recv()).await.expect("a closed connection");
+    }
+}
+
+async fn serve(socket: TcpStream, react: impl Fn(usize) -> Reaction) -> Option<()> {
+    let mut socket = BufReader::new(socket);
+    for number in 0.. {
+        let mut length = 0;
+        let mut line = String::new();
+        while line != "\r\n" {
+            line.clear();
+            socket.read_line(&mut line).await.ok().filter(|read| *read > 0)?;
+            if let Some(value) = line.strip_prefix("content-length:") {
+                length = value.trim().parse().ok()?;
+            }
+        }
+        socket.read_exact(&mut vec![0; length]).await.ok()?;
+        match react(number) {
+            Reaction::Answer(answer) => socket.write_all(answer).await.ok()?,
+            Reaction::Close => break,
+            Reaction::Ignore => {}
+        }
+    }
+    None
+}
+
+/// Renews leases. Returns the result, and the position and the time to live of each answer.
+async fn renew(
+    url: &PeerUrl,
+    ids: &[i64],
+) -> (Option<LeasesPerRequest>, Vec<(usize, Option<i64>)>) {
+    let mut answers = Vec::new();
+    let on_answers = |new: Vec<transport::Renewed>| {
+        answers.extend(new.iter().map(|answer| (answer.position, answer.ttl)));
+    };
+    let result = Connections::new(None).renew(url.clone(), ids, LIMIT, on_answers).await;
+    (result.ok(), answers)
+}
+
+#[tokio::test]
+async fn a_connection_is_used_again_and_closed_when_it_is_not() {
+    let mut peer = Peer::start(|_| Reaction::Answer(OK)).await;
+    let connections = Connections::new(None);
+    for _ in 0..10 {
+        connections.send(peer.call()).await.expect("an answer");
+    }
+    assert_eq!(peer.accepted(), 1);
+    peer.wait_for_end().await;
+    connections.send(peer.call()).await.expect("an answer");
+    assert_eq!(peer.accepted(), 2);
+}
+
+#[tokio::test]
+async fn a_busy_connection_is_replaced_but_only_when_a_new_one_is_open() {
+    let mut reachable = Peer::start(|_| Reaction::Answer(OK)).await;
+    let unreachable = Peer::start(|_| Reaction::Answer(OK)).await;
+    let connections = Connections::new(None);
+    connections.send(unreachable.call()).await.expect("an answer");
+    unreachable.acceptor.abort();
+    let mut ticks = tokio::time::interval(Duration::from_millis(50));
+    let asking = async {
+        while reachable.ended.try_recv().is_err() {
+            ticks.tick().await;
+            connections.send(reachable.call()).await.expect("an answer");
+            connections.send(unreachable.call()).await.expect("an answer");
+        }
+    };
+    timeout(LIMIT, asking).await.expect("a closed connection");
+    connections.send(unreachable.call()).await.expect("an answer");
+    assert_eq!(unreachable.accepted(), 1);
+}
+
+#[tokio::test]
+async fn a_kept_connection_that_is_closed_or_silent_costs_no_error() {
+    for failure in [Reaction::Close, Reaction::Ignore] {
+        let react = move |number| if number == 0 { Reaction::Answer(OK) } else { failure };
+        let mut peer = Peer::start(react).await;
+        let connections = Connections::new(None);
+        for _ in 0..2 {
+            connections.send(peer.call()).await.expect("an answer");
+        }
+        assert_eq!(peer.accepted(), 2);
+        peer.wait_for_end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_fails_on_a_new_connection_is_not_repeated() {
+    let peer = Peer::start(|_| Reaction::Close).await;
+    assert!(Connections::new(None).send(peer.call()).await.is_err());
+    assert_eq!(peer.accepted(), 1);
+}
+
+#[tokio::test]
+async fn a_silent_peer_gets_few_connections_and_holds_up_no_other() {
+    let silent = Peer::start(|_| Reaction::Ignore).await;
+    let healthy = Peer::start(|_| Reaction::Answer(OK)).await;
+    let connections = Connections::new(None);
+    let mut waiting = JoinSet::new();
+    for _ in 0..200 {
+        let connections = connections.clone();
+        let call = silent.call();
+        waiting.spawn(async move { connections.send(call).await });
+    }
+    connections.send(healthy.call()).await.expect("an answer");
+    let impatient = Call { timeout: Duration::from_millis(200), ..silent.call() };
+    let error = connections.send(impatient).await.expect_err("no answer");
+    assert_eq!(error.kind(), ErrorKind::TimedOut);
+    assert!(silent.accepted() <= 32, "{}", silent.accepted());
+}
+
+#[tokio::test]
+async fn one_request_renews_many_leases() {
+    let node = Node::start(1);
+    let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
+    let (result, answers) = renew(&url, &[1, 0, 1, i64::MIN]).await;
+    assert_eq!(result, Some(LeasesPerRequest::Many));
+    assert_eq!(answers, [(0, Some(60)), (1, None), (2, Some(60)), (3, None)]);
+    let (_, answers) = renew(&url, &[-1; RENEWALS_PER_REQUEST_MAX]).await;
+    assert_eq!(answers.len(), RENEWALS_PER_REQUEST_MAX);
+    assert_eq!(renew(&url, &[1; RENEWALS_PER_REQUEST_MAX + 1]).await, (None, vec![]));
+}
+
+#[tokio::test]
+async fn a_slow_renewal_does_not_delay_the_others_of_its_request() {
+    let node = Node::start(1);
+    let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
+    let mut parts = Vec::new();
+    // The slow ones end only after the answer to the other has arrived: the last with a time to live, the first with none.
+    let on_answers = |answers: Vec<transport::Renewed>| {
+        parts.push(answers.iter().map(|it| (it.position, it.ttl)).collect::<Vec<_>>());
+        let mut slow = std::mem::take(&mut *node.owner.slow_renewals.lock());
+        if let Some(reply) = slow.pop() {
+            reply.send(Ok(5)).expect("an open request");
+        }
+    };
+    let ids = [SLOW_LEASE, 1, SLOW_LEASE];
+    Connections::new(None).renew(url, &ids, LIMIT, on_answers).await.expect("an answer");
+    assert_eq!(parts, [[(1, Some(60))], [(2, Some(5))]]);
+}
+
+#[tokio::test]
+async fn the_answer_of_etcd_is_about_the_last_lease_and_wrong_answers_are_errors() {
+    let one = Some(LeasesPerRequest::One);
+    #[rustfmt::skip]
+    let cases: [(&[u8], _, &[_]); 7] = [
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n\x10\x08\x18\x3c", one, &[(1, Some(60))]),
+        (b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", one, &[(1, None)]),
+        (b"HTTP/1.1 408 Timeout\r\nContent-Length: 0\r\n\r\n", None, &[]),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n\x10\x07\x18\x3c", None, &[]),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n\x0f", None, &[]),
+        (b"HTTP/1.1 200 OK\r\nX-Quorate-Renewals: 1\r\nContent-Length: 10\r\n\r\n\0\x02\0\0\0\0\0\0\0\x01", None, &[]),
+        (b"HTTP/1.1 200 OK\r\nX-Quorate-Renewals: 1\r\nContent-Length: 21\r\n\r\n\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0", None, &[]),
+    ];
+    for (answer, result, answers) in cases {
+        let peer = Peer::start(move |_| Reaction::Answer(answer)).await;
+        assert_eq!(renew(&peer.url, &[7, 8]).await, (result, answers.to_vec()));
+    }
+}
