@@ -16,7 +16,7 @@ async fn a_member_is_reached_by_its_name() {
     etcd.arg("--data-dir").arg(scratch.join("data"));
     etcd.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
     etcd.args(["--listen-peer-urls", &peer_url]);
-    let _member = Process::spawn(&mut etcd);
+    let _member = Process::spawn(&mut etcd).expect("the server starts");
 
     let endpoint = format!("localhost:{}", client_port.number());
     let client = Client::connect(Config::new([&endpoint]).timeout(PATIENCE)).await;

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use testkit::{Place, Port, Process, Scratch, eventually, http_with, program};
+use testkit::{Place, Port, Process, Scratch, eventually, http_with, must, program};
 
 /// Members are numbered from 0, and their ids begin at 1.
 type Cluster = testkit::Cluster<Member>;
@@ -63,7 +63,7 @@ impl testkit::Member for Member {
     fn start(mut command: Command) -> Self {
         let port = Port::reserve();
         let process = Process::spawn(command.args(["--port", &port.number().to_string()]));
-        Self { process, port }
+        Self { process: must(process), port }
     }
 
     /// Kills the process, as any signal would.
@@ -93,7 +93,7 @@ impl Member {
 
     /// Waits until the member has ended because it was removed.
     fn expect_removal(mut self) {
-        let end = self.process.finish();
+        let end = must(self.process.finish());
         let last = end.lines.last().map(String::as_str);
         assert_eq!(last, Some("I've been removed from the cluster! Shutting down."));
         assert_eq!(end.code(), 0);

@@ -35,7 +35,7 @@ impl Namespace {
         let folder = node::folder(name);
         let is_new = !folder.exists();
         let programs = ours.parent().ok_or("the server has no folder")?.to_owned();
-        let it = Self { name, folder, programs, issuer: Issuer::new()?, begun: Instant::now() };
+        let it = Self { name, folder, programs, issuer: Issuer::new(), begun: Instant::now() };
         if is_new {
             fs::create_dir_all(&it.folder)?;
             symlink(harness::root().join("charts"), it.folder.join("charts"))?;
@@ -189,12 +189,12 @@ impl Namespace {
 
     /// Makes a secret like one of cert-manager, for the `spec` of a Certificate.
     pub(crate) fn issue(&self, spec: &Value) -> Result {
-        self.create_secret(text(&spec["secretName"]), &self.issuer.issue(spec)?)
+        self.create_secret(text(&spec["secretName"]), &self.issuer.issue(spec))
     }
 
     /// The files of a client whose certificate has this common name, or none.
     pub(crate) fn certificate(&self, name: Option<&str>) -> Result<client::Tls> {
-        let files = self.issuer.issue(&json!({"commonName": name, "usages": ["client auth"]}))?;
+        let files = self.issuer.issue(&json!({"commonName": name, "usages": ["client auth"]}));
         let file = |key| self.folder.join(key);
         for key in ["ca.crt", "tls.crt", "tls.key"] {
             fs::write(file(key), text(&files[key]))?;

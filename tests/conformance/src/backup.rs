@@ -139,7 +139,7 @@ impl Trial<'_> {
         let endpoints = self.members.each_ref().map(Member::endpoint).join(",");
         let mut command = self.backup("follow");
         command.args(["--endpoints", &endpoints]).args(self.plan.follower_flags.split(' '));
-        Ok(KillOnDrop(command.stderr(log).spawn()?))
+        Ok(KillOnDrop::spawn(command.stderr(log))?)
     }
 
     fn wait_for_backup(&self) -> Result {

@@ -17,7 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use harness::Outcome;
-use harness::process;
+use harness::process::{self, Signal};
 use harness::server::{Member, Server};
 
 use super::Setup;
@@ -191,7 +191,7 @@ fn mirror(
         found = run(&destination, &["get", "", "--prefix"], "")?;
         thread::sleep(Duration::from_millis(20));
     }
-    process::signal(&child, "-TERM")?;
+    process::signal(&child, Signal::TERM)?;
     let output = process::finish(child, Vec::new(), limit)?;
     if !found.contains("last") {
         return Err(format!("{} {found}", String::from_utf8_lossy(&output.stderr)));
@@ -234,7 +234,7 @@ fn interrupted_snapshot(server: &Path, etcdctl: &Path, work: &Path) -> Result<()
     if !part.exists() {
         return Err(format!("there is no {}", part.display()));
     }
-    process::signal(&child, "-INT")?;
+    process::signal(&child, Signal::INT)?;
     let output = process::finish(child, Vec::new(), Duration::from_secs(20))?;
     if output.code != 5 {
         return Err(format!("exit {} and not 5", output.code));

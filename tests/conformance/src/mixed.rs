@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use harness::process::Signal;
 use harness::server::{Member, free_port};
 use harness::{Cluster, Outcome, Wait, process, run_parallel};
 
@@ -383,9 +384,9 @@ impl Trial<'_> {
         let title = format!("leader of {} frozen", self.kinds[leader].name());
         self.lead(leader)?;
         let server = self.cluster.server(leader)?;
-        server.signal("-STOP")?;
+        server.signal(Signal::STOP)?;
         let written = self.etcdctl(through, &["put", "frozen", "v", "--command-timeout=10s"]);
-        server.signal("-CONT")?;
+        server.signal(Signal::CONT)?;
         self.cases.add(&format!("{title}: a write through ours succeeds"), written.map(drop));
         WAIT.until("write", || self.etcdctl(leader, &["put", "k", "v"]))?;
         let fields = self.etcdctl(leader, &["get", "frozen", "--write-out=fields"])?;

@@ -98,8 +98,8 @@ impl Writers {
     ) -> Result<Self, String> {
         load.args(["-persist", "-record"]).arg(record);
         load.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let child = load.spawn().map_err(|e| format!("writer: {e}"))?;
-        Ok(Self { _child: KillOnDrop(child), record: record.to_owned(), step, wait })
+        let child = KillOnDrop::spawn(load)?;
+        Ok(Self { _child: child, record: record.to_owned(), step, wait })
     }
 
     /// Writes a record that has only the writes of some revisions.

@@ -7,9 +7,9 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use faults::network::Network;
 use harness::grpc::{Address, Channel};
+use harness::process::{Signal, signal_id};
 use harness::server::{Member, Server, free_port};
 use harness::{Cluster, Node, Wait};
-use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
 
 use super::access::{self, Access};
@@ -166,10 +166,9 @@ impl FaultyCluster {
     }
 
     fn signal(&self, member: usize, signal: Signal) {
-        let pid = self.pid(member).and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
-        if let Some(pid) = pid {
+        if let Some(pid) = self.pid(member) {
             // The process may have just ended.
-            let _ = kill_process(pid, signal);
+            let _ = signal_id(pid, signal);
         }
     }
 

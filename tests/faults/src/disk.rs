@@ -7,8 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use harness::process::KillOnDrop;
-use rustix::process::{Pid, Signal, kill_process};
+use harness::process::{KillOnDrop, Signal, signal};
 
 /// The size of the small file system: enough for two segments of the log, and little else.
 const MEGABYTES: u32 = 160;
@@ -70,7 +69,7 @@ impl Injection {
 impl Drop for Injection {
     fn drop(&mut self) {
         // At SIGINT, strace detaches from the process before it ends.
-        let _ = kill_process(Pid::from_child(&self.strace), Signal::INT);
+        let _ = signal(&self.strace, Signal::INT);
         let _ = self.strace.wait();
     }
 }

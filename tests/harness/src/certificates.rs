@@ -2,21 +2,19 @@
 //! must be refused.
 
 use std::error::Error;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
-    DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    RevokedCertParams, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    KeyUsagePurpose, SerialNumber, date_time_ymd,
 };
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
-use testkit::authority::Authority;
+use testkit::authority::{self, Authority, PemFolder};
 use tokio_rustls::TlsConnector;
 
 /// The serial number of the certificate in the revocation list.
@@ -41,7 +39,7 @@ const REVOKED: u64 = 666;
 /// | `self` | a client that has signed itself |
 #[derive(Clone, Debug)]
 pub struct Certificates {
-    folder: PathBuf,
+    folder: PemFolder,
 }
 
 /// The contents of a certificate.
@@ -88,8 +86,8 @@ const SIGNED: [Text<'_>; 13] = [
 impl Certificates {
     /// Makes all certificates in a folder.
     pub fn make(folder: &Path) -> Result<Self, String> {
-        fs::create_dir_all(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-        let made = Self { folder: folder.to_owned() };
+        let created = PemFolder::create(folder).map_err(|e| format!("{}: {e}", folder.display()));
+        let made = Self { folder: created? };
         made.write_all().map_err(|e| format!("no certificates: {e}"))?;
         Ok(made)
     }
@@ -98,84 +96,51 @@ impl Certificates {
         let ours = self.authority("ca")?;
         for (number, text) in SIGNED.iter().enumerate() {
             let serial = if text.name == "revoked" { REVOKED } else { 100 + number as u64 };
-            self.signed(text, serial, &ours)?;
+            self.folder.write(text.name, ours.sign(&params(text, serial)))?;
         }
         let stranger = self.authority("stranger-ca")?;
-        self.signed(&client("stranger", "root"), 1, &stranger)?;
+        self.folder.write("stranger", stranger.sign(&params(&client("stranger", "root"), 1)))?;
         let key = KeyPair::generate()?;
-        let own = params(&client("self", "root"), 2)?.self_signed(&key)?;
-        self.write("self", &own.pem(), &key.serialize_pem())?;
-        let list = CertificateRevocationListParams {
-            this_update: date_time_ymd(2020, 1, 1),
-            next_update: date_time_ymd(2100, 1, 1),
-            crl_number: SerialNumber::from(1),
-            issuing_distribution_point: None,
-            revoked_certs: vec![RevokedCertParams {
-                serial_number: SerialNumber::from(REVOKED),
-                revocation_time: date_time_ymd(2020, 1, 2),
-                reason_code: None,
-                invalidity_date: None,
-            }],
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        fs::write(self.file("revoked.crl"), list.signed_by(&ours.issuer)?.der())?;
-        Ok(())
+        let own = params(&client("self", "root"), 2).self_signed(&key)?;
+        self.folder.write("self", (own.pem(), key.serialize_pem()))?;
+        Ok(self.folder.write_revoked(&ours.revoke([SerialNumber::from(REVOKED)], 2100)?)?)
     }
 
-    fn authority(&self, name: &str) -> Result<Authority, Box<dyn Error>> {
-        let mut own = params(&Text { usages: &[], ..client(name, name) }, 10)?;
+    fn authority(&self, name: &str) -> io::Result<Authority> {
+        let mut own = params(&Text { usages: &[], ..client(name, name) }, 10);
         own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         own.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let authority = Authority::with(name, |params| *params = own);
-        self.write(name, &authority.pem, &authority.issuer.key().serialize_pem())?;
+        self.folder.write(name, (authority.pem.clone(), authority.issuer.key().serialize_pem()))?;
         Ok(authority)
     }
 
-    fn signed(&self, text: &Text<'_>, serial: u64, by: &Authority) -> Result<(), Box<dyn Error>> {
-        let (pem, key) = by.sign(&params(text, serial)?);
-        Ok(self.write(text.name, &pem, &key)?)
-    }
-
-    fn write(&self, name: &str, pem: &str, key: &str) -> io::Result<()> {
-        fs::write(self.crt(name), pem)?;
-        fs::write(self.key(name), key)
-    }
-
     pub fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn file(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.folder.path()
     }
 
     pub fn crt(&self, name: &str) -> PathBuf {
-        self.file(&format!("{name}.crt"))
+        self.folder.crt(name)
     }
 
     pub fn key(&self, name: &str) -> PathBuf {
-        self.file(&format!("{name}.key"))
+        self.folder.key(name)
     }
 
     /// Server flags that require a certificate from each client.
     pub fn server_flags(&self) -> Vec<String> {
-        [self.open_server_flags(), vec!["--client-cert-auth".to_owned()]].concat()
+        self.folder.flags("")
     }
 
     /// Server flags that let clients in without a certificate. If clients had certificates, the names in them would have
     /// to be names of users, and the gateway could not serve them.
     pub fn open_server_flags(&self) -> Vec<String> {
-        vec![
-            format!("--cert-file={}", self.crt("server").display()),
-            format!("--key-file={}", self.key("server").display()),
-            format!("--trusted-ca-file={}", self.crt("ca").display()),
-        ]
+        self.folder.open_flags("")
     }
 
     /// Server flags for TLS between members.
     pub fn peer_flags(&self) -> Vec<String> {
-        let flags = self.server_flags().into_iter();
-        flags.map(|flag| format!("--peer-{}", flag.trim_start_matches('-'))).collect()
+        self.folder.flags("peer-")
     }
 
     /// Environment variables that make `etcdctl` present the certificate `name`.
@@ -208,10 +173,8 @@ impl Certificates {
     }
 }
 
-fn params(text: &Text<'_>, serial: u64) -> Result<CertificateParams, rcgen::Error> {
-    let hosts: Vec<String> = text.hosts.iter().map(|host| (*host).to_owned()).collect();
-    let mut params = CertificateParams::new(hosts)?;
-    params.distinguished_name = DistinguishedName::new();
+fn params(text: &Text<'_>, serial: u64) -> CertificateParams {
+    let mut params = authority::params("", text.hosts);
     params.distinguished_name.push(DnType::OrganizationName, "conformance");
     if !text.common_name.is_empty() {
         params.distinguished_name.push(DnType::CommonName, text.common_name);
@@ -221,5 +184,5 @@ fn params(text: &Text<'_>, serial: u64) -> Result<CertificateParams, rcgen::Erro
     params.serial_number = Some(SerialNumber::from(serial));
     params.extended_key_usages = text.usages.to_vec();
     params.use_authority_key_identifier_extension = true;
-    Ok(params)
+    params
 }

@@ -2,7 +2,8 @@
 //!
 //! A program calls [`main`] with functions that parse its arguments and run it. [`tools::prepare`] builds or installs etcd's
 //! programs, and [`our_binary`] builds the server under test. [`server::Server`] runs one of them as a member, and [`Cluster`] several.
-//! [`Wait`] waits for a condition. [`Outcome`] counts the cases, and decides the exit code.
+//! [`Wait`] waits for a condition. [`Outcome`] counts the cases, and decides the exit code. Processes, waits, the making
+//! of certificates and the gRPC client come from `testkit`, where the tests of the crates use them too.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -14,13 +15,11 @@ pub mod grpc;
 mod outcome;
 pub mod page;
 mod parallel;
-pub mod process;
 pub mod prometheus;
 mod repository;
 pub mod seaweed;
 pub mod server;
 pub mod tools;
-mod wait;
 
 use std::process::ExitCode;
 
@@ -28,8 +27,7 @@ pub use cluster::{Cluster, Node};
 pub use outcome::Outcome;
 pub use parallel::{run_both, run_parallel};
 pub use repository::{cargo, cargo_build, our_binary, our_tool, root, target_dir};
-pub use testkit::{authority, wait_for};
-pub use wait::{Attempt, Wait};
+pub use testkit::{Attempt, Wait, authority, process, wait_for};
 
 /// Runs a program: parses the arguments of this process, and exits with 0 if `run` returns true. An error in the
 /// arguments is printed with the usage. `--help` and `-h` print only the usage.

@@ -54,8 +54,8 @@ impl Seaweed {
         let port = free_port();
         command.arg(format!("-s3.port={port}")).arg(format!("-s3.port.grpc={}", free_port()));
         let log = File::create(dir.join("log"))?;
-        let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
-        let server = Self { url: format!("http://{ip}:{port}"), _process: KillOnDrop(child) };
+        let child = KillOnDrop::spawn(command.stdout(log.try_clone()?).stderr(log))?;
+        let server = Self { url: format!("http://{ip}:{port}"), _process: child };
         let stores = || {
             // The bucket may exist from the previous attempt.
             let _ = server.put("probe", &[], "");

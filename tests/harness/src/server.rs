@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::process::{KillOnDrop, exit_code, last_lines, signal};
+use crate::process::{KillOnDrop, Signal, last_lines, signal, wait_within};
 use crate::wait_for;
 
 /// How long a server may take to become healthy, unless its caller sets another limit.
@@ -187,17 +187,16 @@ impl Server {
         let file = file.map_err(|e| format!("{}: {e}", log.display()))?;
         let log_from = file.metadata().map_or(0, |metadata| metadata.len() as usize);
         let begun = Instant::now();
-        let child = Command::new(binary)
+        let mut command = Command::new(binary);
+        command
             .args(member.args())
             .args(extra)
             .envs(variables.iter().copied())
             .stdin(Stdio::null())
             .stdout(file.try_clone().map_err(|e| e.to_string())?)
-            .stderr(file)
-            .spawn()
-            .map_err(|e| format!("cannot run {}: {e}", binary.display()))?;
+            .stderr(file);
+        let child = KillOnDrop::spawn(&mut command)?;
         let member = member.clone();
-        let child = KillOnDrop(child);
         Ok(Self { child, log, log_from, member, begun, started_in: Duration::ZERO })
     }
 
@@ -240,9 +239,8 @@ impl Server {
         String::from_utf8_lossy(bytes).into_owned()
     }
 
-    /// Sends a signal, which is given by its name with a dash before it.
-    pub fn signal(&self, name: &str) -> Result<(), String> {
-        signal(&self.child.0, name)
+    pub fn signal(&self, which: Signal) -> Result<(), String> {
+        signal(&self.child.0, which)
     }
 
     pub fn pid(&self) -> u32 {
@@ -256,7 +254,7 @@ impl Server {
     /// Sends SIGTERM and waits for the end, for at most 20 seconds. The exit code as seen by a
     /// shell must be 0, or 143, because etcd raises the signal again after a clean stop.
     pub fn stop(mut self) -> Result<(), String> {
-        signal(&self.child.0, "-TERM")?;
+        self.signal(Signal::TERM)?;
         match self.wait(Duration::from_secs(20))? {
             0 | 143 => Ok(()),
             code => Err(format!("SIGTERM ended with {code}: {}", self.log_tail())),
@@ -265,8 +263,8 @@ impl Server {
 
     /// Waits for at most `limit` until the process ends, and returns the exit code as seen by a shell.
     pub fn wait(&mut self, limit: Duration) -> Result<i32, String> {
-        match wait_for(limit, Duration::from_millis(5), || self.child.0.try_wait().transpose()) {
-            Some(status) => status.map(exit_code).map_err(|e| e.to_string()),
+        match wait_within(&mut self.child.0, limit, Duration::from_millis(5))? {
+            Some(code) => Ok(code),
             None => Err(format!("the server still runs after {limit:?}: {}", self.log_tail())),
         }
     }

@@ -1,8 +1,13 @@
-//! A certificate authority for tests.
+//! A certificate authority for tests, and the files of its certificates.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, SanType,
+    BasicConstraints, CertificateParams, CertificateRevocationList,
+    CertificateRevocationListParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyIdMethod, KeyPair, RevokedCertParams, SanType, SerialNumber, date_time_ymd,
 };
 
 /// A CA that signs certificates.
@@ -48,6 +53,78 @@ impl Authority {
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         (certificate.pem(), key.serialize_pem())
+    }
+
+    /// Makes a list that revokes these certificates. It is of 2020, and says that the next list comes in `next_year`.
+    pub fn revoke(
+        &self,
+        serials: impl IntoIterator<Item = SerialNumber>,
+        next_year: i32,
+    ) -> io::Result<CertificateRevocationList> {
+        let revoked = serials.into_iter().map(|serial_number| RevokedCertParams {
+            serial_number,
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        });
+        let list = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(next_year, 1, 1),
+            crl_number: vec![1].into(),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer).map_err(io::Error::other)
+    }
+}
+
+/// A folder with the PEM files `NAME.crt` and `NAME.key` of each certificate. The name of the authority is `ca`.
+#[derive(Clone, Debug)]
+pub struct PemFolder(PathBuf);
+
+impl PemFolder {
+    pub fn create(folder: &Path) -> io::Result<Self> {
+        fs::create_dir_all(folder)?;
+        Ok(Self(folder.to_owned()))
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub fn crt(&self, name: &str) -> PathBuf {
+        self.0.join(format!("{name}.crt"))
+    }
+
+    pub fn key(&self, name: &str) -> PathBuf {
+        self.0.join(format!("{name}.key"))
+    }
+
+    /// Writes a certificate and its key, as [`Authority::sign`] returns them.
+    pub fn write(&self, name: &str, (certificate, key): (String, String)) -> io::Result<()> {
+        fs::write(self.crt(name), certificate)?;
+        fs::write(self.key(name), key)
+    }
+
+    /// Writes `revoked.crl`.
+    pub fn write_revoked(&self, list: &CertificateRevocationList) -> io::Result<()> {
+        fs::write(self.0.join("revoked.crl"), list.der())
+    }
+
+    /// The flags of a server that presents `server.crt` and trusts `ca.crt`. `prefix` is `peer-` for the port of members.
+    pub fn open_flags(&self, prefix: &str) -> Vec<String> {
+        let flag = |name: &str, file: PathBuf| format!("--{prefix}{name}={}", file.display());
+        vec![
+            flag("cert-file", self.crt("server")),
+            flag("key-file", self.key("server")),
+            flag("trusted-ca-file", self.crt("ca")),
+        ]
+    }
+
+    /// Like [`PemFolder::open_flags`], for a server that requires a certificate from each client.
+    pub fn flags(&self, prefix: &str) -> Vec<String> {
+        [self.open_flags(prefix), vec![format!("--{prefix}client-cert-auth")]].concat()
     }
 }
 

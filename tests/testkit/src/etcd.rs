@@ -7,11 +7,12 @@ mod process;
 mod secure;
 
 pub use calls::Serves;
-pub use client::{Client, Failure, Stream, revision};
+pub use client::{Client, Stream, revision};
 pub use process::{Launch, Outcome, Server, THREADS_VARIABLE, refused};
 pub use secure::{Authority, TlsClient, with};
 
 use crate::Place;
+pub use crate::grpc::Failure;
 
 /// A cluster of processes. Its settings are flags.
 pub type Cluster = crate::Cluster<Server>;

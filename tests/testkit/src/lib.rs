@@ -3,6 +3,10 @@
 //! A [`Cluster`] gives its members addresses and directories, and starts and stops them. The type of its [`Member`] says
 //! how they run: the module `etcd` has one for processes and one for embedded members. Tests without a cluster take a
 //! [`Host`] or a [`Port`] that no other test can get, and a [`Scratch`] directory. [`eventually`] waits for a condition.
+//!
+//! The module [`process`], [`Wait`], and the modules `authority` and `grpc` lie below both this cluster and that of
+//! `harness`. They return errors, because the programs that use `harness` report a failed case and go on. A test turns such an
+//! error into its failure with [`must`].
 
 mod address;
 mod allocator;
@@ -13,7 +17,9 @@ mod cluster;
 pub mod etcd;
 mod files;
 pub mod fuzz;
-mod process;
+#[cfg(feature = "grpc")]
+pub mod grpc;
+pub mod process;
 mod request;
 pub mod script;
 mod skip;
@@ -27,4 +33,13 @@ pub use files::{Scratch, copy_dir, program};
 pub use process::{End, KillOnDrop, Process};
 pub use request::{http, http_with};
 pub use skip::skip;
-pub use wait::{PATIENCE, eventually, eventually_within, wait_for};
+pub use wait::{Attempt, PATIENCE, Wait, eventually, eventually_within, wait_for};
+
+/// Fails the test with the text of an error. Unlike `expect`, this keeps the lines of a log in the error apart.
+#[track_caller]
+pub fn must<T>(result: Result<T, String>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(why) => panic!("{why}"),
+    }
+}

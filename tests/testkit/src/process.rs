@@ -1,19 +1,69 @@
-//! Child processes that end with the test, and their logs.
+//! Starts child processes, sends them signals, and waits for them.
+//!
+//! [`run()`] and its relatives run a command to its end. A [`KillOnDrop`] runs beside the test, and so does a [`Process`],
+//! whose log the test reads.
 
-use std::io::{BufRead, BufReader, Read};
+mod run;
+
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal};
+use rustix::io::Errno;
+pub use rustix::process::Signal;
+use rustix::process::{Pid, kill_process};
 
-use crate::PATIENCE;
+pub use self::run::{
+    Output, finish, last_lines, run, run_closed, run_interrupted, run_lines, succeed,
+};
+use crate::{PATIENCE, wait_for};
+
+fn spawn(command: &mut Command) -> Result<Child, String> {
+    let child = command.spawn();
+    child.map_err(|e| format!("cannot run {}: {e}", command.get_program().display()))
+}
+
+/// Sends a signal to a child. It is no error if the child has already ended.
+pub fn signal(child: &Child, signal: Signal) -> Result<(), String> {
+    match kill_process(Pid::from_child(child), signal) {
+        Ok(()) | Err(Errno::SRCH) => Ok(()),
+        Err(error) => Err(format!("cannot send {signal:?} to process {}: {error}", child.id())),
+    }
+}
+
+/// Sends a signal to the process with this id, which must exist.
+pub fn signal_id(id: u32, signal: Signal) -> io::Result<()> {
+    let pid = i32::try_from(id).ok().and_then(Pid::from_raw);
+    Ok(kill_process(pid.ok_or(io::ErrorKind::InvalidInput)?, signal)?)
+}
+
+/// Waits until a child has ended, and returns its exit code as a shell shows it. After `limit` the result is `None`.
+pub fn wait_within(
+    child: &mut Child,
+    limit: Duration,
+    pause: Duration,
+) -> Result<Option<i32>, String> {
+    let ended = wait_for(limit, pause, || child.try_wait().transpose());
+    Ok(ended.transpose().map_err(|e| e.to_string())?.map(exit_code))
+}
+
+fn exit_code(status: ExitStatus) -> i32 {
+    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
+}
 
 /// A helper process that ends with the test.
 #[derive(Debug)]
 pub struct KillOnDrop(pub Child);
+
+impl KillOnDrop {
+    /// Starts a command. The error names its program.
+    pub fn spawn(command: &mut Command) -> Result<Self, String> {
+        spawn(command).map(Self)
+    }
+}
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
@@ -32,11 +82,11 @@ pub struct Process {
 }
 
 impl Process {
-    pub fn spawn(command: &mut Command) -> Self {
+    pub fn spawn(command: &mut Command) -> Result<Self, String> {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("the program starts");
-        let stderr = BufReader::new(child.stderr.take().expect("piped"));
-        let mut stdout = child.stdout.take().expect("piped");
+        let mut child = KillOnDrop::spawn(command)?;
+        let stderr = BufReader::new(child.0.stderr.take().ok_or("no stderr")?);
+        let mut stdout = child.0.stdout.take().ok_or("no stdout")?;
         let (sender, unread) = mpsc::channel();
         thread::spawn(move || {
             stderr.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
@@ -46,15 +96,19 @@ impl Process {
             let _ = stdout.read_to_string(&mut text);
             text
         });
-        Self { child: KillOnDrop(child), unread, read: Vec::new(), stdout: Some(stdout) }
+        Ok(Self { child, unread, read: Vec::new(), stdout: Some(stdout) })
     }
 
     pub fn pid(&self) -> u32 {
         self.child.0.id()
     }
 
-    /// Reads the log up to the next line that is wanted; `None` if the log ends before.
-    pub fn wait_for_line(&mut self, is_wanted: impl Fn(&str) -> bool) -> Option<&str> {
+    /// Reads the log up to the next line that is wanted; `None` if the log ends before. If neither happens within
+    /// [`PATIENCE`], the error contains the log.
+    pub fn wait_for_line(
+        &mut self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Option<&str>, String> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             match self.unread.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
@@ -62,11 +116,11 @@ impl Process {
                     let is_found = is_wanted(&line);
                     self.read.push(line);
                     if is_found {
-                        return self.read.last().map(String::as_str);
+                        return Ok(self.read.last().map(String::as_str));
                     }
                 }
-                Err(RecvTimeoutError::Disconnected) => return None,
-                Err(RecvTimeoutError::Timeout) => panic!("hangs:\n{}", self.log()),
+                Err(RecvTimeoutError::Disconnected) => return Ok(None),
+                Err(RecvTimeoutError::Timeout) => return Err(format!("hangs:\n{}", self.log())),
             }
         }
     }
@@ -77,17 +131,17 @@ impl Process {
         self.read.join("\n")
     }
 
-    pub fn signal(&self, signal: Signal) {
-        let pid = Pid::from_child(&self.child.0);
-        rustix::process::kill_process(pid, signal).expect("the process exists");
+    pub fn signal(&self, which: Signal) -> Result<(), String> {
+        signal(&self.child.0, which)
     }
 
     /// Waits until the process has ended.
-    pub fn finish(&mut self) -> End {
-        self.wait_for_line(|_| false);
-        let status = self.child.0.wait().expect("the end of the process");
-        let stdout = self.stdout.take().map(|reader| reader.join().expect("stdout"));
-        End { status, lines: std::mem::take(&mut self.read), stdout: stdout.unwrap_or_default() }
+    pub fn finish(&mut self) -> Result<End, String> {
+        self.wait_for_line(|_| false)?;
+        let status = self.child.0.wait().map_err(|e| e.to_string())?;
+        let stdout = self.stdout.take().map(JoinHandle::join).transpose();
+        let stdout = stdout.map_err(|_| "reader panicked")?.unwrap_or_default();
+        Ok(End { status, lines: std::mem::take(&mut self.read), stdout })
     }
 }
 

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
-use rustix::process::{Pid, Signal, kill_process};
 use testkit::Scratch;
 use testkit::etcd::{Client, Launch, Server};
+use testkit::process::{Signal, signal_id};
 
 use crate::frames::{
     ACK, Attacker, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, Heard,
@@ -618,8 +618,8 @@ fn a_small_answer_does_not_wait_for_a_large_one() {
 fn frames_that_arrive_with_the_end_of_the_input_are_answered() {
     let scratch = Scratch::new("half-closed");
     let server = Launch::new(&scratch.data()).start();
-    let pid = Pid::from_raw(server.pid() as i32).expect("a process");
-    kill_process(pid, Signal::STOP).expect("the server lives");
+    let pid = server.pid();
+    signal_id(pid, Signal::STOP).expect("the server lives");
     let frames =
         [window_update(0, 0x7fff_ffff), frame(HEADERS, END_HEADERS, 1, &[]), whole_call(1)];
     let clients = frames.map(|frames| {
@@ -628,7 +628,7 @@ fn frames_that_arrive_with_the_end_of_the_input_are_answered() {
         client.end_input();
         client
     });
-    kill_process(pid, Signal::CONT).expect("the server lives");
+    signal_id(pid, Signal::CONT).expect("the server lives");
     let [connection_error, stream_error, read] = clients.map(Attacker::leave);
     assert_eq!(connection_error.go_away.map(|(code, _)| code), Some(FLOW_CONTROL_ERROR));
     assert_eq!(stream_error.resets, [PROTOCOL_ERROR]);
@@ -646,14 +646,14 @@ fn a_twentieth_of_a_processor_is_enough() {
     let server = Launch::new(&scratch.data()).flags(&times).start();
     let calls_done = AtomicUsize::new(0);
     let is_over = AtomicBool::new(false);
-    let pid = Pid::from_raw(server.pid() as i32).expect("a process");
+    let pid = server.pid();
     let address = &*server.address;
     thread::scope(|scope| {
         let honest = scope.spawn(|| be_honest(address, &calls_done, &is_over));
         while !honest.is_finished() {
-            kill_process(pid, Signal::STOP).expect("the server lives");
+            signal_id(pid, Signal::STOP).expect("the server lives");
             thread::sleep(Duration::from_millis(190));
-            kill_process(pid, Signal::CONT).expect("the server lives");
+            signal_id(pid, Signal::CONT).expect("the server lives");
             thread::sleep(Duration::from_millis(10));
             is_over.store(calls_done.load(Ordering::Relaxed) >= HONEST_CALLS, Ordering::Relaxed);
         }

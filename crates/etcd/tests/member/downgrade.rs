@@ -12,7 +12,7 @@ fn downgrade(server: &Server, action: impl Into<i32>, version: &str) -> String {
     match server.client().call::<pb::DowngradeResponse>("Maintenance/Downgrade", &request) {
         Ok(response) => response.version,
         Err(Failure::Status(code, text)) => format!("{code} {text}"),
-        Err(Failure::Broken) => panic!("the connection broke"),
+        Err(failure) => panic!("the connection broke: {failure}"),
     }
 }
 

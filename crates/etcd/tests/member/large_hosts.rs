@@ -79,7 +79,7 @@ fn under_a_memory_limit_a_burst_is_refused_in_part() {
     let client = server.client();
     let failures = client.put_at_once(20, 1_000_000);
     assert!(failures.contains(&Failure::Status(8, "too many incomplete requests".to_owned())));
-    assert!(!failures.contains(&Failure::Broken));
+    assert!(!failures.iter().any(|failure| matches!(failure, Failure::Broken(_))));
     client.put(b"key", &vec![0; 1_500_000]).expect("the largest request still fits");
 }
 

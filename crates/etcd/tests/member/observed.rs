@@ -4,9 +4,9 @@ use std::thread;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use testkit::etcd::{Cluster, Launch, Server};
+use testkit::process::{Signal, signal_id};
 use testkit::{End, Scratch, eventually};
 
 use crate::ONE_LEADER;
@@ -107,11 +107,11 @@ fn heartbeats_that_leave_late_are_counted_and_told() {
     let leader = eventually("a late heartbeat", || {
         let leader = cluster.leader();
         let server = cluster.server(leader);
-        let pid = Pid::from_raw(server.pid().cast_signed()).expect("a process");
+        let pid = server.pid();
         // This is longer than two heartbeats, and shorter than an election timeout.
-        kill_process(pid, Signal::STOP).expect("stop");
+        signal_id(pid, Signal::STOP).expect("stop");
         thread::sleep(Duration::from_millis(500));
-        kill_process(pid, Signal::CONT).expect("go on");
+        signal_id(pid, Signal::CONT).expect("go on");
         eventually("a leader", || (value(server, "etcd_server_has_leader") > 0.0).then_some(()));
         (value(server, "etcd_server_heartbeat_send_failures_total") > 0.0).then_some(leader)
     });

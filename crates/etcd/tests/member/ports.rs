@@ -45,7 +45,7 @@ fn status(address: &str, request: &str) -> String {
 fn has_grpc(address: &str) -> bool {
     match Client::connect(address).put(b"key", b"value") {
         Ok(_) => true,
-        Err(Failure::Broken) => false,
+        Err(Failure::Broken(_)) => false,
         Err(failure) => panic!("{failure:?}"),
     }
 }

@@ -1,15 +1,14 @@
-//! A gRPC client on `h2`, which uses none of the server's code.
+//! The gRPC client of `testkit`, for tests in which only a status may end a call. Anything else fails the test.
 
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::SocketAddr;
 
 use api::etcdserverpb::RangeRequest;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use h2::client::{ResponseFuture, SendRequest};
-use h2::{RecvStream, SendStream};
-use http::{HeaderMap, Request};
+use bytes::Bytes;
 use prost::Message;
+pub(crate) use testkit::grpc::frame;
+use testkit::grpc::{Connection, Encoded, Failure, Windows};
 use tokio::net::TcpStream;
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
@@ -25,7 +24,7 @@ pub(crate) fn get() -> RangeRequest {
 /// A client with one connection.
 #[derive(Clone)]
 pub(crate) struct Client {
-    send: SendRequest<Bytes>,
+    connection: Connection,
 }
 
 /// The outcome of a unary call.
@@ -55,42 +54,19 @@ impl Answer {
     }
 }
 
-/// A message as a gRPC frame.
-pub(crate) fn frame(message: &impl Message) -> Bytes {
-    let mut frame = BytesMut::new();
-    frame.put_u8(0);
-    frame.put_u32(u32::try_from(message.encoded_len()).expect("small"));
-    message.encode(&mut frame).expect("room");
-    frame.freeze()
-}
-
 impl Client {
     pub(crate) async fn connect(address: SocketAddr) -> Self {
         // With a smaller window, `h2` takes many small unread messages for a flood.
-        let mut builder = h2::client::Builder::new();
-        builder.initial_connection_window_size(16 << 20);
+        let windows = Windows { stream: None, connection: 16 << 20 };
         let socket = TcpStream::connect(address).await.expect("the member listens");
         socket.set_nodelay(true).expect("TCP");
-        let (send, connection) = builder.handshake::<_, Bytes>(socket).await.expect("HTTP/2");
-        tokio::spawn(connection);
-        Self { send }
+        let (connection, _) = Connection::over(socket, windows).await.expect("HTTP/2");
+        Self { connection }
     }
 
     /// Opens a call without sending anything.
     pub(crate) async fn open(&self, path: &str, headers: &[(&str, &str)]) -> Call {
-        let uri = format!("http://etcd{path}");
-        let mut request = Request::post(uri);
-        if !headers.iter().any(|(name, _)| *name == "content-type") {
-            request = request.header("content-type", "application/grpc").header("te", "trailers");
-        }
-        for (name, value) in headers {
-            request = request
-                .header(*name, http::HeaderValue::from_bytes(value.as_bytes()).expect("value"));
-        }
-        let request = request.body(()).expect("a request");
-        let mut send = self.send.clone().ready().await.expect("the connection is open");
-        let (response, body) = send.send_request(request, false).expect("a stream");
-        Call { body: Some(body), response: Some(response), received: None, buffer: BytesMut::new() }
+        Call(self.connection.open(path, headers).await.expect("the connection is open"))
     }
 
     pub(crate) async fn call(&self, path: &str, message: &impl Message) -> Answer {
@@ -138,12 +114,7 @@ pub(crate) fn raw_call(stream: u32, path: &str, message: &impl Message) -> Vec<u
 }
 
 /// A call that is open.
-pub(crate) struct Call {
-    body: Option<SendStream<Bytes>>,
-    response: Option<ResponseFuture>,
-    received: Option<RecvStream>,
-    buffer: BytesMut,
-}
+pub(crate) struct Call(testkit::grpc::Call);
 
 /// How a call ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -158,30 +129,26 @@ impl Call {
     }
 
     pub(crate) fn send_bytes(&mut self, bytes: Bytes, end: bool) {
-        let body = self.body.as_mut().expect("the request is open");
         // An error means that the server has already answered and reset the stream, which the answer shows.
-        let _ = body.send_data(bytes, end);
+        let _ = self.0.send_bytes(bytes, end);
     }
 
     pub(crate) fn half_close(&mut self) {
         self.send_bytes(Bytes::new(), true);
     }
 
-    pub(crate) fn reset(mut self) {
-        self.body.take().expect("the request is open").send_reset(h2::Reason::CANCEL);
+    pub(crate) fn reset(self) {
+        self.0.reset();
     }
 
     /// The code of the reset that ended the call; `None` if there was an answer.
     pub(crate) async fn ended(mut self) -> Option<h2::Reason> {
-        let response = self.response.take().expect("not yet answered");
-        response.await.err().and_then(|err| err.reason())
+        self.0.response().await.err().and_then(|err| err.reason())
     }
 
     /// Waits for the head of a response that has messages.
     pub(crate) async fn head(&mut self) {
-        let response = self.response.take().expect("not yet answered").await.expect("an answer");
-        assert!(!response.headers().contains_key("grpc-status"), "{:?}", response.headers());
-        self.received = Some(response.into_body());
+        self.0.accepted().await.expect("an answer with messages");
     }
 
     /// The next message, or the end of the call.
@@ -190,90 +157,41 @@ impl Call {
     }
 
     pub(crate) async fn next_bytes(&mut self) -> Result<Bytes, End> {
-        if let Some(response) = self.response.take() {
-            let response = response.await.expect("an answer");
-            let (head, body) = response.into_parts();
-            if head.headers.contains_key("grpc-status") {
-                return Err(end(&head.headers));
+        match self.0.next_encoded().await {
+            Ok(Encoded { is_compressed: false, bytes }) => Ok(bytes),
+            Ok(Encoded { is_compressed: true, bytes }) => {
+                let mut plain = Vec::new();
+                flate2::read::GzDecoder::new(&*bytes).read_to_end(&mut plain).expect("gzip");
+                Ok(plain.into())
             }
-            self.received = Some(body);
-        }
-        let body = self.received.as_mut().expect("answered");
-        loop {
-            if let Some(message) = take_message(&mut self.buffer) {
-                return Ok(message);
+            Err(Failure::Status(code, message)) => {
+                assert!(!self.0.has_unread_bytes(), "half a message");
+                Err(End { code, message: percent_decode(&message) })
             }
-            match body.data().await {
-                Some(data) => {
-                    let data = data.expect("data");
-                    let _ = body.flow_control().release_capacity(data.len());
-                    self.buffer.extend_from_slice(&data);
-                }
-                None => {
-                    assert!(self.buffer.is_empty(), "half a message");
-                    let trailers = body.trailers().await.expect("trailers").expect("trailers");
-                    return Err(end(&trailers));
-                }
-            }
+            Err(failure) => panic!("no status: {failure}"),
         }
     }
 
     /// Reads all messages and the end of the call.
     pub(crate) async fn answer(mut self) -> Answer {
-        let response = self.response.take().expect("not yet answered");
-        let (head, mut body) = response.await.expect("an answer").into_parts();
-        let field = |name: &str| head.headers.get(name).map_or("", |v| v.to_str().unwrap_or(""));
-        let mut answer = Answer {
-            http_status: head.status.as_u16(),
-            content_type: field("content-type").to_owned(),
-            encoding: field("grpc-encoding").to_owned(),
-            words: String::new(),
-            messages: Vec::new(),
-            code: -1,
-            message: String::new(),
-        };
-        let ended = if head.headers.contains_key("grpc-status") {
-            while let Some(data) = body.data().await {
-                answer.words += std::str::from_utf8(&data.expect("data")).expect("UTF-8");
-            }
-            end(&head.headers)
-        } else {
-            self.received = Some(body);
-            loop {
-                match self.next_bytes().await {
-                    Ok(message) => answer.messages.push(message),
-                    Err(end) => break end,
-                }
+        let head = self.0.response().await.expect("an answer");
+        let http_status = head.status().as_u16();
+        let has_ended = head.headers().contains_key("grpc-status");
+        let [content_type, encoding] = ["content-type", "grpc-encoding"].map(|name| {
+            head.headers().get(name).map_or("", |v| v.to_str().unwrap_or("")).to_owned()
+        });
+        let mut words = String::new();
+        if has_ended {
+            words += std::str::from_utf8(&self.0.body().await.expect("data")).expect("UTF-8");
+        }
+        let mut messages = Vec::new();
+        let End { code, message } = loop {
+            match self.next_bytes().await {
+                Ok(message) => messages.push(message),
+                Err(end) => break end,
             }
         };
-        answer.code = ended.code;
-        answer.message = ended.message;
-        answer
-    }
-}
-
-fn take_message(buffer: &mut BytesMut) -> Option<Bytes> {
-    let (prefix, _) = buffer.split_first_chunk::<5>()?;
-    let [format, len @ ..] = *prefix;
-    let len = u32::from_be_bytes(len) as usize;
-    if buffer.len() < 5 + len {
-        return None;
-    }
-    buffer.advance(5);
-    let message = buffer.split_to(len).freeze();
-    if format == 0 {
-        return Some(message);
-    }
-    let mut plain = Vec::new();
-    flate2::read::GzDecoder::new(&*message).read_to_end(&mut plain).expect("gzip");
-    Some(plain.into())
-}
-
-fn end(fields: &HeaderMap) -> End {
-    let text = |name: &str| fields.get(name).map_or("", |v| v.to_str().expect("ASCII")).to_owned();
-    End {
-        code: text("grpc-status").parse().expect("a number"),
-        message: percent_decode(&text("grpc-message")),
+        Answer { http_status, content_type, encoding, words, messages, code, message }
     }
 }
 

@@ -165,22 +165,8 @@ fn certificates_are_revoked_while_the_server_runs() {
     let one = side(&folder, "one", &one, &authority, &authority);
     let two = side(&folder, "two", &params("two", &[]), &authority, &authority);
     let list = |serials: &[&[u8]]| {
-        let revoked = serials.iter().map(|serial| rcgen::RevokedCertParams {
-            serial_number: serial.to_vec().into(),
-            revocation_time: rcgen::date_time_ymd(2020, 1, 1),
-            reason_code: None,
-            invalidity_date: None,
-        });
-        rcgen::CertificateRevocationListParams {
-            this_update: rcgen::date_time_ymd(2020, 1, 1),
-            next_update: rcgen::date_time_ymd(2021, 1, 1),
-            crl_number: vec![1].into(),
-            issuing_distribution_point: None,
-            revoked_certs: revoked.collect(),
-            key_identifier_method: rcgen::KeyIdMethod::Sha256,
-        }
-        .signed_by(&authority.issuer)
-        .expect("a list")
+        let serials = serials.iter().map(|serial| rcgen::SerialNumber::from(serial.to_vec()));
+        authority.revoke(serials, 2021).expect("a list")
     };
     server.crl = Some(folder.write("crl", list(&[]).der().as_ref()));
     let acceptor = Acceptor::new(&server, &["h2"]).expect("a server");

@@ -95,7 +95,7 @@ impl Trial<'_> {
         follow
             .args(["--endpoints", &member.endpoint()])
             .stderr(File::create(self.dir.join("follower.log"))?);
-        let follower = KillOnDrop(follow.spawn()?);
+        let follower = KillOnDrop::spawn(&mut follow)?;
         self.wait_for(0, 1)?;
         for revision in 2..=8 {
             self.etcdctl(member, &format!("put key-{} value-{revision}", revision % 5))?;

@@ -122,7 +122,7 @@ impl<'a> Case<'a> {
         let mut shell = Command::new("sh");
         shell.current_dir(self.folder).stdout(Stdio::null()).stderr(Stdio::null());
         shell.args(["-c", r#"set -a; [ -e env ] && . ./env; exec "$0" "$@""#]).arg(server);
-        let mut child = KillOnDrop(shell.args(&self.flags).spawn().map_err(|e| e.to_string())?);
+        let mut child = KillOnDrop::spawn(shell.args(&self.flags))?;
         WAIT.until("the start", || {
             if child.0.try_wait().map_err(|e| e.to_string())?.is_some() {
                 return Ok(false);

@@ -73,7 +73,7 @@ pub(super) fn host(lab: &mut Lab) -> Result {
     let mut strace = Command::new("strace");
     strace.args(["-f", "-p", &pid, "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
     strace.args(["-e", "inject=fsync,fdatasync:delay_enter=200000"]).stderr(Stdio::null());
-    let strace = KillOnDrop(strace.spawn().map_err(|e| format!("cannot run strace: {e}"))?);
+    let strace = KillOnDrop::spawn(&mut strace)?;
     while_writing(&lab.cluster.member(0).client_url(), 1, || {
         lab.finds("disk", "warning", "the disk of a is slow")
     })?;

@@ -4,10 +4,11 @@ use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use harness::authority;
 use harness::server::Member;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
 
 use super::Result;
 use super::lab::{Lab, Report};
@@ -15,7 +16,7 @@ use super::lab::{Lab, Report};
 /// Makes certificates whose end depends on today's date.
 struct Authority {
     folder: PathBuf,
-    issuer: Issuer<'static, KeyPair>,
+    ca: authority::Authority,
     /// All certificates have this key, so that replacing one is a single step.
     key: KeyPair,
 }
@@ -33,13 +34,13 @@ fn params(name: &str, days_left: i64) -> std::result::Result<CertificateParams, 
 impl Authority {
     fn new(folder: &Path) -> std::result::Result<Self, Box<dyn Error>> {
         fs::create_dir_all(folder)?;
-        let own_key = KeyPair::generate()?;
         let mut params = params("authority", 1000)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        fs::write(folder.join("ca"), params.self_signed(&own_key)?.pem())?;
+        let ca = authority::Authority::with("authority", |own| *own = params);
+        fs::write(folder.join("ca"), &ca.pem)?;
         let key = KeyPair::generate()?;
         fs::write(folder.join("key"), key.serialize_pem())?;
-        Ok(Self { folder: folder.to_owned(), issuer: Issuer::new(params, own_key), key })
+        Ok(Self { folder: folder.to_owned(), ca, key })
     }
 
     fn path(&self, name: &str) -> String {
@@ -49,7 +50,7 @@ impl Authority {
     /// Writes or replaces a certificate, and returns its path.
     fn issue(&self, name: &str, days_left: i64) -> Result<String> {
         let write = || -> std::result::Result<(), Box<dyn Error>> {
-            let certificate = params(name, days_left)?.signed_by(&self.key, &self.issuer)?;
+            let certificate = params(name, days_left)?.signed_by(&self.key, &self.ca.issuer)?;
             fs::write(self.path("new"), certificate.pem())?;
             Ok(fs::rename(self.path("new"), self.path(name))?)
         };

@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use harness::grpc::{Channel, Failure, Stream};
+use harness::process::Signal;
 use harness::server::{Member, Server, http, http_get};
 use harness::{Cluster, Wait};
 use pb::request_op::Request;
@@ -112,8 +113,8 @@ impl Story {
         self.cluster.take(number)
     }
 
-    fn signal(&self, number: usize, name: &str) -> Result<(), String> {
-        self.cluster.server(number)?.signal(name)
+    fn signal(&self, number: usize, signal: Signal) -> Result<(), String> {
+        self.cluster.server(number)?.signal(signal)
     }
 
     async fn channel(&self, number: usize) -> Result<Channel, String> {
@@ -413,14 +414,14 @@ impl Story {
         let attempt = async || {
             let leader = self.leader().await.ok()?;
             let reader = (leader + 1) % 3;
-            self.signal(leader, "-STOP").ok()?;
+            self.signal(leader, Signal::STOP).ok()?;
             // At the change of leader etcd refuses the read, while ours asks the new leader.
             drop(self.call::<pb::RangeResponse>(reader, "KV/Range", &range("a")).await);
             self.watch.refresh();
             if self.watch.has(self.port(reader), failed) {
                 return Some(leader);
             }
-            self.signal(leader, "-CONT").ok()?;
+            self.signal(leader, Signal::CONT).ok()?;
             None
         };
         let leader = WAIT.until_async("read during a change of leader", attempt).await?;
@@ -436,9 +437,9 @@ impl Story {
         let late = "etcd_server_heartbeat_send_failures_total";
         WAIT.until_async("late heartbeat", async || {
             let leader = self.leader().await.ok()?;
-            self.signal(leader, "-STOP").ok()?;
+            self.signal(leader, Signal::STOP).ok()?;
             tokio::time::sleep(Duration::from_millis(600)).await;
-            self.signal(leader, "-CONT").ok()?;
+            self.signal(leader, Signal::CONT).ok()?;
             tokio::time::sleep(Duration::from_millis(300)).await;
             self.watch.value(self.port(leader), late).filter(|count| *count > 0.0)
         })

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use harness::process;
+use harness::process::{self, Signal};
 use harness::server::free_port;
 
 use super::trial::{ALLOW, PATIENCE, SHORT, Trial, WAIT, expect};
@@ -86,7 +86,7 @@ fn two_shadows(trial: &mut Trial<'_>, members: &str) -> Result<(), String> {
         .wait_for_comparisons(2)
         .and(ensure(trial.members()? == with_shadow, || "the members have changed".to_owned()));
     trial.case("the first shadow goes on, also after a compaction", result);
-    let result = expect(&first.signal("-INT")?, 0, &["Removed the learner", "Equal in"]);
+    let result = expect(&first.signal(Signal::INT)?, 0, &["Removed the learner", "Equal in"]);
     trial.case("Ctrl-C removes it", result.and(trial.is_as_before(members)));
     Ok(())
 }
@@ -98,7 +98,7 @@ fn killed_shadows(trial: &mut Trial<'_>, members: &str) -> Result<(), String> {
         let server = shadow.server_id()?;
         let is_running = || platform::process_state(server).is_some_and(|(runs, _)| runs);
         WAIT.until("server", || ensure(is_running(), String::new))?;
-        shadow.signal("-KILL")?;
+        shadow.signal(Signal::KILL)?;
         WAIT.until("end of the server", || ensure(!is_running(), || format!("process {server}")))?;
         let (name, output) = match is_clean_up {
             true => ("--clean-up", trial.run(&CLEAN_UP)?),
@@ -109,8 +109,7 @@ fn killed_shadows(trial: &mut Trial<'_>, members: &str) -> Result<(), String> {
     }
 
     let shadow = trial.start_shadow()?;
-    let mut kill = std::process::Command::new("kill");
-    process::succeed(kill.args(["-KILL", &shadow.server_id()?.to_string()]), PATIENCE)?;
+    process::signal_id(shadow.server_id()?, Signal::KILL).map_err(|e| e.to_string())?;
     let result = expect(&shadow.wait()?, 1, &["server has ended"]);
     trial.case("the server is killed", result.and(trial.is_as_before(members)));
     Ok(())

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use harness::certificates::Certificates;
+use harness::process::Signal;
 
 use super::trial::{SHORT, Trial, WAIT, expect};
 use crate::database;
@@ -150,7 +151,7 @@ pub(super) fn promotion(trial: &mut Trial<'_>) -> Result<(), String> {
     WAIT.until("promotion", || learners(trial))?;
     // These take longer than the leader needs to choose its next learner.
     shadow.wait_for_comparisons(8)?;
-    let result = learners(trial).and(expect(&shadow.signal("-TERM")?, 0, &["Equal in"]));
+    let result = learners(trial).and(expect(&shadow.signal(Signal::TERM)?, 0, &["Equal in"]));
     trial.case("the leader does not promote the shadow", result);
     Ok(())
 }

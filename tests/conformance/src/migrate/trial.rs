@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use harness::process::{self, KillOnDrop, Output};
+use harness::process::{self, KillOnDrop, Output, Signal};
 use harness::server::{Member, free_port, http_get};
 use harness::{Cluster, Wait};
 use serde_json::Value;
@@ -221,8 +221,8 @@ impl<'a> Trial<'a> {
         let mut command = self.shadow(&["--duration=0", "--interval=300ms"]);
         command.args(self.cluster.flags.iter().filter(|flag| flag.starts_with("--max-learners=")));
         command.stdin(Stdio::null()).stdout(file.try_clone().map_err(|e| e.to_string())?);
-        let child = command.stderr(file).spawn().map_err(|e| e.to_string())?;
-        let shadow = Shadow { child: KillOnDrop(child), path };
+        let child = KillOnDrop::spawn(command.stderr(file))?;
+        let shadow = Shadow { child, path };
         shadow.wait_for_comparisons(1)?;
         Ok(shadow)
     }
@@ -253,8 +253,8 @@ impl Shadow {
         id.and_then(|id| id.parse().ok()).ok_or(text)
     }
 
-    pub(super) fn signal(self, name: &str) -> Result<Output, String> {
-        process::signal(&self.child.0, name)?;
+    pub(super) fn signal(self, signal: Signal) -> Result<Output, String> {
+        process::signal(&self.child.0, signal)?;
         self.wait()
     }
 

@@ -150,7 +150,7 @@ fn follow(tool: &Path, endpoint: &str, store: &Path) -> Result {
     let log = std::fs::File::create(store.with_extension("log"))?;
     let mut follow = Command::new(tool);
     follow.args(["backup", "follow", "--flush-interval=100ms", "--endpoints", endpoint]).arg(store);
-    let _follower = KillOnDrop(follow.stderr(log).spawn()?);
+    let _follower = KillOnDrop::spawn(follow.stderr(log))?;
     backup::wait_for_backup(tool, store)
 }
 

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use harness::certificates::Certificates;
-use harness::process;
+use harness::process::{self, Signal};
 use harness::server::{free_port, http_get, http_post};
 
 use super::{PATRONI, SCOPE, WAIT, quick};
@@ -240,7 +240,7 @@ postgresql:
     /// Stops Patroni, which stops PostgreSQL first. No process may be left.
     pub(super) fn stop(&mut self) -> Result<(), String> {
         let Some(mut child) = self.patroni.take() else { return Ok(()) };
-        process::signal(&child, "-TERM")?;
+        process::signal(&child, Signal::TERM)?;
         let ended = WAIT.until(&format!("{}: the end", self.name), || {
             child.try_wait().is_ok_and(|status| status.is_some())
         });

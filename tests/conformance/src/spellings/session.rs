@@ -68,8 +68,8 @@ impl Session {
         let call = self.channel.unary(rpc.method().path, request);
         match tokio::time::timeout(CALL_LIMIT, call).await {
             Ok(Ok(())) => Ok(None),
-            Ok(Err(Failure::Status(text))) => Ok(Some(text)),
-            Ok(Err(Failure::Broken(why))) => Err(why),
+            Ok(Err(status @ Failure::Status(..))) => Ok(Some(status.to_string())),
+            Ok(Err(failure)) => Err(failure.to_string()),
             Err(_) => Err(format!("no answer in {CALL_LIMIT:?}")),
         }
     }

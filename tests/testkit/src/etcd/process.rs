@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{Client, Serves, initial_cluster};
 use crate::files::scratch_root;
-use crate::{End, Member, Place, Process, http, program};
+use crate::process::Signal;
+use crate::{End, Member, Place, Process, http, must, program};
 
 /// The only `ETCD_` variable that servers inherit, so that all tests can run with any number of front-door threads.
 pub const THREADS_VARIABLE: &str = "ETCD_FRONT_DOOR_THREADS";
@@ -86,7 +86,7 @@ impl Launch {
             command.env_remove(key);
         }
         command.envs(self.environment.iter().map(|(key, value)| (key, value)));
-        Process::spawn(&mut command)
+        must(Process::spawn(&mut command))
     }
 
     /// Runs the server until it serves or has ended.
@@ -94,10 +94,10 @@ impl Launch {
         let mut process = self.spawn();
         let is_ready = |line: &Value| line["msg"] == "ready to serve client requests";
         if wait_for_entry(&mut process, is_ready).is_none() {
-            return Outcome::Ended(process.finish());
+            return Outcome::Ended(must(process.finish()));
         }
         match wait_for_entry(&mut process, |line| !line["traffic"].is_null()) {
-            None => Outcome::Ended(process.finish()),
+            None => Outcome::Ended(must(process.finish())),
             Some(line) => {
                 let address = line["address"].as_str().expect("an address").to_owned();
                 Outcome::Serving(Server { process, address })
@@ -121,9 +121,9 @@ impl Launch {
     /// Runs the server, and sends it a signal as soon as it has logged its first line.
     pub fn start_and_signal(&self, signal: Signal) -> End {
         let mut process = self.spawn();
-        process.wait_for_line(|_| true).expect("a line");
-        process.signal(signal);
-        process.finish()
+        must(process.wait_for_line(|_| true)).expect("a line");
+        must(process.signal(signal));
+        must(process.finish())
     }
 
     /// Runs the server until it ends by itself.
@@ -171,17 +171,17 @@ impl Server {
 
     /// Sends a signal that does not end the server.
     pub fn send(&self, signal: Signal) {
-        self.process.signal(signal);
+        must(self.process.signal(signal));
     }
 
     pub fn signal(mut self, signal: Signal) -> End {
-        self.process.signal(signal);
-        self.process.finish()
+        must(self.process.signal(signal));
+        must(self.process.finish())
     }
 
     /// Waits until the server ends by itself.
     pub fn wait(mut self) -> End {
-        self.process.finish()
+        must(self.process.finish())
     }
 
     /// Waits for a message in the log.
@@ -253,7 +253,7 @@ impl Serves for Server {
 /// Waits for a line of the log, which `is_wanted` gets as JSON; `None` if the log ends before.
 fn wait_for_entry(process: &mut Process, is_wanted: impl Fn(&Value) -> bool) -> Option<Value> {
     let parse = |line: &str| -> Value { serde_json::from_str(line).unwrap_or_default() };
-    process.wait_for_line(|line| is_wanted(&parse(line))).map(parse)
+    must(process.wait_for_line(|line| is_wanted(&parse(line)))).map(parse)
 }
 
 impl End {

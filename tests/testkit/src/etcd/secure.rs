@@ -2,22 +2,20 @@
 
 use std::fs;
 use std::io;
-use std::path::PathBuf;
 
-use rcgen::{
-    CertificateRevocationListParams, KeyIdMethod, KeyUsagePurpose, RevokedCertParams, date_time_ymd,
-};
+use rcgen::{KeyUsagePurpose, SerialNumber, date_time_ymd};
 use tls::{Connector, Options};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::{Client, Launch};
-use crate::{Scratch, authority};
+use crate::Scratch;
+use crate::authority::{self, PemFolder};
 
 /// A certificate authority with its files: `ca.crt`, and the certificates and keys that it has made, by name.
 #[derive(Debug)]
 pub struct Authority {
-    folder: PathBuf,
+    folder: PemFolder,
     ca: authority::Authority,
 }
 
@@ -25,13 +23,13 @@ impl Authority {
     pub fn new(scratch: &Scratch) -> Self {
         let usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let ca = authority::Authority::with("CA", |params| params.key_usages = usages);
-        let folder = scratch.path().to_owned();
-        fs::write(folder.join("ca.crt"), &ca.pem).expect("a file");
+        let folder = PemFolder::create(scratch.path()).expect("a folder");
+        fs::write(folder.crt("ca"), &ca.pem).expect("a file");
         Self { folder, ca }
     }
 
     pub fn path(&self, name: &str) -> String {
-        self.folder.join(name).to_str().expect("UTF-8").to_owned()
+        self.folder.path().join(name).to_str().expect("UTF-8").to_owned()
     }
 
     /// Writes `name.crt` and `name.key` for this machine, with this common name and serial number.
@@ -54,50 +52,29 @@ impl Authority {
     }
 
     fn write(&self, name: &str, params: &rcgen::CertificateParams) {
-        let (certificate, key) = self.ca.sign(params);
-        fs::write(self.path(&format!("{name}.crt")), certificate).expect("a file");
-        fs::write(self.path(&format!("{name}.key")), key).expect("a file");
+        self.folder.write(name, self.ca.sign(params)).expect("two files");
     }
 
     /// Writes the revocation list `revoked.crl` with these serial numbers.
     pub fn revoke(&self, serials: &[u8]) {
-        let revoked = serials.iter().map(|serial| RevokedCertParams {
-            serial_number: vec![*serial].into(),
-            revocation_time: date_time_ymd(2020, 1, 1),
-            reason_code: None,
-            invalidity_date: None,
-        });
-        let list = CertificateRevocationListParams {
-            this_update: date_time_ymd(2020, 1, 1),
-            next_update: date_time_ymd(2021, 1, 1),
-            crl_number: vec![1].into(),
-            issuing_distribution_point: None,
-            revoked_certs: revoked.collect(),
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        let list = list.signed_by(&self.ca.issuer).expect("a list");
-        fs::write(self.path("revoked.crl"), list.der().as_ref()).expect("a file");
+        let serials = serials.iter().map(|serial| SerialNumber::from(vec![*serial]));
+        let list = self.ca.revoke(serials, 2021).expect("a list");
+        self.folder.write_revoked(&list).expect("a file");
     }
 
     /// The flags of a server that presents `server.crt` and trusts this authority. `prefix` is
     /// `peer-` for members.
     pub fn flags(&self, prefix: &str) -> Vec<String> {
-        let flag = |name: &str, file: &str| format!("--{prefix}{name}={}", self.path(file));
-        vec![
-            flag("cert-file", "server.crt"),
-            flag("key-file", "server.key"),
-            flag("trusted-ca-file", "ca.crt"),
-            format!("--{prefix}client-cert-auth"),
-        ]
+        self.folder.flags(prefix)
     }
 
     /// A client that presents the certificate `name`, and speaks `protocol`.
     pub fn client(&self, name: Option<&str>, protocol: &str) -> TlsClient {
         let mut options = Options::default();
-        options.trusted_ca = Some(self.path("ca.crt").into());
+        options.trusted_ca = Some(self.folder.crt("ca"));
         if let Some(name) = name {
-            options.cert = Some(self.path(&format!("{name}.crt")).into());
-            options.key = Some(self.path(&format!("{name}.key")).into());
+            options.cert = Some(self.folder.crt(name));
+            options.key = Some(self.folder.key(name));
         }
         TlsClient(Connector::new(&options, &[protocol]).expect("a client"))
     }

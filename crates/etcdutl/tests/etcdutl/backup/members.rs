@@ -10,7 +10,7 @@ use std::{fs, thread};
 use testkit::etcd::embedded::{self, Cluster};
 use testkit::{copy_dir, eventually};
 
-use crate::support::{Follower, Setup, wait_for};
+use super::support::{Follower, Setup, wait_for};
 
 /// Starts three members. The calls of the setup go to the last of them.
 fn start_cluster(setup: &mut Setup) -> Cluster {

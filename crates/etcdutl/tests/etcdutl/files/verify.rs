@@ -1,6 +1,6 @@
 //! Tests of `verify`, and of the other commands on a file with checksums.
 
-use crate::{COMMANDS, DB, Folder, PAGE_BYTES, position};
+use super::{COMMANDS, DB, Folder, PAGE_BYTES, position};
 
 pub(crate) fn sealed(name: &str) -> Folder {
     let folder = Folder::new(name);

@@ -10,8 +10,8 @@ use cluster::Version;
 use platform::OsDisk;
 use prost::Message as _;
 
-use crate::verify::sealed;
-use crate::{DB, Folder, PAGE_BYTES, position};
+use super::verify::sealed;
+use super::{DB, Folder, PAGE_BYTES, position};
 
 impl Folder {
     /// Types the commands that `verify` prints into a shell. Returns the text of `verify`, and that of the commands.

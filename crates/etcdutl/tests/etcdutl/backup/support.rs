@@ -3,31 +3,24 @@
 use std::fs::{self, File};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{Client, Config};
-use rustix::process::{Pid, Signal, kill_process};
 use server::{Member, Url};
-use testkit::{Host, Scratch, eventually};
+use testkit::process::{Signal, signal};
+use testkit::{Host, KillOnDrop, PATIENCE, Scratch, Wait, eventually, must};
 use tokio::runtime::{Builder, Runtime};
-
-/// A wait that takes longer than this hangs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Repeats a check until its output contains `expected`.
 #[track_caller]
 pub(crate) fn wait_for(expected: &str, mut output: impl FnMut() -> String) {
-    let begun = Instant::now();
-    loop {
+    let wait = Wait::new(PATIENCE).every(Duration::from_millis(20));
+    must(wait.until(&format!("{expected:?}"), || {
         let text = output();
-        if text.contains(expected) {
-            return;
-        }
-        assert!(begun.elapsed() < PATIENCE, "no {expected:?} in: {text}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        if text.contains(expected) { Ok(()) } else { Err(text) }
+    }));
 }
 
 fn next_number() -> usize {
@@ -145,7 +138,7 @@ impl Setup {
         let mut command =
             self.command(&format!("follow --flush-interval 30ms --probe-interval 20ms {flags}"));
         command.env("ETCDCTL_ENDPOINTS", &self.endpoint).stderr(File::create(&log).expect("a log"));
-        let follower = Follower { child: command.spawn().expect("etcdutl"), log };
+        let follower = Follower { child: must(KillOnDrop::spawn(&mut command)), log };
         follower.logs(expected);
         follower
     }
@@ -203,7 +196,7 @@ impl Drop for Setup {
 
 /// A running follower. It is killed when it is dropped.
 pub(crate) struct Follower {
-    child: Child,
+    child: KillOnDrop,
     log: PathBuf,
 }
 
@@ -218,14 +211,7 @@ impl Follower {
     }
 
     pub(crate) fn stop(mut self) {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).expect("a signal");
-        assert!(self.child.wait().expect("an end").success());
-    }
-}
-
-impl Drop for Follower {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        signal(&self.child.0, Signal::TERM).expect("a signal");
+        assert!(self.child.0.wait().expect("an end").success());
     }
 }

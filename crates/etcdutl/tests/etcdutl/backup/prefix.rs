@@ -10,7 +10,7 @@ use client::Put;
 use client::auth::{KeyRange, PermissionType};
 use serde_json::Value;
 
-use crate::support::Setup;
+use super::support::Setup;
 
 const RESTORE: &str = "restore-prefix app/ --at latest";
 
@@ -143,7 +143,7 @@ fn intercepted(setup: &Setup, command: &str, meanwhile: impl FnOnce() -> bool) -
     });
     let mut command = setup.command(&format!("{command} --endpoints {address}"));
     let running = thread::spawn(move || command.output().expect("etcdutl"));
-    is_reached.recv_timeout(crate::support::PATIENCE).expect("the second transaction");
+    is_reached.recv_timeout(testkit::PATIENCE).expect("the second transaction");
     decide.send(meanwhile()).expect("the proxy");
     let output = running.join().expect("an end");
     (

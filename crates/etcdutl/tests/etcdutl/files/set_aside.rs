@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::{DB, Folder};
+use super::{DB, Folder};
 
 const RESTORE: &str = "snapshot restore backup.db --set-aside --data-dir data";
 

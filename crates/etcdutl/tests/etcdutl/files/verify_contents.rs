@@ -4,7 +4,7 @@ use std::fs;
 
 use backend::Bucket;
 
-use crate::{DB, Folder};
+use super::{DB, Folder};
 
 #[test]
 fn a_row_that_etcd_cannot_load_is_named() {

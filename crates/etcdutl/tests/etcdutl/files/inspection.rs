@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use platform::OsDisk;
 
-use crate::{DB, Folder, PAGE_BYTES, position};
+use super::{DB, Folder, PAGE_BYTES, position};
 
 /// Each command, on the file `DB` and the page `ID`.
 const COMMANDS: [&str; 27] = [

@@ -7,7 +7,7 @@ use std::time::Duration;
 use age::secrecy::ExposeSecret;
 use backup::{Store, StoreOptions};
 
-use crate::support::Setup;
+use super::support::Setup;
 
 impl Setup {
     /// Writes a private key to a file as `age-keygen` does, and returns its public key.
@@ -22,8 +22,7 @@ impl Setup {
 
     /// Makes the store a copy of one in `fixtures`. The release with the format `etcdbak1` has written those.
     pub(crate) fn copy_fixture(&self, name: &str) {
-        let fixture =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/backup/fixtures").join(name);
+        let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);
         for file in files_below(&fixture) {
             let copy = self.dir.join("store").join(file.strip_prefix(&fixture).expect("below"));
             fs::create_dir_all(copy.parent().expect("a folder")).expect("create");

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::support::Setup;
+use super::support::Setup;
 
 const REPAIR: &str = "repair --data-dir data";
 const PAGE_BYTES: usize = 4096;

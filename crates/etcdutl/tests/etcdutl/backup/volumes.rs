@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::support::Setup;
+use super::support::Setup;
 
 fn setup_with(folders: &[&str]) -> Setup {
     let setup = Setup::new();

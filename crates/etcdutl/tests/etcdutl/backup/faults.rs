@@ -4,10 +4,10 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::{fs, thread};
 
-use rustix::process::{Pid, Signal, kill_process};
+use testkit::process::{self, Signal};
 
-use crate::mock_s3::{Fault, MockS3};
-use crate::support::{Setup, wait_for};
+use super::mock_s3::{Fault, MockS3};
+use super::support::{Setup, wait_for};
 
 #[test]
 fn a_lost_piece_is_reported_and_other_points_stay_restorable() {
@@ -87,7 +87,7 @@ fn a_signal_leaves_no_copy_of_the_data() {
         let mut child = setup.command(line).spawn().expect("etcdutl");
         // The segments are read after the base is written.
         wait_for("true", || (s3.state().held_reads > 0).to_string());
-        kill_process(Pid::from_child(&child), signal).expect("a signal");
+        process::signal(&child, signal).expect("a signal");
         assert!(!child.wait().expect("an end").success());
         assert_eq!(work.read_dir().expect("a folder").count(), 0, "{line}");
     }

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::fs;
 
-use crate::support::Setup;
+use super::support::Setup;
 
 const SECRET: &str = "a-value-that-only-the-key-reveals";
 

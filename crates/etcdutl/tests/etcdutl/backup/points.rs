@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::support::Setup;
+use super::support::Setup;
 
 #[test]
 fn the_output_of_date_names_the_same_time_in_each_zone() {

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::{env, fs, thread};
 
-use crate::Folder;
+use super::Folder;
 
 const PAGE: &str = r#"# HELP grpc_server_handled_total All "calls".
 # TYPE grpc_server_handled_total counter

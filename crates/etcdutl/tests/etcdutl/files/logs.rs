@@ -8,7 +8,7 @@ use prost::Message as _;
 use raft::{Entry, HardState};
 use wal::Wal;
 
-use crate::{Folder, position};
+use super::{Folder, position};
 
 const DUMP: &str = "dump-logs nowhere --wal-dir log";
 const FIRST_SEGMENT: &str = "log/0000000000000000-0000000000000000.wal";

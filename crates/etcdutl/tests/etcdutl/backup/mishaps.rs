@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use backup::{Retention, Scope};
 
-use crate::follower::{page, pages};
-use crate::support::{Setup, wait_for};
+use super::follower::{page, pages};
+use super::support::{Setup, wait_for};
 
 #[test]
 fn the_timeline_before_another_history_stays_until_it_is_dropped() {

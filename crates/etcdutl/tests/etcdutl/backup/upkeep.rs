@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use backup::{Catalog, Point, Retention, Revisions, Scope};
 
-use crate::mock_s3::{Fault, MockS3};
-use crate::support::Setup;
+use super::mock_s3::{Fault, MockS3};
+use super::support::Setup;
 
 #[test]
 fn readers_that_listed_before_a_merge_still_succeed() {

@@ -1,13 +1,11 @@
 //! Runs commands with a time limit.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-pub use testkit::KillOnDrop;
-
-use crate::wait_for;
+use super::{Signal, exit_code, signal, spawn, wait_within};
 
 /// The result of a finished command.
 #[derive(Debug, Clone, Default)]
@@ -51,13 +49,8 @@ pub fn run_lines(
     limit: Duration,
     lines: Option<usize>,
 ) -> Result<Output, String> {
-    let name = command.get_program().to_string_lossy().into_owned();
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|e| format!("cannot run {name}: {e}"))?;
+    let mut child =
+        spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()))?;
     let mut input = child.stdin.take().ok_or("no stdin")?;
     let stdout = child.stdout.take().ok_or("no stdout")?;
     let mut stderr = child.stderr.take().ok_or("no stderr")?;
@@ -107,18 +100,18 @@ pub fn run_lines(
 pub fn run_closed(command: &mut Command, limit: Duration) -> Result<Output, String> {
     let (reader, writer) = std::io::pipe().map_err(|e| e.to_string())?;
     drop(reader);
-    let child = command.stdin(Stdio::null()).stdout(writer).stderr(Stdio::piped()).spawn();
-    finish(child.map_err(|e| e.to_string())?, Vec::new(), limit)
+    let child = spawn(command.stdin(Stdio::null()).stdout(writer).stderr(Stdio::piped()))?;
+    finish(child, Vec::new(), limit)
 }
 
 /// Runs `command`, and interrupts it after it has printed a line.
 pub fn run_interrupted(command: &mut Command, limit: Duration) -> Result<Output, String> {
-    let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = child.map_err(|e| e.to_string())?;
+    let mut child =
+        spawn(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()))?;
     let mut stdout = BufReader::new(child.stdout.take().ok_or("no stdout")?);
     let mut bytes = Vec::new();
     stdout.read_until(b'\n', &mut bytes).map_err(|e| e.to_string())?;
-    signal(&child, "-INT")?;
+    signal(&child, Signal::INT)?;
     let rest = thread::spawn(move || {
         let mut rest = Vec::new();
         stdout.read_to_end(&mut rest).map(|_| rest)
@@ -129,17 +122,10 @@ pub fn run_interrupted(command: &mut Command, limit: Duration) -> Result<Output,
     Ok(output)
 }
 
-/// Sends a signal, which is given by its name with a dash before it.
-pub fn signal(child: &Child, name: &str) -> Result<(), String> {
-    let sent = Command::new("kill").args([name, &child.id().to_string()]).status();
-    sent.map(drop).map_err(|e| format!("cannot run kill: {e}"))
-}
-
 /// Waits for a process to end, and reads its standard error, which must fit into the pipe.
 pub fn finish(mut child: Child, stdout: Vec<u8>, limit: Duration) -> Result<Output, String> {
-    let ended = wait_for(limit, Duration::from_millis(2), || child.try_wait().transpose());
-    let code = match ended {
-        Some(status) => exit_code(status.map_err(|e| e.to_string())?),
+    let code = match wait_within(&mut child, limit, Duration::from_millis(2))? {
+        Some(code) => code,
         None => {
             let _ = child.kill();
             let _ = child.wait();
@@ -166,11 +152,6 @@ fn read_up_to(stdout: impl Read, lines: Option<usize>) -> std::io::Result<Vec<u8
         }
     }
     Ok(bytes)
-}
-
-pub(crate) fn exit_code(status: ExitStatus) -> i32 {
-    use std::os::unix::process::ExitStatusExt;
-    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
 }
 
 pub fn last_lines(text: &str, count: usize) -> String {

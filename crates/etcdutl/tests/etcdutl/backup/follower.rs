@@ -6,8 +6,8 @@ use std::net::TcpStream;
 
 use client::auth::{KeyRange, PermissionType};
 
-use crate::mock_s3::{Fault, MockS3};
-use crate::support::{Setup, wait_for};
+use super::mock_s3::{Fault, MockS3};
+use super::support::{Setup, wait_for};
 
 /// The flag that gives a follower its pages, and their address.
 pub(crate) fn pages(setup: &Setup) -> (String, String) {

@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
-use crate::support::Setup;
+use super::support::Setup;
 
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) enum Fault {

@@ -1,0 +1,4 @@
+//! Tests of the `etcdutl` binary.
+
+mod backup;
+mod files;
