@@ -12,6 +12,7 @@ mod manual;
 mod released;
 mod rules;
 mod source;
+mod targets;
 mod words;
 
 use std::collections::HashSet;
@@ -66,6 +67,7 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
     check_rust(&rust, &mut findings);
     check_manifests(&texts, &mut findings);
     released::check(&texts, &mut findings);
+    targets::check(&texts, &rust, &mut findings);
     layers::check(&rust, &mut findings);
     manual::check(&texts, &mut findings);
     let mut code = Code::default();
