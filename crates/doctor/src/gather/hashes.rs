@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use client::{Client, EtcdError};
+use cluster::hashes::{Hash, NEWEST, hashed_revision};
 
-use crate::facts::{Failure, Hash, Hashes, Member, Observation};
+use crate::facts::{Failure, Hashes, Member, Observation};
 use crate::text::size;
 use crate::{Check, Options};
 
@@ -34,11 +35,11 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
     let client = client.with_timeout(options.timeout.max(TIMEOUT_MIN));
     // The revision of a member without a leader may be long compacted.
     let current = voters.iter().filter(|(_, seen)| seen.last.status.leader != 0);
-    let common = current.map(|(_, seen)| seen.last.revision()).min().unwrap_or(0);
+    let common = current.map(|(_, seen)| seen.last.revision()).min().unwrap_or(NEWEST);
     let mut answers = ask_in_turn(&client, &voters, common).await;
-    // Before 3.6, the compacted revision has no hash, even while it is the current one. Revision 0 asks for that.
+    // A status does not name the compact revision, so only a refusal shows that it was asked for.
     if answers.iter().any(|answer| answer.as_ref().is_err_and(|it| it.is(EtcdError::Compacted))) {
-        answers = ask_in_turn(&client, &voters, 0).await;
+        answers = ask_in_turn(&client, &voters, NEWEST).await;
     }
     let ids = voters.iter().map(|(id, _)| *id);
     Hashes::Asked(ids.zip(answers.into_iter().map(|it| it.map_err(Failure::from))).collect())
@@ -52,11 +53,11 @@ async fn ask_in_turn(
 ) -> Vec<client::Result<Hash>> {
     let mut answers = Vec::new();
     for (_, seen) in voters {
-        answers.push(client.hash_kv(&seen.url, revision).await.map(|answer| {
-            let current = answer.header.unwrap_or_default().revision;
-            let last = if revision == 0 { current } else { revision };
+        answers.push(client.hash_kv(&seen.url, revision).await.map(|answer| Hash {
+            value: answer.hash,
             // A store that was never compacted reports -1 or 0.
-            Hash { value: answer.hash, range: (answer.compact_revision.max(0), last) }
+            compact_revision: answer.compact_revision.max(0),
+            revision: hashed_revision(revision, answer.header.unwrap_or_default().revision),
         }));
     }
     answers

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::hashes::majority;
+
 use super::{Cluster, Seen, Sheet, space};
 use crate::Severity::{Critical, Warning};
-use crate::facts::{Hash, Hashes};
+use crate::facts::Hashes;
 
 /// The error in a status that the check of the quorum reports.
 const NO_LEADER: &str = "etcdserver: no leader";
@@ -113,7 +115,7 @@ pub(super) fn hashes(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let mut by_range: BTreeMap<(i64, i64), Vec<(u64, u32)>> = BTreeMap::new();
     for (id, answer) in answers {
         match answer {
-            Ok(Hash { value, range }) => by_range.entry(*range).or_default().push((*id, *value)),
+            Ok(hash) => by_range.entry(hash.range()).or_default().push((*id, hash.value)),
             Err(failure) => sheet.fail(&format!("{}: {}", cluster.name_of(*id), failure.text)),
         }
     }
@@ -156,10 +158,9 @@ fn report_difference<T: PartialEq>(
     if values.windows(2).all(|pair| pair[0].1 == pair[1].1) {
         return false;
     }
-    let has = |id: u64, value: &T| values.iter().any(|(own, it)| *own == id && it == value);
-    let votes = |value: &T| cluster.voters().filter(|it| has(it.entry.id, value)).count();
-    let majority = values.iter().find(|(_, value)| votes(value) > cluster.voters().count() / 2);
-    let Some((_, right)) = majority else {
+    let is_voter = |id: u64| cluster.voters().any(|voter| voter.entry.id == id);
+    let votes = values.iter().filter(|(id, _)| is_voter(*id)).map(|(id, value)| (*id, value));
+    let Some(right) = majority(votes, cluster.voters().count()) else {
         sheet.find(Critical, "the members have different data", evidence, [NO_MAJORITY]);
         return true;
     };
