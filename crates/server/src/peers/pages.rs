@@ -142,9 +142,11 @@ impl PageClient {
         // A hash takes long and is rare. Over a kept connection, the silence would make the member compute it twice.
         let page = call.with_tls(Some(&self.tls)).send().await.map_err(|err| failed(&err))?;
         if page.status == 200 {
-            let hash = HashKv::from_json(&page.body).map_err(|err| failed(&err))?;
-            let hash_revision = hashes::hashed_revision(revision, hash.revision);
-            return Ok(HashKv { hash_revision, ..hash });
+            let mut hash = HashKv::from_json(&page.body).map_err(|err| failed(&err))?;
+            if hash.hash_revision == 0 {
+                hash.hash_revision = hashes::hashed_revision(revision, hash.revision);
+            }
+            return Ok(hash);
         }
         let text = String::from_utf8_lossy(&page.body);
         Err(match page.status {

@@ -9,6 +9,7 @@ use client::maintenance::StatusResponse;
 use client::{Client, EtcdError};
 pub(super) use cluster::SHADOW_NAME;
 use cluster::Version;
+use cluster::hashes::hashed_revision;
 use cluster::releases::oldest_safe;
 use metrics::Readings;
 
@@ -190,11 +191,7 @@ impl Replica for Node {
         match answer {
             Ok(answer) => Ok(Hash {
                 value: answer.hash,
-                // etcd 3.5 does not say which revision it has hashed.
-                revision: match revision {
-                    0 => answer.header.unwrap_or_default().revision,
-                    revision => revision,
-                },
+                revision: hashed_revision(revision, answer.header.unwrap_or_default().revision),
                 compact_revision: answer.compact_revision,
             }),
             Err(error) if error.is(EtcdError::Compacted) => Err(HashError::Compacted),
