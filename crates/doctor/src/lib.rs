@@ -19,7 +19,7 @@ pub use check::Check;
 pub use gather::certificates::common_name_at;
 pub use releases::unsafe_releases;
 pub use report::{Finding, NotChecked, Report, Severity};
-pub use text::comment;
+pub use text::{comment, member_line};
 pub use v2::v2_keys;
 
 /// What to examine, and how patiently.

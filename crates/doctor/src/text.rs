@@ -1,5 +1,6 @@
-//! The forms in which findings show texts, sizes and times.
+//! The forms in which findings show texts, members, sizes and times.
 
+use client::cluster::Member;
 use stdio::words::shell_word;
 
 pub(crate) const MINUTE: i64 = 60;
@@ -17,6 +18,15 @@ pub fn comment(text: &str) -> String {
     } else {
         format!("# \"{text}\"")
     }
+}
+
+/// What raft needs of a member. Two lists of members agree if they have the same lines.
+#[must_use]
+pub fn member_line(member: &Member) -> String {
+    let role = if member.is_learner { "learner" } else { "voter" };
+    let mut urls = member.peer_urls.clone();
+    urls.sort_unstable();
+    format!("the {role} {:x} at {}", member.id, urls.join(","))
 }
 
 pub(crate) fn size(bytes: i64) -> String {

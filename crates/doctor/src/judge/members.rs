@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use client::cluster::Member as Entry;
-
 use super::{Cluster, Seen, Sheet, standby};
 use crate::Severity::{Critical, Info, Warning};
 use crate::facts::Look;
+use crate::text::member_line;
 
 pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     strangers(cluster, sheet);
@@ -125,13 +124,7 @@ fn lists(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-/// What raft needs of each member in a list.
+/// The list of members that a look has found.
 fn lines(look: &Look) -> Option<BTreeSet<String>> {
-    let line = |entry: &Entry| {
-        let role = if entry.is_learner { "learner" } else { "voter" };
-        let mut urls = entry.peer_urls.clone();
-        urls.sort_unstable();
-        format!("the {role} {:x} at {}", entry.id, urls.join(","))
-    };
-    Some(look.list.as_ref()?.as_ref().ok()?.iter().map(line).collect())
+    Some(look.list.as_ref()?.as_ref().ok()?.iter().map(member_line).collect())
 }

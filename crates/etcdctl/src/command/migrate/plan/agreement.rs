@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::cluster::Member;
 use tokio::time::sleep;
 
 use super::checks::{self, Check};
@@ -25,7 +24,7 @@ pub(super) async fn lists(nodes: &[Node], patience: Duration) -> Check {
     let voters: Vec<&Node> = nodes.iter().filter(|node| !node.member.is_learner).collect();
     let read = async |node: &Node| {
         let list = node.client.member_list().await.map_err(|error| explain(&error))?;
-        Ok(list.members.iter().map(describe).collect())
+        Ok(list.members.iter().map(doctor::member_line).collect())
     };
     check("the lists of members are equal", &voters, read, patience).await
 }
@@ -38,13 +37,6 @@ pub(super) async fn users(nodes: &[Node], patience: Duration) -> Check {
         Ok([format!("revision {revision} of the users and roles")].into())
     };
     check("users and roles have one revision", &Vec::from_iter(nodes), read, patience).await
-}
-
-fn describe(member: &Member) -> String {
-    let role = if member.is_learner { "learner" } else { "voter" };
-    let mut urls = member.peer_urls.clone();
-    urls.sort_unstable();
-    format!("the {role} {:x} at {}", member.id, urls.join(","))
 }
 
 async fn check(
