@@ -38,9 +38,9 @@ pub use member::{
 };
 pub use names::Names;
 pub use persist::{
-    AUTH_ENABLED_KEY, CONF_STATE_KEY, RestoreError, conf_state_from_json, conf_state_of,
-    conf_state_to_json, is_auth_enabled, is_loadable, load_conf_state, load_members,
-    load_storage_version, load_version, save_conf_state, save_storage_version,
+    CONF_STATE_KEY, RestoreError, conf_state_from_json, conf_state_of, conf_state_to_json,
+    is_auth_enabled, is_loadable, load_conf_state, load_members, load_storage_version,
+    load_version, save_conf_state, save_storage_version,
 };
 pub use proposal::{PeerRelease, ProposalError, check_room_for_learner, learner_limit};
 pub use reconfiguration::{Connected, ReconfigurationError};

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-pub use backend::AUTH_ENABLED_KEY;
-use backend::{Backend, Bucket, Reader};
+use backend::{AUTH_ENABLED_KEY, Backend, Bucket, Reader};
 use bytes::Bytes;
 use known_bugs::known_bug;
 use raft::ConfState;
