@@ -197,7 +197,7 @@ step_tests() {
 step tests-threads 15m 'whole members with 32 front-door threads' --needs build --totals "$TEST_TOTALS" --ignores "$DOCUMENTS"
 step_tests_threads() {
     install_for_tests
-    ETCD_FRONT_DOOR_THREADS=32 cargo test --workspace --locked --no-fail-fast --test member
+    ETCD_FRONT_DOOR_THREADS=32 cargo test --workspace --locked --no-fail-fast --test member --test client
 }
 
 step client-features 20m 'the client without TLS, without the resolver, and without both' --needs build --totals "$TEST_TOTALS" --computes
