@@ -7,7 +7,7 @@ mod restart;
 use std::path::Path;
 use std::time::Instant;
 
-use backend::Bucket;
+use backend::{AUTH_REVISION_KEY, Bucket};
 use bytes::Bytes;
 use cluster::Cluster;
 use gotext::std_duration;
@@ -24,8 +24,6 @@ use super::force_new_cluster::Forced;
 use super::version_check;
 use crate::storage::{Storage, defrag};
 use crate::{Config, LaunchError};
-
-const AUTH_REVISION: &[u8] = b"authRevision";
 
 /// Permissions of directories that etcd makes.
 const DIR_MODE: u32 = 0o700;
@@ -76,10 +74,10 @@ pub(crate) fn load<D: Disk>(
     info!(index = backend.consistent_index().index, "restore consistentIndex");
     let threshold = config.bootstrap_defrag_threshold_bytes;
     defrag::at_start(&mut backend, &mut committer, threshold)?;
-    if backend.reader().get(Bucket::Auth, AUTH_REVISION)?.is_none() {
+    if backend.reader().get(Bucket::Auth, AUTH_REVISION_KEY)?.is_none() {
         // etcd's auth store begins at revision 1 even while authentication is off.
         let first = Bytes::copy_from_slice(&1_u64.to_be_bytes());
-        backend.put(Bucket::Auth, AUTH_REVISION, first);
+        backend.put(Bucket::Auth, AUTH_REVISION_KEY, first);
     }
     let applied = backend.consistent_index().index;
     if !has_log && applied > 0 {
