@@ -1,6 +1,7 @@
 //! Runs the commands that `verify` prints, for damage in each page, and for pages on which etcd would panic.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
 use api::authpb::User;
@@ -29,9 +30,19 @@ impl Folder {
         (format!("{}{advice}", String::from_utf8_lossy(&verified.stdout)), said)
     }
 
+    /// Makes a new copy of a file, for this process to read. A reader's lock on the file itself could outlive the reader, because
+    /// a child that another test is starting holds all descriptors until its `exec`.
+    fn copy_to_read(&self, file: &str) -> PathBuf {
+        let copy = self.0.join("copy-to-read");
+        // An earlier copy may still be mapped, so it is not overwritten.
+        let _ = fs::remove_file(&copy);
+        fs::copy(self.0.join(file), &copy).expect("a copy");
+        copy
+    }
+
     /// The rows of the bucket `key`.
     fn rows(&self, file: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let file = bolt::open_read_only(&OsDisk, &self.0.join(file)).expect("a database");
+        let file = bolt::open_read_only(&OsDisk, &self.copy_to_read(file)).expect("a database");
         let mut rows = file.cursor(b"key").expect("a page").expect("a bucket");
         let next = || rows.next().expect("a row").map(|row| (row.key.to_vec(), row.value.to_vec()));
         std::iter::from_fn(next).collect()
@@ -47,7 +58,7 @@ impl Folder {
     }
 
     fn raw(&self, file: &str) -> RawFile {
-        RawFile::open(&OsDisk, &self.0.join(file)).expect("a database")
+        RawFile::open(&OsDisk, &self.copy_to_read(file)).expect("a database")
     }
 
     /// The pages of a file up to its high-water mark.
