@@ -385,7 +385,8 @@ step_semver() {
     local version=0.51.0
     PATH=$tools/bin:$PATH
     if [[ $(cargo-semver-checks --version 2>/dev/null) != *" $version" ]]; then
-        cargo install --locked --debug --root "$tools" "cargo-semver-checks@$version"
+        # The tool's own profile optimises its dependencies, which takes much longer than it saves.
+        cargo install --locked --debug --config 'profile.dev.package."*".opt-level=0' --root "$tools" "cargo-semver-checks@$version"
     fi
     cargo xtask semver
 }
