@@ -8,7 +8,7 @@ pub fn http(address: impl ToSocketAddrs, request: &str) -> (u16, String) {
     http_with(address, request, "", "")
 }
 
-/// Like [`http`], with more header lines and a body.
+/// Like [`http()`], with more header lines and a body.
 pub fn http_with(
     address: impl ToSocketAddrs,
     request: &str,
