@@ -5,6 +5,9 @@
 . "$(dirname "$0")/../lib.sh"
 our_utl=$(dirname "$etcd")/etcdutl
 cluster_of 1
+# With this many documents of this size, the compaction leaves such a page.
+count=820
+bytes=1500
 
 # run PROGRAM [FLAG...]: starts the member with an empty log, and waits until it is healthy.
 run() {
@@ -23,10 +26,10 @@ compact() { ctl 1 compaction --physical "$(field Revision ctl 1 get setting1)"; 
 keys() { ctl 1 get '' --prefix --write-out fields | sed -n '/^"Key"/,$p' | cksum; }
 contents() { echo "keys $(keys), hash $(field Hash ctl 1 endpoint hashkv)"; }
 
-# put_documents COUNT BYTES: puts them, fifty in a transaction.
+# put_documents COUNT: puts them, fifty in a transaction.
 put_documents() {
     local value from
-    value=$(filler "$2")
+    value=$(filler "$bytes")
     for ((from = 0; from < $1; from += 50)); do
         { echo && seq -f "put doc%g $value" "$from" $((from + 50 < $1 ? from + 49 : $1 - 1)) && echo && echo; } | ctl 1 txn >/dev/null
     done
@@ -46,26 +49,24 @@ try_etcd() {
     fi
 }
 
-# Makes the directory `bad` and the snapshot `bad.db`, and sets `written` to their contents. The shape of the tree depends on the
-# numbers and on the moments of the commits, so several are tried. Leaves the directory on which etcd has panicked.
+# Makes the directory `bad` and the snapshot `bad.db`, and sets `written` to their contents. Leaves the directory on which etcd has
+# panicked. The shape of the tree depends on what each commit holds, so the clock causes none: the stop commits all puts at once.
 write_bad_file() {
-    local shape number
-    for shape in {1..3}:{820:1500,420:5000,620:1500,410:5000,640:1500,430:5000,840:1500,220:5000,440:1500,610:5000}; do
-        IFS=: read -r _ count bytes <<<"$shape"
-        rm -rf data1 bad bad.db
-        run "$released" "${hold[@]}"
-        for number in 1 2 3; do ctl 1 put "setting$number" on; done
-        put_documents "$count" "$bytes"
-        put_documents "$count" "$bytes"
-        compact
-        written=$(contents)
-        ctl 1 snapshot save bad.db
-        stop 1
-        cp -a data1 bad
-        try_etcd
-        if "$has_panicked"; then return; fi
-    done
-    fail "etcd has panicked on no file of $released"
+    local number flags=("${hold[@]}" --backend-batch-interval 1h)
+    rm -rf data1 bad bad.db
+    run "$released" "${flags[@]}"
+    for number in 1 2 3; do ctl 1 put "setting$number" on; done
+    put_documents "$count"
+    put_documents "$count"
+    stop 1
+    run "$released" "${flags[@]}"
+    compact
+    written=$(contents)
+    ctl 1 snapshot save bad.db
+    stop 1
+    cp -a data1 bad
+    try_etcd
+    equal "$has_panicked" true
 }
 
 # etcd_goes_on [CONTENTS]: etcd must find these contents, and then write, delete, compact and restart.
@@ -76,7 +77,7 @@ etcd_goes_on() {
     ctl 1 put setting2 again
     compact
     equal "$(ctl 1 del doc --prefix)" "$count"
-    put_documents 50 "$bytes"
+    put_documents 50
     compact
     before=$(keys)
     stop 1
