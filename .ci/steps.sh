@@ -12,8 +12,8 @@ readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # In each list the long steps that wait come first, so that the short ones fill the gaps. `lint` is the first to compute, because
 # `tests` would have to wait for a step that has locked cargo's folder before it.
 readonly DEFAULT=(
-    "${CHECKS[@]}" build tests chart-sample
-    conformance-sample manual suite-sample faults-sample cases-sample peers runner raft-scripts lint clippy keep
+    "${CHECKS[@]}" build tests
+    chart-sample conformance-sample manual runner suite-sample cases-sample peers faults-sample raft-scripts lint clippy keep
 )
 
 # The parts of --all, each a job of the workflow. Those with steps that compute come last, so that these can run beside the others.
@@ -280,7 +280,7 @@ install_for_chart() {
     unpack_from_debian containerd busybox-static || true
 }
 
-# The node of Kubernetes weighs as much as 32 other processes, so it would starve a step with deadlines.
+# Several clusters run on the node at once, and would starve a step with deadlines.
 step chart 75m 'the Helm chart and the recipe for kubeadm, on a real Kubernetes' --needs 'build release' --totals 'chart: ' \
     --busy --ignores "$BACKGROUND $(other_tests tests/chart dist)"
 step_chart() {
@@ -299,7 +299,7 @@ step_kube() {
 
 # Samples of the long suites.
 
-step chart-sample 15m 'the values of the Helm chart, and one pod on a real Kubernetes' --needs build --totals 'chart: ' --busy
+step chart-sample 15m 'the values of the Helm chart, and one pod on a real Kubernetes' --needs build --totals 'chart: ' --waits
 step_chart_sample() {
     install_for_chart
     "$debug/chart" --ours "$debug/etcd" --only objects
