@@ -29,6 +29,7 @@ mod reads;
 pub mod relay;
 mod replica;
 pub mod standby;
+mod time_limits;
 mod writes;
 
 pub use log_writer::LogWriter;
@@ -40,3 +41,4 @@ pub use replica::{
     Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
     UNAPPLIED_MAX,
 };
+pub use time_limits::TimeLimits;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use replica::TimeLimits;
 use settings::{DEFAULT_QUOTA_BYTES, ExtraSettings, table};
 
 /// The limits of the front door. Those that correspond to a flag of etcd name it; [`Limits::default`] has etcd's
@@ -85,7 +86,12 @@ impl Limits {
     /// How long a request may wait for consensus: the time for the disks and for two elections.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
-        self.disk_timeout + 2 * self.election_timeout
+        self.time_limits().request()
+    }
+
+    /// How long the member waits for other members and for disks.
+    pub(crate) fn time_limits(&self) -> TimeLimits {
+        TimeLimits::new(self.election_timeout).with_disk(self.disk_timeout)
     }
 }
 
@@ -111,7 +117,7 @@ impl Default for Limits {
             enable_hot_spots: table::ENABLE_HOT_SPOTS.default_value(),
             quota_bytes: DEFAULT_QUOTA_BYTES,
             election_timeout: Duration::from_millis(table::ELECTION_TIMEOUT.default_value()),
-            disk_timeout: Duration::from_secs(5),
+            disk_timeout: TimeLimits::DISK,
             strict_reconfig_check: table::STRICT_RECONFIG_CHECK.default_value(),
             cors: table::CORS.default_value(),
             host_whitelist: table::HOST_WHITELIST.default_value(),

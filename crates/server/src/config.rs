@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use apply::{AutoCompaction, DefragRatio};
 use cluster::Url;
+use replica::TimeLimits;
 use settings::{Values, table};
 use transport::TlsFiles;
 
@@ -252,7 +253,12 @@ impl Config {
     /// election timeouts.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
-        Duration::from_secs(5) + 2 * Duration::from_millis(self.election_ms)
+        self.time_limits().request()
+    }
+
+    /// How long the member waits for other members and for disks.
+    pub(crate) fn time_limits(&self) -> TimeLimits {
+        TimeLimits::new(Duration::from_millis(self.election_ms))
     }
 
     /// The log directory, with its default filled in.
