@@ -31,8 +31,5 @@ pub(crate) const LEADER_QUESTIONS_MAX: usize = 1 << 17;
 /// Questions about leases that consensus has at a time. Further ones wait, so that a burst leaves room in its queue.
 pub(crate) const LEASE_QUESTIONS_MAX: usize = CONSENSUS_EVENTS_MAX / 2;
 
-/// The most appends that share one sync.
-pub(crate) const DISK_BATCH_MAX: usize = 256;
-
 /// Spans on their way from the front door to a collector. If the queue is full, further spans are dropped.
 pub(crate) const SPANS_MAX: usize = 2048;

@@ -19,7 +19,6 @@ use crate::LaunchError;
 use crate::shared::Shared;
 use crate::shared::failpoint::reach;
 use crate::shared::fatal::fatal;
-use crate::shared::queues::DISK_BATCH_MAX;
 use crate::shared::spawn::start_thread;
 use crate::storage::metered_disk::{Meter, MeteredDisk, Spent};
 
@@ -93,11 +92,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            while batch.len() < DISK_BATCH_MAX
-                && let Ok(input) = self.inputs.try_recv()
-            {
-                batch.push(input);
-            }
+            // All that has arrived during the last sync shares the next. Consensus bounds its bytes.
+            batch.extend(self.inputs.try_iter());
             self.write(&mut batch);
             if let Err(err) = self.writer.log.prepare_next() {
                 fatal("failed to prepare the next log segment", &err);
