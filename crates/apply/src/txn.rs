@@ -128,17 +128,21 @@ pub fn evaluate_read_only(
     Ok(TxnOutcome { revision: view.revision(), succeeded, responses })
 }
 
-/// Whether a read-only transaction takes so little time that other requests may wait for it; see [`Reader::is_short`].
+/// Whether all ranges that a transaction compares, reads or deletes are short, so that other requests may wait for it; see
+/// [`Reader::is_short`].
 #[must_use]
 pub fn is_short(reader: &Reader, request: &pb::TxnRequest) -> bool {
-    let ranges =
-        request.success.iter().chain(&request.failure).filter_map(|op| match &op.request {
+    request.compare.iter().all(|compare| reader.is_short(&compare_args(compare)))
+        && request.success.iter().chain(&request.failure).all(|op| match &op.request {
             Some(Request::RequestRange(range)) => {
-                Some(kv::range_args(&RangeRequestRef::from(range)))
+                reader.is_short(&kv::range_args(&RangeRequestRef::from(range)))
             }
-            _ => None,
-        });
-    request.compare.iter().map(compare_args).chain(ranges).all(|args| reader.is_short(&args))
+            Some(Request::RequestDeleteRange(pb::DeleteRangeRequest {
+                key, range_end, ..
+            })) => reader.is_short(&mvcc::RangeArgs { key, range_end, ..Default::default() }),
+            Some(Request::RequestTxn(inner)) => is_short(reader, inner),
+            Some(Request::RequestPut(_)) | None => true,
+        })
 }
 
 /// Runs a range operation and collects its rows.

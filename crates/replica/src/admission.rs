@@ -1,7 +1,8 @@
 //! The writes of clients, from their requests until their results. Each thread of the front door has one [`Admission`].
 //!
 //! Nothing overtakes in the log, so only a *window* of writes is in flight. The others wait in a fair queue, as all do while
-//! there is no leader. A write that was never handed to consensus has no effect, and its client may be told so.
+//! there is no leader. A write that was never handed to consensus has no effect, and its client may be told so. The window
+//! stretches over a long link or a slow disk, so that writes which only wait for those hold up no others.
 //!
 //! ```text
 //! add -> queued -> in flight -> take (a reply or a refusal), or expire
@@ -12,11 +13,12 @@
 // DIFF(etcd): etcd proposes each write at once, and refuses all of them while apply is far behind.
 
 mod fair_queue;
+mod stretch;
 mod window;
 
 use std::fmt::Debug;
 use std::hash::{BuildHasher as _, Hash};
-use std::ops::Add;
+use std::ops::{Add, Sub};
 use std::time::Duration;
 
 use api::Error;
@@ -25,14 +27,15 @@ use known_bugs::known_bug;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use self::fair_queue::{Queued, Ticket};
+use self::stretch::Stretch;
 use self::window::{Grant, Window};
 use crate::{ConfProposal, Proposal};
 
-/// The cost of the writes that a thread has in flight while the member keeps up.
+/// The *plain* window: the cost of the writes that a thread has in flight while the member keeps up, and results come quickly.
 pub const WINDOW: u64 = 2 << 20;
 
-/// About the memory of a call besides its proposal. Smaller proposals count only if they have to wait: otherwise the
-/// limits on their number bound them.
+/// About the memory of a call besides its proposal. Smaller proposals count only if they pass the queue: otherwise the
+/// plain window bounds them.
 const CALL_BYTES: usize = 1 << 10;
 
 /// The most changes of the members that wait for a leader. More are refused.
@@ -55,12 +58,28 @@ impl Flow {
     }
 }
 
+/// The keys that a write visits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// Only keys that it names.
+    Keys,
+    /// A range of keys, or the keys of a lease. Its connection is charged for its time in apply.
+    ShortRange,
+    /// The same, and this member's store has many keys there.
+    LongRange,
+}
+
+/// A point in time on the owner's clock, which never goes back.
+pub trait Time: Copy + Debug + Ord + Add<Duration, Output = Self> + Sub<Output = Duration> {}
+
+impl<T: Copy + Debug + Ord + Add<Duration, Output = T> + Sub<Output = Duration>> Time for T {}
+
 /// A call that waits for the result of its write. It has one write at a time.
 pub trait Call: Debug {
     /// Identifies a call.
     type Key: Copy + Debug + Eq + Hash;
     /// A point in time on the owner's clock.
-    type Time: Copy + Debug + Ord + Add<Duration, Output = Self::Time>;
+    type Time: Time;
     /// Bytes that count against [`Member::memory_max`] until this is dropped.
     type Memory: Debug;
 
@@ -72,8 +91,8 @@ pub trait Call: Debug {
     fn deadline(&self) -> Option<Self::Time>;
     /// The data of the log entry; empty for a change of the members.
     fn data(&self) -> &Bytes;
-    /// Whether the write visits a range of keys, so that its connection is charged for its time in apply.
-    fn has_range(&self) -> bool;
+    /// The keys that the write visits.
+    fn reach(&self) -> Reach;
 }
 
 /// The state and the limits of the member, which its threads share.
@@ -85,17 +104,17 @@ pub trait Member {
     fn has_leader(&self) -> bool;
     /// The number of committed entries that wait for apply.
     fn unapplied(&self) -> u64;
+    /// For how long apply has worked on entries since the start.
+    fn apply_time(&self) -> Duration;
     /// How far the database's file is behind, in bytes.
     fn unwritten_bytes(&self) -> u64;
     /// The most bytes of waiting writes in all threads.
     fn memory_max(&self) -> usize;
     /// Counts `bytes`, unless all threads together would then have more than `max`.
     fn reserve(&self, bytes: usize, max: usize) -> Option<Self::Memory>;
-    /// How long a write waits for its result.
+    /// How long a write waits in the queue, and then how long for its result.
     fn request_timeout(&self) -> Duration;
-    /// How much of that time it waits in the queue under a leader. The rest is for being applied.
-    fn queue_timeout(&self) -> Duration;
-    /// The full size of the window.
+    /// The size of the plain window.
     #[inline]
     fn window(&self) -> u64 {
         WINDOW
@@ -105,7 +124,7 @@ pub trait Member {
 /// How far a write has come that ends without a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It has waited in the queue for [`Member::queue_timeout`], and has no effect.
+    /// It has found no room in the window for [`Member::request_timeout`], and has no effect.
     QueueTimeout,
     /// It was not handed to consensus, and has no effect.
     Unsent,
@@ -135,9 +154,9 @@ struct Write<C: Call> {
 
 /// Where a write is that ends together with its call.
 #[derive(Clone, Copy, Debug)]
-enum Place<T> {
-    /// In the queue, since this time.
-    Queue(Ticket, T),
+enum Place {
+    /// In the queue.
+    Queue(Ticket),
     /// Among the changes of the members that were not handed over.
     Changes,
     /// In doubt.
@@ -150,15 +169,14 @@ pub struct Admission<C: Call> {
     /// All writes, by the ids of their proposals.
     writes: FxHashMap<u64, Write<C>>,
     /// The ids and places of the writes that are not simply in flight, by their calls.
-    places: FxHashMap<C::Key, (u64, Place<C::Time>)>,
+    places: FxHashMap<C::Key, (u64, Place)>,
     window: Window<C::Time>,
+    stretch: Stretch<C::Time>,
     /// The proposals of this turn.
     batch: Vec<Proposal>,
     changes: Vec<ConfProposal>,
     /// Whether writes waited for a leader at the end of the last turn.
     waits_for_leader: bool,
-    /// The last time at which they did.
-    leaderless_at: Option<C::Time>,
 }
 
 impl<C: Call> Default for Admission<C> {
@@ -167,10 +185,10 @@ impl<C: Call> Default for Admission<C> {
             writes: FxHashMap::default(),
             places: FxHashMap::default(),
             window: Window::default(),
+            stretch: Stretch::default(),
             batch: Vec::new(),
             changes: Vec::new(),
             waits_for_leader: false,
-            leaderless_at: None,
         }
     }
 }
@@ -191,13 +209,12 @@ impl<C: Call> Admission<C> {
         now: C::Time,
     ) -> Result<(), Error> {
         let bytes = call.data().len();
-        let cost = self.window.cost(call.flow(), bytes, call.has_range());
-        let timeout = now + member.request_timeout();
-        let deadline = Some(call.deadline().map_or(timeout, |it| it.min(timeout)));
+        let cost = self.window.cost(&call);
+        let deadline = Some(deadline_of(&call, member, now));
         let grant = self.window.admit(call.flow(), cost, is_urgent, member);
         let memory = if matches!(grant, Grant::None) {
             let item = Queued { id, cost, bytes: CALL_BYTES + bytes };
-            Some(self.enqueue(&call, item, user, member, now)?)
+            Some(self.enqueue(&call, item, user, member)?)
         } else {
             let memory = (bytes >= CALL_BYTES).then(|| reserve(member, bytes, member.memory_max()));
             let memory =
@@ -217,7 +234,6 @@ impl<C: Call> Admission<C> {
         item: Queued,
         user: &str,
         member: &impl Member<Memory = C::Memory>,
-        now: C::Time,
     ) -> Result<C::Memory, Error> {
         let mut flow = call.flow();
         if !user.is_empty() {
@@ -229,11 +245,11 @@ impl<C: Call> Admission<C> {
         let is_heavy = member.has_leader() && self.window.queue.exceeds_share(flow, shared / 2);
         let memory = reserve(member, item.bytes, if is_heavy { shared } else { all })?;
         let ticket = self.window.queue.push(flow, item);
-        self.place(call.key(), item.id, Place::Queue(ticket, now));
+        self.place(call.key(), item.id, Place::Queue(ticket));
         Ok(memory)
     }
 
-    fn place(&mut self, call: C::Key, id: u64, place: Place<C::Time>) {
+    fn place(&mut self, call: C::Key, id: u64, place: Place) {
         let earlier = self.places.insert(call, (id, place));
         assert!(earlier.is_none(), "a call makes one proposal at a time");
     }
@@ -269,7 +285,7 @@ impl<C: Call> Admission<C> {
     pub fn admit_waiting(&mut self, member: &impl Member, now: C::Time) -> Vec<ConfProposal> {
         let has_leader = member.has_leader();
         if has_leader {
-            self.admit_queued(member);
+            self.admit_queued(member, now);
         }
         let is_due = |it: &mut ConfProposal| has_leader || it.needs_ready_learner;
         let changes: Vec<_> = self.changes.extract_if(.., is_due).collect();
@@ -280,19 +296,20 @@ impl<C: Call> Admission<C> {
             write.deadline = write.deadline.or(Some(now + member.request_timeout()));
         }
         self.waits_for_leader = !has_leader;
-        if !has_leader {
-            self.leaderless_at = Some(now);
-        }
         changes
     }
 
-    fn admit_queued(&mut self, member: &impl Member) {
+    fn admit_queued(&mut self, member: &impl Member, now: C::Time) {
         const WAITS: &str = "the call of a queued write waits";
+        let full =
+            if known_bug!("few-locks") { member.window() } else { self.stretch.size(member, now) };
         while let Some((id, grant)) =
-            self.window.dequeue(member, |id| self.writes.get(&id).expect(WAITS).call.flow())
+            self.window.dequeue(full, member, |id| &self.writes.get(&id).expect(WAITS).call)
         {
             let write = self.writes.get_mut(&id).expect(WAITS);
             write.grant = grant;
+            // As in etcd, the timeout counts from the proposal. Otherwise a write that has waited long would take effect and fail.
+            write.deadline = Some(deadline_of(&write.call, member, now));
             self.places.remove(&write.call.key());
             self.batch.push(Proposal { id, data: write.call.data().clone() });
         }
@@ -307,7 +324,13 @@ impl<C: Call> Admission<C> {
 
     /// Removes and returns the turn's proposals, which go to consensus as one [`Event::Propose`](crate::Event::Propose).
     #[inline]
-    pub fn take_batch(&mut self) -> Vec<Proposal> {
+    pub fn take_batch(&mut self, member: &impl Member, now: C::Time) -> Vec<Proposal> {
+        if let Some(last) = self.batch.last() {
+            self.stretch.on_sent(now);
+            if self.stretch.wants_probe() && self.writes.contains_key(&last.id) {
+                self.stretch.begin_probe(last.id, self.window.in_flight(), member, now);
+            }
+        }
         std::mem::take(&mut self.batch)
     }
 
@@ -322,6 +345,7 @@ impl<C: Call> Admission<C> {
     pub fn take(&mut self, id: u64) -> Option<C> {
         let write = self.writes.remove(&id)?;
         self.window.release(write.grant, write.call.flow());
+        self.stretch.forget(id);
         // Another member with the same low bits in its id can cause a reply under the id of a write that is still queued.
         if matches!(write.grant, Grant::None | Grant::Doubted(_)) {
             self.leave_place(write.call.key());
@@ -332,7 +356,7 @@ impl<C: Call> Admission<C> {
     #[cold]
     fn leave_place(&mut self, call: C::Key) {
         match self.places.remove(&call) {
-            Some((_, Place::Queue(ticket, _))) => drop(self.window.queue.remove(ticket)),
+            Some((_, Place::Queue(ticket))) => drop(self.window.queue.remove(ticket)),
             Some((id, Place::Changes)) => self.changes.retain(|it| it.change.id != id),
             Some((_, Place::Doubt)) | None => {}
         }
@@ -341,22 +365,32 @@ impl<C: Call> Admission<C> {
     /// Like [`Admission::take`], for a write without a result.
     fn end(&mut self, id: u64) -> Option<Ended<C>> {
         let place = self.places.get(&self.get(id)?.key());
-        let is_unsent = matches!(place, Some((_, Place::Queue(..) | Place::Changes)));
+        let is_unsent = matches!(place, Some((_, Place::Queue(_) | Place::Changes)));
         let stage = if is_unsent { Stage::Unsent } else { Stage::Sent };
         Some(Ended { id, call: self.take(id)?, stage })
     }
 
-    /// Notes how long the write of a call took to apply.
+    /// Like [`Admission::take`], for a write that is applied, which `took` so long.
     #[inline]
-    pub fn on_applied(&mut self, call: &C, took: Duration, now: C::Time) {
-        if call.has_range() {
+    pub fn take_applied(
+        &mut self,
+        id: u64,
+        took: Duration,
+        member: &impl Member,
+        now: C::Time,
+    ) -> Option<C> {
+        self.stretch.on_result(id, member, now);
+        let call = self.take(id)?;
+        if call.reach() != Reach::Keys {
             self.window.on_range_applied(call.flow(), took, now);
         }
+        Some(call)
     }
 
     /// Handles [`Effect::Lost`](crate::Effect::Lost): proposes the write again, within its deadline. `is_open` says whether its
     /// call has not ended. A client that has given up may have written something newer since, so its write ends and is returned.
     pub fn on_lost(&mut self, id: u64, is_open: bool, now: C::Time) -> Option<C> {
+        self.stretch.forget(id);
         let call = self.get(id)?;
         if !is_open || is_late(call.deadline(), now) {
             return self.take(id);
@@ -374,6 +408,7 @@ impl<C: Call> Admission<C> {
         if !is_open {
             return self.end(id);
         }
+        self.stretch.forget(id);
         let write = self.writes.get_mut(&id)?;
         if matches!(write.grant, Grant::Window(_) | Grant::Urgent) {
             write.grant = self.window.doubt(write.grant, write.call.flow());
@@ -407,13 +442,12 @@ impl<C: Call> Admission<C> {
         });
         let mut ended = self.end_all(late.map(|(id, _)| *id).collect());
         if member.has_leader() {
-            self.admit_queued(member);
-            let missed = self.places.values().filter(|(_, place)| {
-                let Place::Queue(_, since) = *place else { return false };
-                self.leaderless_at.map_or(since, |at| at.max(since)) + member.queue_timeout() <= now
-            });
-            let missed = self.end_all(missed.map(|(id, _)| *id).collect());
-            ended.extend(missed.into_iter().map(|it| Ended { stage: Stage::QueueTimeout, ..it }));
+            self.admit_queued(member, now);
+            for it in &mut ended {
+                if it.stage == Stage::Unsent && !is_late(it.call.deadline(), now) {
+                    it.stage = Stage::QueueTimeout;
+                }
+            }
         }
         ended
     }
@@ -448,6 +482,13 @@ impl<C: Call> Admission<C> {
     pub fn is_unused(&self) -> bool {
         self.places.is_empty() && self.changes.is_empty() && self.window.is_unused()
     }
+}
+
+/// When a write times out that begins to wait now.
+#[inline]
+fn deadline_of<C: Call>(call: &C, member: &impl Member, now: C::Time) -> C::Time {
+    let timeout = now + member.request_timeout();
+    call.deadline().map_or(timeout, |it| it.min(timeout))
 }
 
 fn is_late<T: Ord>(deadline: Option<T>, now: T) -> bool {

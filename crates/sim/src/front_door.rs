@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replica::Event;
-use replica::admission::{Admission, Call, Flow, Member, Stage};
+use replica::admission::{Admission, Call, Flow, Member, Reach, Stage};
 
 use crate::plan::{MS, Plan};
 use crate::process::Process;
@@ -14,8 +14,6 @@ use crate::world::{Action, World};
 
 /// The ticks after which a request times out, as with the default flags.
 pub(crate) const REQUEST_TICKS: u32 = 70;
-/// The ticks for which it waits in the queue.
-const QUEUE_TICKS: u32 = 50;
 /// The memory for writes, as a multiple of the window.
 const MEMORY_WINDOWS: usize = 32;
 
@@ -54,8 +52,8 @@ impl Call for Write {
         &self.data
     }
 
-    fn has_range(&self) -> bool {
-        self.has_range
+    fn reach(&self) -> Reach {
+        if self.has_range { Reach::LongRange } else { Reach::Keys }
     }
 }
 
@@ -90,6 +88,11 @@ impl Member for View<'_> {
         self.process.replica.committed().saturating_sub(self.process.applier.applied_index())
     }
 
+    /// Entries take no time in the simulator.
+    fn apply_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     fn unwritten_bytes(&self) -> u64 {
         self.process.applier.backend().unwritten_bytes() as u64
     }
@@ -106,10 +109,6 @@ impl Member for View<'_> {
 
     fn request_timeout(&self) -> Duration {
         self.plan.settings.tick * REQUEST_TICKS
-    }
-
-    fn queue_timeout(&self) -> Duration {
-        self.plan.settings.tick * QUEUE_TICKS
     }
 
     fn window(&self) -> u64 {
@@ -161,10 +160,9 @@ impl World {
 
     /// Ends a write that apply has answered, or that consensus has refused.
     pub(crate) fn on_result(&mut self, site: usize, id: u64, took: Option<Duration>) {
-        self.at_door(site, |door, _, now| {
-            if let (Some(write), Some(took)) = (door.take(id), took) {
-                door.on_applied(&write, took, now);
-            }
+        self.at_door(site, |door, view, now| match took {
+            Some(took) => door.take_applied(id, took, view, now),
+            None => door.take(id),
         });
         self.end_door_turn(site);
     }
@@ -223,7 +221,7 @@ impl World {
             if door.has_waiting() {
                 door.admit_waiting(view, now);
             }
-            door.take_batch()
+            door.take_batch(view, now)
         });
         let place = &mut self.sites[site];
         let (Some(batch), Some(process)) = (batch, &mut place.process) else { return };

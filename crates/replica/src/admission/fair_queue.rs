@@ -110,14 +110,11 @@ impl FairQueue {
         }
     }
 
-    /// Removes the item that is next, if it `fits`.
-    pub(super) fn pop_if(&mut self, fits: impl FnOnce(&Queued) -> bool) -> Option<Queued> {
+    /// Removes the item that is next.
+    pub(super) fn pop(&mut self) -> Option<Queued> {
         let id = self.schedule.first()?;
         let client = self.clients.get_mut(&id)?;
-        let (connection, number, item) = client.first()?;
-        if !fits(&item) {
-            return None;
-        }
+        let (connection, number, _) = client.first()?;
         client.schedule.serve_first();
         self.schedule.serve_first();
         self.remove(Ticket { flow: Flow { client: id, connection }, number })

@@ -1,3 +1,5 @@
+mod distance;
+
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -12,6 +14,7 @@ struct Put {
     id: u64,
     connection: u32,
     data: Bytes,
+    reach: Reach,
 }
 
 #[derive(Debug)]
@@ -44,15 +47,24 @@ impl Call for Put {
         &self.data
     }
 
-    fn has_range(&self) -> bool {
-        false
+    fn reach(&self) -> Reach {
+        self.reach
     }
 }
 
-#[derive(Default)]
 struct State {
     is_leaderless: bool,
+    apply_time: Duration,
+    memory_max: usize,
     used: Rc<Cell<usize>>,
+}
+
+impl Default for State {
+    /// A member whose memory leaves the window no room to stretch.
+    fn default() -> Self {
+        let memory_max = 4 * WINDOW as usize;
+        Self { is_leaderless: false, apply_time: Duration::ZERO, memory_max, used: Rc::default() }
+    }
 }
 
 impl Member for State {
@@ -66,12 +78,16 @@ impl Member for State {
         0
     }
 
+    fn apply_time(&self) -> Duration {
+        self.apply_time
+    }
+
     fn unwritten_bytes(&self) -> u64 {
         0
     }
 
     fn memory_max(&self) -> usize {
-        32 << 20
+        self.memory_max
     }
 
     fn reserve(&self, bytes: usize, max: usize) -> Option<Memory> {
@@ -82,10 +98,6 @@ impl Member for State {
 
     fn request_timeout(&self) -> Duration {
         20 * SECOND
-    }
-
-    fn queue_timeout(&self) -> Duration {
-        5 * SECOND
     }
 }
 
@@ -98,7 +110,7 @@ struct Door {
 
 impl Door {
     fn try_put(&mut self, id: u64, connection: u32, bytes: usize) -> Result<(), Error> {
-        let call = Put { id, connection, data: vec![0; bytes].into() };
+        let call = Put { id, connection, data: vec![0; bytes].into(), reach: Reach::Keys };
         self.admission.add(id, call, "", false, &self.state, self.now)
     }
 
@@ -111,7 +123,7 @@ impl Door {
     /// The ids that are handed over.
     fn end_turn(&mut self) -> Vec<u64> {
         let changes = self.admission.admit_waiting(&self.state, self.now);
-        let batch = self.admission.take_batch();
+        let batch = self.admission.take_batch(&self.state, self.now);
         changes.iter().map(|it| it.change.id).chain(batch.iter().map(|it| it.id)).collect()
     }
 
@@ -191,16 +203,16 @@ fn a_lost_write_is_repeated_only_while_its_client_waits() {
 }
 
 #[test]
-fn the_time_without_a_leader_does_not_count_as_waiting_in_the_queue() {
+fn a_write_has_the_request_timeout_in_the_queue_and_again_for_its_result() {
     let mut door = Door::default();
-    door.put(1..=4, 1, LARGE);
-    door.state.is_leaderless = true;
-    assert_eq!(door.expire_at(10), []);
-    assert_eq!(door.end_turn(), [0; 0]);
-    assert!(door.admission.waits_for_leader());
-    door.state.is_leaderless = false;
-    assert_eq!(door.expire_at(14), []);
-    assert_eq!(door.expire_at(15), [(4, Stage::QueueTimeout)]);
+    assert_eq!(door.put(1..=5, 1, LARGE), [1, 2, 3]);
+    assert_eq!(door.expire_at(19), []);
+    door.admission.take(1);
+    assert_eq!(door.end_turn(), [4]);
+    assert_eq!(door.expire_at(20), [(2, Stage::Sent), (3, Stage::Sent), (5, Stage::QueueTimeout)]);
+    assert_eq!(door.expire_at(38), []);
+    assert_eq!(door.expire_at(39), [(4, Stage::Sent)]);
+    door.assert_all_is_back();
 }
 
 #[test]
@@ -210,6 +222,7 @@ fn only_memory_limits_the_writes_that_wait_for_a_leader() {
     let count = (1..).take_while(|id| door.try_put(*id, 1, 0).is_ok()).count();
     assert_eq!(count, door.state.memory_max() / CALL_BYTES);
     assert_eq!(door.end_turn(), [0; 0]);
+    assert!(door.admission.waits_for_leader());
     door.state.is_leaderless = false;
     assert!(door.end_turn().into_iter().eq(1..=WINDOW / 512), "they go through the window");
     door.state.is_leaderless = true;
@@ -225,7 +238,7 @@ fn a_change_of_the_members_waits_for_a_leader_unless_it_is_a_promotion() {
     for id in 1..=3 {
         let proposal =
             ConfProposal { needs_ready_learner: id == 1, ..ConfProposal::promotion(9, id) };
-        let call = Put { id, connection: 1, data: Bytes::new() };
+        let call = Put { id, connection: 1, data: Bytes::new(), reach: Reach::Keys };
         door.admission.add_change(proposal, call).expect("room");
     }
     assert_eq!(door.end_turn(), [1]);

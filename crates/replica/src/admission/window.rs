@@ -1,26 +1,29 @@
 //! Accounts for the writes in flight.
 //!
 //! A write costs its bytes. One that visits a range of keys also costs the time that such writes of its connection have taken in apply.
+//! Until the connection has shown that time, only a range that is long in this member's store is assumed to take any.
 
 use std::collections::hash_map::Entry;
-use std::ops::Add;
 use std::time::Duration;
 
+use known_bugs::known_bug;
 use rustc_hash::FxHashMap;
 
 use super::fair_queue::FairQueue;
-use super::{Flow, Member};
+use super::{Call, Flow, Member, Reach, Time, WINDOW};
 use crate::UNAPPLIED_MAX;
 
-/// The window shrinks by one for this many bytes by which the database's file is behind. Small writes go on: the same fraction
-/// of the window always stays.
+/// The plain window shrinks by one for this many bytes by which the database's file is behind. A stretched one shrinks in
+/// proportion. Small writes go on: the same fraction of the window always stays.
 const SHRINK_RATIO: u64 = 16;
 /// What a write costs besides its bytes.
 const BASE_COST: u64 = 512;
-/// What a microsecond in apply costs: about the bytes that a member stores in that time. So the window is worth 8 ms.
+/// What a microsecond in apply costs: about the bytes that a member stores in that time.
 const MICROSECOND_COST: u64 = 256;
-/// The time in apply that is assumed for the first range of a connection.
-const UNKNOWN_APPLY_TIME: Duration = Duration::from_millis(1);
+/// The time for which the plain window keeps a member at work: about 8 ms.
+pub(super) const WINDOW_TIME: Duration = Duration::from_micros(WINDOW / MICROSECOND_COST);
+/// The time in apply that is assumed for a long range, unless its connection has shown another.
+const LONG_RANGE_TIME: Duration = Duration::from_millis(1);
 /// How long the time of a connection's last range is remembered.
 const APPLY_TIME_KEPT: Duration = Duration::from_secs(10);
 /// How many urgent writes may be in flight besides the window. Further ones wait like others.
@@ -65,18 +68,26 @@ impl<T> Default for Window<T> {
     }
 }
 
-impl<T: Copy + Ord + Add<Duration, Output = T>> Window<T> {
-    /// The cost of a write of this size.
+impl<T: Time> Window<T> {
+    /// The part of the window that is in use.
     #[inline]
-    pub(super) fn cost(&self, connection: Flow, bytes: usize, has_range: bool) -> u64 {
-        let time = match has_range {
-            true => self.apply_times.get(&connection).map_or(UNKNOWN_APPLY_TIME, |(time, _)| *time),
-            false => Duration::ZERO,
-        };
-        BASE_COST + bytes as u64 + time.as_micros() as u64 * MICROSECOND_COST
+    pub(super) fn in_flight(&self) -> u64 {
+        self.in_flight
     }
 
-    /// Lets a write go at once if there is a leader, and the write is urgent, or there is room and no other waits.
+    /// The cost of a call's write, by what is known now.
+    #[inline]
+    pub(super) fn cost(&self, call: &impl Call) -> u64 {
+        let shown = || self.apply_times.get(&call.flow()).map(|(time, _)| *time);
+        let time = match call.reach() {
+            Reach::Keys => Duration::ZERO,
+            Reach::ShortRange if !known_bug!("few-locks") => shown().unwrap_or_default(),
+            Reach::ShortRange | Reach::LongRange => shown().unwrap_or(LONG_RANGE_TIME),
+        };
+        BASE_COST + call.data().len() as u64 + time.as_micros() as u64 * MICROSECOND_COST
+    }
+
+    /// Lets a write go at once if there is a leader, and the write is urgent, or the plain window has room and no other waits.
     #[inline]
     pub(super) fn admit(
         &mut self,
@@ -92,16 +103,17 @@ impl<T: Copy + Ord + Add<Duration, Output = T>> Window<T> {
             self.urgent += 1;
             return Grant::Urgent;
         }
-        let weight = weight(cost, member);
+        let full = member.window();
+        let weight = weight(cost, full);
         let fits = self.queue.is_empty()
-            && self.in_flight + weight <= size(member)
-            && (self.doubted.is_empty() || !self.has_too_much_in_doubt(connection, member));
+            && self.in_flight + weight <= open_part(full, member)
+            && (self.doubted.is_empty() || !self.has_too_much_in_doubt(connection, full));
         if fits { self.occupy(weight) } else { Grant::None }
     }
 
     #[cold]
-    fn has_too_much_in_doubt(&self, connection: Flow, member: &impl Member) -> bool {
-        self.doubted.get(&connection).is_some_and(|weight| *weight > member.window())
+    fn has_too_much_in_doubt(&self, connection: Flow, full: u64) -> bool {
+        self.doubted.get(&connection).is_some_and(|weight| *weight > full)
     }
 
     #[inline]
@@ -110,20 +122,26 @@ impl<T: Copy + Ord + Add<Duration, Output = T>> Window<T> {
         Grant::Window(weight as u32)
     }
 
-    /// The id of the next queued write for which there is room. `connection_of` finds the connection of an id.
-    pub(super) fn dequeue(
+    /// The id of the next queued write for which a window of the size `full` has room. `call_of` finds the call of an id.
+    pub(super) fn dequeue<'a, C: Call + 'a>(
         &mut self,
+        full: u64,
         member: &impl Member,
-        connection_of: impl Fn(u64) -> Flow,
+        call_of: impl Fn(u64) -> &'a C,
     ) -> Option<(u64, Grant)> {
-        while !self.doubted.is_empty()
-            && self.has_too_much_in_doubt(connection_of(self.queue.first()?.id), member)
-        {
+        let call = loop {
+            let call = call_of(self.queue.first()?.id);
+            if self.doubted.is_empty() || !self.has_too_much_in_doubt(call.flow(), full) {
+                break call;
+            }
             self.queue.pause_first();
+        };
+        // The connection may have shown the time of its ranges while this write has waited.
+        let weight = weight(self.cost(call), full);
+        if self.in_flight + weight > open_part(full, member) {
+            return None;
         }
-        let fits = |cost| self.in_flight + weight(cost, member) <= size(member);
-        let item = self.queue.pop_if(|item| fits(item.cost))?;
-        Some((item.id, self.occupy(weight(item.cost, member))))
+        Some((self.queue.pop()?.id, self.occupy(weight)))
     }
 
     /// Takes back what a write of this connection was given.
@@ -173,18 +191,19 @@ impl<T: Copy + Ord + Add<Duration, Output = T>> Window<T> {
     }
 }
 
-/// How much of the window a write takes. Two of the most costly writes leave room for small ones.
+/// How much of a window of the size `full` a write takes. Two of the most costly writes leave room for small ones.
 #[inline]
-fn weight(cost: u64, member: &impl Member) -> u64 {
-    cost.min(member.window() * 3 / 8)
+fn weight(cost: u64, full: u64) -> u64 {
+    cost.min(full * 3 / 8)
 }
 
-/// The present size of the window. It is closed while apply is far behind.
+/// How much of a window of the size `full` may be used now. It is closed while apply is far behind.
 #[inline]
-fn size(member: &impl Member) -> u64 {
+fn open_part(full: u64, member: &impl Member) -> u64 {
     if member.unapplied() > UNAPPLIED_MAX {
         return 0;
     }
-    let full = member.window();
-    full.saturating_sub(member.unwritten_bytes() / SHRINK_RATIO).max(full / SHRINK_RATIO)
+    let plain = member.window();
+    let open = plain.saturating_sub(member.unwritten_bytes() / SHRINK_RATIO);
+    open.max(plain / SHRINK_RATIO) * full / plain
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
 use cluster::Cluster;
@@ -78,6 +78,8 @@ pub struct State {
     pub range_memory: Option<RangeMemory>,
     /// The bytes of applied values that are not in the database's file yet.
     pub(crate) unwritten_bytes: AtomicUsize,
+    /// For how many nanoseconds apply has worked on entries.
+    pub(crate) apply_nanos: AtomicU64,
     self_heal: RwLock<Option<heal::Status>>,
     repairs: RwLock<heal::Repairs>,
     /// What the clients of each reactor use.
@@ -118,6 +120,7 @@ impl State {
             debug_pages: DebugPages::default(),
             range_memory: None,
             unwritten_bytes: AtomicUsize::new(0),
+            apply_nanos: AtomicU64::new(0),
             self_heal: RwLock::default(),
             repairs: RwLock::default(),
             load_board: Arc::default(),
@@ -167,6 +170,12 @@ impl State {
     /// Publishes how many bytes of applied values are not in the database's file yet. Returns the former number.
     pub fn set_unwritten_bytes(&self, bytes: usize) -> usize {
         self.unwritten_bytes.swap(bytes, Ordering::Relaxed)
+    }
+
+    /// Counts time for which apply has worked on entries. Only the server calls this.
+    #[doc(hidden)]
+    pub fn add_apply_time(&self, took: Duration) {
+        self.apply_nanos.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
     }
 
     /// Publishes a change of users and roles, or that authentication was enabled or disabled. This must happen before

@@ -55,11 +55,13 @@ impl EventLoop {
         let mut counted = 0;
         let may_have_orphans = self.reactor.pending.proposals.may_have_orphans();
         for apply::Reply { id, result, side_effect, took } in replies {
-            let Some(mut proposal) = self.reactor.pending.proposals.take(id) else {
-                self.reactor.observer.on_late_result(id, result, side_effect);
+            let reactor = &mut self.reactor;
+            let taken =
+                reactor.pending.proposals.take_applied(id, took, &reactor.link, reactor.now);
+            let Some(mut proposal) = taken else {
+                reactor.observer.on_late_result(id, result, side_effect);
                 continue;
             };
-            self.reactor.pending.proposals.on_applied(&proposal, took, self.reactor.now);
             let call = proposal.call;
             counted += i64::from(proposal.is_counted());
             // As in etcd, a proposal has failed if its client has given up, even if it takes effect.

@@ -81,7 +81,7 @@ impl Pending {
             let is_short = proposals + reads <= VISIT_REQUESTS_MAX;
             let _visit = is_short.then(|| link.consensus_task.visit());
             if proposals > 0 {
-                self.proposals.hand_over(link, observer, &mut self.failures);
+                self.proposals.hand_over(link, now, observer, &mut self.failures);
             }
             if reads > 0 {
                 self.reads.hand_over(link, now, observer, &mut self.failures);

@@ -192,8 +192,12 @@ pub(crate) fn delete_range(
         return Err(Error::EmptyKey.into());
     }
     reactor.observer.begin_request(call, || operation::delete_range(delete.key, delete.range_end));
-    let attachment =
-        if delete.range_end.is_empty() { Attachment::None } else { Attachment::KeyRange };
+    let attachment = if delete.range_end.is_empty() {
+        Attachment::None
+    } else {
+        let keys = RangeArgs { key: delete.key, range_end: delete.range_end, ..Default::default() };
+        Attachment::of_range(reactor.link.reader.is_short(&keys))
+    };
     ask::propose_with(reactor, call, OpRef::DeleteRange(request), attachment)
 }
 

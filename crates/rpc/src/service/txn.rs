@@ -41,7 +41,11 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     }
     reactor.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
-        let attachment = if has_range(&txn) { Attachment::KeyRange } else { Attachment::None };
+        let attachment = if has_range(&txn) {
+            Attachment::of_range(apply::is_short(&reactor.link.reader, &txn))
+        } else {
+            Attachment::None
+        };
         let is_restricted = reactor.users.is_restricted(call.credentials);
         if precautions::is_due_for_txn(&txn, is_restricted, || {
             reactor.link.state.cluster().version()

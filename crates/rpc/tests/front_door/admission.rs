@@ -19,8 +19,10 @@ fn put(bytes: usize) -> pb::PutRequest {
     pb::PutRequest { key: "k".into(), value: vec![b'x'; bytes].into(), ..Default::default() }
 }
 
+/// Limits under which time changes nothing: no write times out, and the memory leaves the window no room to stretch.
 fn patient() -> Limits {
-    Limits { disk_timeout: Duration::from_secs(600), ..Limits::default() }
+    let disk_timeout = Duration::from_secs(600);
+    Limits { disk_timeout, proposal_bytes_max: 8 << 20, ..Limits::default() }
 }
 
 /// Sends `count` equal requests, and returns when the member has handled them.
@@ -67,7 +69,7 @@ async fn a_small_write_overtakes_the_large_ones_of_another_connection() {
     let heavy = Client::connect(member.address).await;
     let modest = Client::connect(member.address).await;
     member.machine.pause();
-    let large = send(&member, &heavy, PUT, &put(MEGABYTE), 10).await;
+    let large = send(&member, &heavy, PUT, &put(MEGABYTE), 6).await;
     assert_eq!(in_flight(&member), 2);
     let small = send(&member, &modest, PUT, &put(1), 1).await;
     assert_eq!(in_flight(&member), 3);
@@ -95,20 +97,56 @@ async fn large_writes_wait_for_the_file_and_small_ones_do_not() {
 async fn writes_with_ranges_are_charged_for_their_time() {
     let member = Member::with_limits(patient());
     let client = Client::connect(member.address).await;
-    let delete = pb::DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: false };
-    for (took, expected) in
-        [(None, 8), (Some(Duration::ZERO), 20), (Some(Duration::from_secs(1)), 2)]
-    {
-        if let Some(took) = took {
-            member.machine.set_apply_time(took);
-            assert_eq!(client.call("/etcdserverpb.KV/DeleteRange", &delete).await.code, 0);
+    fill(&client).await;
+    for (key, range_end, unknown) in [("a", "b", 20), ("k", "l", 8)] {
+        let client = Client::connect(member.address).await;
+        let compare =
+            pb::Compare { key: key.into(), range_end: range_end.into(), ..Default::default() };
+        let request = Some(pb::request_op::Request::RequestPut(put(1)));
+        let success = vec![pb::RequestOp { request }];
+        let txn = pb::TxnRequest { compare: vec![compare], success, ..Default::default() };
+        for (took, expected) in
+            [(None, unknown), (Some(Duration::ZERO), 20), (Some(Duration::from_secs(1)), 2)]
+        {
+            member.machine.set_apply_time(took.unwrap_or_default());
+            if took.is_some() {
+                assert_eq!(client.call(TXN, &txn).await.code, 0);
+            }
+            member.machine.pause();
+            let calls = send(&member, &client, TXN, &txn, 20).await;
+            assert_eq!(in_flight(&member), expected, "{key}, {took:?}");
+            member.machine.resume();
+            revisions(calls).await;
         }
-        member.machine.pause();
-        let calls = send(&member, &client, "/etcdserverpb.KV/DeleteRange", &delete, 20).await;
-        assert_eq!(in_flight(&member), expected, "{took:?}");
-        member.machine.resume();
-        revisions(calls).await;
     }
+}
+
+#[tokio::test]
+async fn only_the_deletion_of_many_keys_is_assumed_to_take_time() {
+    let member = Member::with_limits(patient());
+    fill(&Client::connect(member.address).await).await;
+    member.machine.pause();
+    for (key, range_end, expected) in [("a", "b", 20), ("k", "l", 20 + 8)] {
+        let client = Client::connect(member.address).await;
+        let delete =
+            pb::DeleteRangeRequest { key: key.into(), range_end: range_end.into(), prev_kv: false };
+        send(&member, &client, "/etcdserverpb.KV/DeleteRange", &delete, 20).await;
+        assert_eq!(in_flight(&member), expected, "{key}");
+    }
+    member.machine.resume();
+}
+
+#[tokio::test]
+async fn the_window_stretches_while_consensus_is_silent() {
+    let member = Member::with_limits(Limits { proposal_bytes_max: 256 << 20, ..patient() });
+    let client = Client::connect(member.address).await;
+    member.machine.pause();
+    let calls = send(&member, &client, PUT, &put(MEGABYTE), 10).await;
+    while in_flight(&member) < 10 {
+        tokio::task::yield_now().await;
+    }
+    member.machine.resume();
+    revisions(calls).await;
 }
 
 #[tokio::test]
@@ -130,25 +168,26 @@ async fn a_backlog_delays_writes_but_neither_reads_nor_health_checks() {
 
 #[tokio::test]
 async fn a_write_that_waits_too_long_in_the_queue_is_refused_and_has_no_effect() {
-    let applied = "5 etcdserver: requested lease not found";
-    for (priority_request, expected) in [(false, BUSY), (true, applied)] {
-        // A call that is proposed has the time of two elections.
-        let election_timeout = Duration::from_secs(300);
-        let member = Member::with_limits(Limits {
-            priority_request,
-            disk_timeout: Duration::ZERO,
-            election_timeout,
-            ..Limits::default()
-        });
-        let client = Client::connect(member.address).await;
-        member.machine.set_idle(true);
-        member.state.committed.store(6000, Ordering::Relaxed);
-        assert_eq!(client.call(PUT, &put(1)).await.error(), BUSY);
-        assert_eq!(client.call(REVOKE, &()).await.error(), expected);
-        member.state.committed.store(0, Ordering::Relaxed);
-        assert_eq!(client.call(RANGE, &get()).await.ok::<pb::RangeResponse>().count, 0);
-        assert_eq!(member.machine.asked().0, usize::from(priority_request));
-    }
+    let (disk_timeout, election_timeout) = (Duration::from_millis(100), Duration::ZERO);
+    let member = Member::with_limits(Limits { disk_timeout, election_timeout, ..patient() });
+    let client = Client::connect(member.address).await;
+    member.machine.set_idle(true);
+    member.state.committed.store(6000, Ordering::Relaxed);
+    assert_eq!(client.call(PUT, &put(1)).await.error(), BUSY);
+    assert_eq!(client.call(REVOKE, &()).await.error(), BUSY);
+    member.state.committed.store(0, Ordering::Relaxed);
+    let read = pb::RangeRequest { serializable: true, ..get() };
+    assert_eq!(client.call(RANGE, &read).await.ok::<pb::RangeResponse>().count, 0);
+    assert_eq!(member.machine.asked().0, 0);
+}
+
+#[tokio::test]
+async fn a_revocation_with_priority_passes_the_queue() {
+    let member = Member::with_limits(Limits { priority_request: true, ..patient() });
+    let client = Client::connect(member.address).await;
+    member.machine.set_idle(true);
+    member.state.committed.store(6000, Ordering::Relaxed);
+    assert_eq!(client.call(REVOKE, &()).await.error(), "5 etcdserver: requested lease not found");
 }
 
 #[tokio::test]

@@ -108,6 +108,7 @@ impl Publisher {
             took = ?took,
             "applied entries"
         );
+        self.state.add_apply_time(took);
         let each = took.as_secs_f64() / entries.max(1) as f64;
         let timed = std::mem::replace(&mut self.timed, *applier.stats());
         for (count, (op, succeeded)) in applier.stats().newer_than(&timed) {

@@ -10,7 +10,7 @@ fn push(queue: &mut FairQueue, flow: Flow, id: u64, cost: u64, count: usize) -> 
 }
 
 fn pop(queue: &mut FairQueue) -> Queued {
-    queue.pop_if(|_| true).expect("an item")
+    queue.pop().expect("an item")
 }
 
 /// The sums of the costs of the next `count` items, by id.
@@ -59,11 +59,11 @@ fn a_modest_flow_comes_first_but_starves_no_other() {
 }
 
 #[test]
-fn an_item_that_does_not_fit_keeps_its_place() {
+fn the_first_item_keeps_its_place_until_it_is_taken() {
     let mut queue = FairQueue::default();
     push(&mut queue, flow(1, 1), 0, 5, 1);
     push(&mut queue, flow(2, 1), 1, 6, 1);
-    assert_eq!(queue.pop_if(|item| item.id == 1), None);
+    assert_eq!(queue.first().expect("an item").id, 0);
     assert_eq!([pop(&mut queue).id, pop(&mut queue).id], [0, 1]);
 }
 

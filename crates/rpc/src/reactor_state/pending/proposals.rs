@@ -8,9 +8,10 @@ use api::Error;
 use api::internal::{InternalRequestRef, OpRef};
 use api::service::Rpc;
 use bytes::Bytes;
-use replica::admission::{Admission, Call, Ended, Member, Stage};
+use replica::admission::{Admission, Call, Ended, Member, Reach, Stage};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
+use tracing::warn;
 
 use super::{Failure, Leader};
 use crate::call::{CallInfo, CallKey, Flow};
@@ -19,6 +20,9 @@ use crate::observe::{KeptMessage, Observer, ProposalFailure};
 use crate::task::password::LoginAttempt;
 use crate::{Link, RequestIds};
 
+/// The shortest time between two warnings of a reactor about refused writes.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
 /// What a call needs besides its log entry while it waits.
 #[derive(Debug, Default)]
 pub(crate) enum Attachment {
@@ -26,12 +30,20 @@ pub(crate) enum Attachment {
     None,
     /// The change visits a range of keys, so its connection is charged for its time in apply.
     KeyRange,
+    /// The same, and the store has many keys in that range.
+    LongRange,
     /// The revision of a physical compaction. Its response is sent when the compaction is finished.
     Purge(i64),
     /// The new member, for a `MemberAdd`.
     Member(Box<cluster::Member>),
     /// The login whose password was checked, for an `Authenticate`.
     Login(Box<LoginAttempt>),
+}
+
+impl Attachment {
+    pub(crate) fn of_range(is_short: bool) -> Self {
+        if is_short { Self::KeyRange } else { Self::LongRange }
+    }
 }
 
 /// A call that waits for its proposal to be applied.
@@ -90,8 +102,12 @@ impl Call for PendingProposal {
     }
 
     #[inline]
-    fn has_range(&self) -> bool {
-        matches!(self.attachment, Attachment::KeyRange)
+    fn reach(&self) -> Reach {
+        match self.attachment {
+            Attachment::KeyRange => Reach::ShortRange,
+            Attachment::LongRange => Reach::LongRange,
+            _ => Reach::Keys,
+        }
     }
 }
 
@@ -112,6 +128,11 @@ impl Member for MemberView<'_> {
     }
 
     #[inline]
+    fn apply_time(&self) -> Duration {
+        Duration::from_nanos(self.0.state.apply_nanos.load(Ordering::Relaxed))
+    }
+
+    #[inline]
     fn unwritten_bytes(&self) -> u64 {
         self.0.state.unwritten_bytes.load(Ordering::Relaxed) as u64
     }
@@ -128,10 +149,6 @@ impl Member for MemberView<'_> {
     fn request_timeout(&self) -> Duration {
         self.0.limits.request_timeout()
     }
-
-    fn queue_timeout(&self) -> Duration {
-        self.0.limits.disk_timeout
-    }
 }
 
 /// The proposals of a reactor, from their handlers until their replies.
@@ -143,11 +160,14 @@ pub(crate) struct Proposals {
     silent: usize,
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
+    /// When the log has last named the cause of a refusal.
+    warned_at: Option<Instant>,
 }
 
 impl Proposals {
     pub(super) fn new(ids: RequestIds) -> Self {
-        Self { ids, admission: Admission::default(), silent: 0, may_have_orphans: false }
+        let admission = Admission::default();
+        Self { ids, admission, silent: 0, may_have_orphans: false, warned_at: None }
     }
 
     /// A new positive lease id. It is unique for the same reasons as the id of a proposal.
@@ -176,10 +196,23 @@ impl Proposals {
             || (link.limits.priority_request && matches!(op, OpRef::LeaseRevoke(_)));
         let proposed = PendingProposal { call: *call, data, attachment };
         let added = self.admission.add(id, proposed, &user.name, is_urgent, &MemberView(link), now);
-        if added.is_err() && !link.state.has_leader() {
-            link.metrics.server_proposals_failed_total.inc();
+        if added.is_err() {
+            link.metrics.server_proposals_failed_total.inc_by((!link.state.has_leader()).into());
+            self.warn_of_refusal("the writes that wait have reached their limit of memory", now);
         }
         added.map(|()| id)
+    }
+
+    /// Logs why a write gets "too many requests". Its client cannot be told, because clientv3 knows the error by its text.
+    #[cold]
+    fn warn_of_refusal(&mut self, cause: &str, now: Instant) {
+        if self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL) {
+            self.warned_at = Some(now);
+            warn!(
+                cause,
+                "refused writes as too many requests; check the disks and the links of the members, and find the busiest client with etcdctl top"
+            );
+        }
     }
 
     /// Proposes a change of the members, under an id of this reactor.
@@ -211,10 +244,16 @@ impl Proposals {
         self.admission.take(id)
     }
 
-    /// Notes how long a proposal took to apply.
+    /// The same for a proposal that is applied, which `took` so long.
     #[inline]
-    pub(crate) fn on_applied(&mut self, proposed: &PendingProposal, took: Duration, now: Instant) {
-        self.admission.on_applied(proposed, took, now);
+    pub(crate) fn take_applied(
+        &mut self,
+        id: u64,
+        took: Duration,
+        link: &Link,
+        now: Instant,
+    ) -> Option<PendingProposal> {
+        self.admission.take_applied(id, took, &MemberView(link), now)
     }
 
     /// The call that waits for the reply to this proposal.
@@ -314,15 +353,19 @@ impl Proposals {
     pub(super) fn hand_over(
         &mut self,
         link: &Link,
+        now: Instant,
         observer: &mut Observer,
         failures: &mut Vec<Failure>,
     ) {
-        let batch = self.admission.take_batch();
+        let batch = self.admission.take_batch(&MemberView(link), now);
         let awaited = batch.len() - std::mem::take(&mut self.silent);
         let count = i64::try_from(awaited).unwrap_or(i64::MAX);
         let (refused, error) = match link.consensus.try_send(replica::Event::Propose(batch)) {
             Ok(()) => return link.metrics.server_proposals_pending.add(count),
-            Err(TrySendError::Full(event)) => (event, Error::TooManyRequests),
+            Err(TrySendError::Full(event)) => {
+                self.warn_of_refusal("the queue of consensus is full", now);
+                (event, Error::TooManyRequests)
+            }
             Err(TrySendError::Closed(event)) => (event, Error::Stopped),
         };
         let replica::Event::Propose(refused) = refused else { return };
@@ -360,7 +403,10 @@ impl Proposals {
             let call = &proposed.call;
             // After "context deadline exceeded" Go's client repeats a write, which it never does after "request timed out".
             let (why, error) = match stage {
-                Stage::QueueTimeout => (ProposalFailure::NotSent, Error::TooManyRequests),
+                Stage::QueueTimeout => {
+                    self.warn_of_refusal("earlier writes have not ended within the timeout", now);
+                    (ProposalFailure::NotSent, Error::TooManyRequests)
+                }
                 Stage::Unsent => (ProposalFailure::ExpiredUnsent, Error::ContextDeadlineExceeded),
                 Stage::Sent if call.is_late(now) => {
                     (ProposalFailure::Expired(id), Error::ContextDeadlineExceeded)

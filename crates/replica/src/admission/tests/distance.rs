@@ -1,0 +1,208 @@
+//! Plays writes through a path with a delay and a bandwidth, in steps of a millisecond.
+
+use std::collections::VecDeque;
+
+use super::*;
+
+const MS: Duration = Duration::from_millis(1);
+const MB: usize = 1_000_000;
+
+/// The way from the hand-over to the result, and the door before it.
+struct Path {
+    door: Door,
+    delay: Duration,
+    bytes_per_second: usize,
+    /// How long each write takes in apply.
+    apply_time: Duration,
+    /// The writes on their way, and when their results come.
+    results: VecDeque<(Duration, u64)>,
+    /// When the link and apply have finished what they have got.
+    link_free_at: Duration,
+    apply_free_at: Duration,
+    last_id: u64,
+    value: Bytes,
+}
+
+impl Path {
+    fn new(delay: Duration, bytes_per_second: usize) -> Self {
+        let mut door = Door::default();
+        door.state.memory_max = 256 << 20;
+        Self {
+            door,
+            delay,
+            bytes_per_second,
+            apply_time: Duration::ZERO,
+            results: VecDeque::new(),
+            link_free_at: Duration::ZERO,
+            apply_free_at: Duration::ZERO,
+            last_id: 0,
+            value: vec![0; MB].into(),
+        }
+    }
+
+    fn add(&mut self, connection: u32, bytes: usize, reach: Reach) -> u64 {
+        self.last_id += 1;
+        let call = Put { id: self.last_id, connection, data: self.value.slice(..bytes), reach };
+        let Door { admission, state, now } = &mut self.door;
+        admission.add(self.last_id, call, "", false, state, *now).expect("memory");
+        self.last_id
+    }
+
+    /// Hands over what may go, lets a millisecond pass, and returns the writes that are applied.
+    fn step(&mut self) -> Vec<Put> {
+        for id in self.door.end_turn() {
+            let bytes = self.door.admission.get(id).expect("it waits").data.len();
+            let sending = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+            self.link_free_at = self.link_free_at.max(self.door.now) + sending;
+            let committed = self.link_free_at + self.delay;
+            self.apply_free_at = self.apply_free_at.max(committed) + self.apply_time;
+            self.results.push_back((self.apply_free_at, id));
+        }
+        let Door { admission, state, now } = &mut self.door;
+        *now += MS;
+        let mut applied = Vec::new();
+        while let Some(&(_, id)) = self.results.front().filter(|(at, _)| *at <= *now) {
+            self.results.pop_front();
+            state.apply_time += self.apply_time;
+            applied.extend(admission.take_applied(id, self.apply_time, state, *now));
+        }
+        applied
+    }
+
+    /// Sends writes at once, each on a connection of its own, and returns how long they take.
+    fn burst(&mut self, count: u32, bytes: usize, reach: Reach) -> Duration {
+        let begun = self.door.now;
+        (1..=count).for_each(|connection| _ = self.add(connection, bytes, reach));
+        let mut open = count as usize;
+        while open > 0 {
+            open -= self.step().iter().filter(|it| it.connection > 0).count();
+        }
+        self.door.now - begun
+    }
+
+    /// Connection 1 keeps `count` writes open, and connection 0 one small write, for this time. Returns the number of the
+    /// former that were applied, and the longest time of a small write.
+    fn saturate(
+        &mut self,
+        count: usize,
+        bytes: usize,
+        reach: Reach,
+        time: Duration,
+    ) -> (u32, Duration) {
+        let open = self.door.admission.writes.values().filter(|it| it.call.connection == 1).count();
+        (open..count).for_each(|_| _ = self.add(1, bytes, reach));
+        let end = self.door.now + time;
+        let mut small = (self.add(0, 100, Reach::Keys), self.door.now);
+        let (mut done, mut longest) = (0, Duration::ZERO);
+        while self.door.now < end {
+            for write in self.step() {
+                if write.connection == 1 {
+                    done += 1;
+                    self.add(1, bytes, reach);
+                } else if write.id == small.0 {
+                    longest = longest.max(self.door.now - small.1);
+                    small = (self.add(0, 100, Reach::Keys), self.door.now);
+                }
+            }
+        }
+        (done, longest.max(self.door.now - small.1))
+    }
+}
+
+#[test]
+fn a_burst_of_any_kind_shares_its_round_trips() {
+    for delay in [20, 100, 400, 1200].map(|ms| ms * MS) {
+        for (bytes, reach) in [(100, Reach::Keys), (15_000, Reach::Keys), (100, Reach::ShortRange)]
+        {
+            // The member may have been idle, or other writes may be going on.
+            for before in [Duration::ZERO, 5 * SECOND] {
+                let mut path = Path::new(delay, 1000 * MB);
+                path.saturate(0, 0, Reach::Keys, before);
+                let took = path.burst(1000, bytes, reach);
+                assert!(took <= 2 * delay + 100 * MS, "{took:?}: {delay:?}, {bytes}, {reach:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn long_ranges_of_many_connections_wait_for_apply_and_not_for_each_other() {
+    let mut path = Path::new(400 * MS, 1000 * MB);
+    let took = path.burst(200, 100, Reach::LongRange);
+    assert!(took <= 400 * MS + 200 * MS, "{took:?}");
+}
+
+#[test]
+fn the_window_follows_a_delay_that_begins_under_load() {
+    for delay in [100 * MS, 400 * MS, 1200 * MS] {
+        let mut path = Path::new(MS, 200 * MB);
+        path.saturate(200, 50_000, Reach::Keys, SECOND);
+        path.delay = delay;
+        path.saturate(200, 50_000, Reach::Keys, 5 * SECOND);
+        let (done, _) = path.saturate(200, 50_000, Reach::Keys, 60 * delay);
+        assert!(done >= 200 * 60 * 8 / 10, "{done} writes in 60 delays of {delay:?}");
+    }
+}
+
+#[test]
+fn a_queue_on_the_way_does_not_stretch_the_window_without_end() {
+    for (delay, megabytes) in [(MS, 300), (MS, 50), (50 * MS, 10)] {
+        let mut path = Path::new(delay, megabytes * MB);
+        path.saturate(500, 100_000, Reach::Keys, 10 * SECOND);
+        let (done, longest) = path.saturate(500, 100_000, Reach::Keys, 20 * SECOND);
+        let plain = delay + Duration::from_secs_f64(WINDOW as f64 / (megabytes * MB) as f64);
+        assert!(longest <= 8 * plain, "{longest:?} at {megabytes} MB/s");
+        assert!(done as usize >= megabytes * 10 * 20 * 8 / 10, "{done} at {megabytes} MB/s");
+    }
+}
+
+#[test]
+fn a_short_stall_leaves_the_window_plain() {
+    let mut path = Path::new(MS, 300 * MB);
+    path.saturate(50, MB, Reach::Keys, 3 * SECOND);
+    path.link_free_at += 500 * MS;
+    for _ in 0..200 {
+        path.saturate(50, MB, Reach::Keys, 10 * MS);
+        assert!(path.door.admission.window.in_flight() <= WINDOW);
+    }
+}
+
+#[test]
+fn time_in_apply_is_no_delay() {
+    let mut path = Path::new(MS, 1000 * MB);
+    path.apply_time = 20 * MS;
+    path.saturate(100, 100, Reach::LongRange, SECOND);
+    let (done, longest) = path.saturate(100, 100, Reach::LongRange, 5 * SECOND);
+    // Two slow writes are ahead of the small one, which is as slow here.
+    assert!(longest <= 4 * path.apply_time && done > 100, "{longest:?}, {done}");
+}
+
+#[test]
+fn ranges_that_prove_costly_are_charged_while_they_wait() {
+    let mut door = Door::default();
+    door.put(1..=3, 2, LARGE);
+    for id in 4..=1000 {
+        let call = Put { id, connection: 1, data: Bytes::new(), reach: Reach::ShortRange };
+        door.admission.add(id, call, "", false, &door.state, door.now).expect("memory");
+    }
+    let first = door.end_turn();
+    assert!(first.len() > 10 && first.len() < 100, "what the window has left");
+    for id in (1..=3).chain(first) {
+        door.admission.take_applied(id, SECOND, &door.state, door.now);
+    }
+    assert_eq!(door.end_turn().len(), 2);
+}
+
+#[test]
+fn a_stalled_member_gets_one_stretched_window_and_then_plain_ones() {
+    let mut door = Door::default();
+    door.state.memory_max = 256 << 20;
+    let mut ids = 1..;
+    let mut handed_over = 0;
+    for second in 0..60 {
+        ids.by_ref().take(10).for_each(|id| _ = door.try_put(id, 1, LARGE));
+        door.expire_at(second);
+        handed_over += door.end_turn().len() * LARGE;
+    }
+    assert!(handed_over > 32 << 20 && handed_over <= (64 << 20) + 2 * WINDOW as usize);
+}
