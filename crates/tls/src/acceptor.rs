@@ -17,7 +17,7 @@ use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
-use rustls::{HandshakeKind, ServerConfig};
+use rustls::{HandshakeKind, NamedGroup, ServerConfig};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::Instant;
 use tokio_rustls::StartHandshake;
@@ -31,7 +31,7 @@ use crate::identity::Identity;
 use crate::revocation::Revocations;
 use crate::sessions::Sessions;
 use crate::verifier::{AllowedNames, ClientVerifier};
-use crate::{Error, Expiry, Options, Stream, system};
+use crate::{Error, Expiry, Options, Stream, key_exchange, system};
 use hello::Hello;
 use x509::Certificate;
 
@@ -75,6 +75,8 @@ struct Current {
     authorities: Option<Arc<Authorities>>,
     sessions: Arc<Sessions>,
     config: Arc<ServerConfig>,
+    /// For clients that offer a post-quantum key exchange. It shares the sessions of `config`.
+    hybrid_config: Arc<ServerConfig>,
 }
 
 impl Current {
@@ -86,10 +88,24 @@ impl Current {
     ) -> Result<Self, Error> {
         let sessions = Arc::<Sessions>::default();
         let verifier = client_verifier(options, authorities.clone(), Arc::clone(&sessions));
-        let mut config = base_config(options, protocols, identity, options.provider(), verifier)?;
-        config.ticketer = Ticketer::new().map_err(unusable)?;
-        config.send_tls13_tickets = 1;
-        Ok(Self { authorities, sessions, config: Arc::new(config) })
+        let ticketer = Ticketer::new().map_err(unusable)?;
+        let config_with = |provider: CryptoProvider| -> Result<ServerConfig, Error> {
+            let mut config =
+                base_config(options, protocols, identity, provider, Arc::clone(&verifier))?;
+            config.ticketer = Arc::clone(&ticketer);
+            config.send_tls13_tickets = 1;
+            Ok(config)
+        };
+        let config = Arc::new(config_with(options.provider())?);
+        let mut hybrid = config_with(key_exchange::requiring_hybrids(options.provider()))?;
+        hybrid.session_storage = Arc::clone(&config.session_storage);
+        Ok(Self { authorities, sessions, config, hybrid_config: Arc::new(hybrid) })
+    }
+
+    /// The configuration for a client that offers these groups.
+    fn config(&self, offered: &[NamedGroup]) -> Arc<ServerConfig> {
+        let has_hybrid = key_exchange::has_any(self.hybrid_config.crypto_provider(), offered);
+        Arc::clone(if has_hybrid { &self.hybrid_config } else { &self.config })
     }
 }
 
@@ -287,7 +303,9 @@ impl Acceptor {
         if let Some(name) = hello.client_hello().server_name() {
             name.clone_into(server_name);
         }
-        hello.into_stream(shared.config(UnixTime::now()).map_err(io::Error::other)?).await
+        let offered = hello.client_hello().named_groups().unwrap_or_default();
+        let config = shared.config(UnixTime::now(), offered).map_err(io::Error::other)?;
+        hello.into_stream(config).await
     }
 
     /// Checks a client's certificate on every connection. This includes resumed sessions, for which rustls does not
@@ -310,7 +328,7 @@ impl Acceptor {
 
     #[cfg(test)]
     pub(crate) fn config_at(&self, now: UnixTime) -> Arc<ServerConfig> {
-        self.shared().config(now).expect("a configuration")
+        self.shared().config(now, &[]).expect("a configuration")
     }
 }
 
@@ -323,9 +341,9 @@ impl Shared {
 
     /// The configuration for the current CAs. When they change, or a verified certificate expires, the sessions from before
     /// cannot be resumed.
-    fn config(&self, now: UnixTime) -> Result<Arc<ServerConfig>, Error> {
+    fn config(&self, now: UnixTime, offered: &[NamedGroup]) -> Result<Arc<ServerConfig>, Error> {
         let Some(authorities) = &self.authorities else {
-            return Ok(Arc::clone(&self.current.lock().config));
+            return Ok(self.current.lock().config(offered));
         };
         let trusted = authorities.get();
         let mut current = self.current.lock();
@@ -334,7 +352,7 @@ impl Shared {
         {
             *current = Current::new(&self.options, &self.protocols, &self.identity, Some(trusted))?;
         }
-        Ok(Arc::clone(&current.config))
+        Ok(current.config(offered))
     }
 
     /// A configuration for one handshake of [`hello::accept_odd_name`]. Its session cannot be resumed.

@@ -32,6 +32,7 @@ mod go_errors;
 mod identity;
 #[cfg(feature = "server")]
 mod in_use;
+mod key_exchange;
 mod key_pair;
 mod memory;
 mod options;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::{CipherSuite as Id, SupportedCipherSuite, SupportedProtocolVersion, version};
 
-use crate::Error;
 use crate::files::Pipes;
 use crate::memory::Memory;
+use crate::{Error, key_exchange};
 
 /// The options of a client or a server. With [`Options::default`], a client trusts the system's CAs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -198,9 +198,10 @@ impl Options {
         self.cert.is_some() || self.key.is_some()
     }
 
-    /// The cryptography provider, restricted to the chosen suites.
+    /// The cryptography provider, with Go's groups and restricted to the chosen suites.
     pub(crate) fn provider(&self) -> CryptoProvider {
         let mut provider = aws_lc_rs::default_provider();
+        provider.kx_groups = key_exchange::groups();
         if !self.cipher_suites.is_empty() {
             provider.cipher_suites.retain(|suite| match suite {
                 SupportedCipherSuite::Tls13(_) => true,

@@ -138,7 +138,7 @@ func allowedHosts(s *story) {
 	}
 }
 
-// versions combines server and client limits on TLS versions and cipher suites.
+// versions combines server and client limits on TLS versions, cipher suites and groups.
 func versions(s *story) {
 	const (
 		aes128 = tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256
@@ -184,8 +184,24 @@ func versions(s *story) {
 			}
 			s.refusal(server, server.Addr, title+", client offers "+offer.name, refusedClient, config)
 		}
+		for _, groups := range [][]tls.CurveID{nil, {tls.X25519}, {tls.CurveP384}, {tls.SecP256r1MLKEM768, tls.CurveP256}} {
+			config := s.config("")
+			config.CurvePreferences = groups
+			s.say(fmt.Sprint(title, ", client has the groups ", groups), keyExchange(server.Addr, config))
+		}
 		server.Discard()
 	}
+}
+
+// keyExchange returns the group that the server selects, and whether it asked for a second hello.
+func keyExchange(address string, config *tls.Config) string {
+	conn, err := tls.Dial("tcp", address, config)
+	if err != nil {
+		return end(err)
+	}
+	defer conn.Close()
+	state := conn.ConnectionState()
+	return fmt.Sprintf("%v, second hello: %t", state.CurveID, state.HelloRetryRequest)
 }
 
 // chosen returns the protocol that the server selects by ALPN.

@@ -12,7 +12,9 @@ use futures_util::future::join_all;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, NamedGroup, SignatureScheme,
+};
 use tokio_rustls::TlsConnector;
 
 use super::URLS_MAX;
@@ -59,7 +61,10 @@ async fn chain(url: &str, limit: Duration) -> io::Result<Vec<Certificate>> {
     let name = ServerName::try_from(host.to_owned());
     let name = name.or_else(|_| socket.peer_addr().map(|peer| peer.ip().into()))?;
     let recorder = Arc::new(Recorder::default());
-    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut provider = default_provider();
+    // The first group gets the key share. A member would ask for this one in a second round trip.
+    provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519MLKEM768);
+    let config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .dangerous()

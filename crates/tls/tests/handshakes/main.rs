@@ -4,6 +4,7 @@ mod expiry;
 mod files;
 mod forms;
 mod hostile;
+mod key_exchange;
 mod pairs;
 mod sources;
 mod trust;
