@@ -24,11 +24,17 @@ pub(crate) struct Watches {
     entries: BTreeMap<u64, Entry>,
     /// The keys of the watchers, by the ids that the server has given them.
     by_id: BTreeMap<i64, u64>,
-    /// The watchers that are to be created, in order. Only one is requested at a time, since a response does not say
-    /// which request it is for.
+    /// The watchers that are to be created, in order.
     waiting: VecDeque<u64>,
-    /// The watcher that the server is creating. It may have been dropped when the response arrives.
-    creating: Option<u64>,
+    /// The watchers that the server is creating, by the ids that were asked for. They may have been dropped since.
+    creating: BTreeMap<i64, u64>,
+    /// The last id that was asked for. Ids begin with 1, so they are always ahead of those that a server counts from 0.
+    last_id: i64,
+    /// Whether the server has used an id that was asked for. Only then are several watchers requested at a time, because
+    /// etcd's proxy chooses its own ids and answers in any order.
+    takes_ids: bool,
+    /// Why the server has refused some of `creating`. A refusal has no id, so it is not known which.
+    refusals: Vec<Error>,
     requests: VecDeque<WatchRequest>,
 }
 
@@ -37,6 +43,8 @@ struct Entry {
     queue: Arc<Queue>,
     /// The request that creates the watcher again. It starts after the last revision that was delivered.
     request: WatchCreateRequest,
+    /// Whether the watcher exists on this stream, or was requested there.
+    is_requested: bool,
     id: Option<i64>,
     /// The parts of the current response that have arrived so far.
     parts: Vec<Event>,
@@ -52,7 +60,8 @@ impl Watches {
         match command {
             Command::Create(queue, request) => {
                 self.waiting.push_back(queue.key());
-                let entry = Entry { queue, request, id: None, parts: Vec::new() };
+                let entry =
+                    Entry { queue, request, is_requested: false, id: None, parts: Vec::new() };
                 self.entries.insert(entry.queue.key(), entry);
             }
             Command::Resume(key) => self.waiting.push_back(key),
@@ -75,14 +84,17 @@ impl Watches {
         if let Some(request) = self.requests.pop_front() {
             return Some(request);
         }
-        while self.creating.is_none() {
+        // After a refusal, the other responses come first, since they show which watcher it concerns.
+        while self.creating.is_empty() || (self.takes_ids && self.refusals.is_empty()) {
             let key = self.waiting.pop_front()?;
             // The watcher may have been dropped, or may exist again since the stream broke.
-            let entry = self.entries.get(&key).filter(|entry| entry.id.is_none());
+            let entry = self.entries.get_mut(&key).filter(|entry| !entry.is_requested);
             let Some(entry) = entry else { continue };
-            let create = RequestUnion::CreateRequest(entry.request.clone());
-            self.creating = Some(key);
-            return Some(WatchRequest { request_union: Some(create) });
+            entry.is_requested = true;
+            self.last_id += 1;
+            self.creating.insert(self.last_id, key);
+            let create = WatchCreateRequest { watch_id: self.last_id, ..entry.request.clone() };
+            return Some(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
         }
         None
     }
@@ -90,10 +102,13 @@ impl Watches {
     /// Prepares for a new stream, on which all watchers have to be created again.
     pub(crate) fn on_stream_end(&mut self) {
         self.by_id.clear();
-        self.creating = None;
+        self.creating.clear();
+        self.takes_ids = false;
+        self.refusals.clear();
         self.requests.clear();
         self.waiting.clear();
         for (&key, entry) in &mut self.entries {
+            entry.is_requested = false;
             entry.id = None;
             entry.parts.clear();
             // A paused watcher is created again when its queue has room.
@@ -153,6 +168,7 @@ impl Watches {
             entry.deliver_events(header, response.events, response.fragment)
         };
         if !has_room {
+            entry.is_requested = false;
             entry.id = None;
             self.by_id.remove(&response.watch_id);
             self.cancel(response.watch_id);
@@ -166,26 +182,37 @@ impl Watches {
         response: pb::WatchResponse,
         wants_login: impl Fn(&Error) -> bool,
     ) -> Result<()> {
-        let creating = self.creating.take();
-        let is_made = !response.canceled && response.watch_id != NO_ID;
-        let Some(key) = creating.filter(|key| self.entries.contains_key(key)) else {
-            if is_made {
-                self.cancel(response.watch_id);
-            }
-            return Ok(());
-        };
-        if !is_made {
+        if response.canceled || response.watch_id == NO_ID {
             let error = reason(&response);
             if wants_login(&error) {
                 return Err(error);
             }
-            self.end(key, error);
-            return Ok(());
+            self.refusals.push(error);
+        } else {
+            self.handle_made(response.watch_id, response.header.unwrap_or_default());
         }
-        let header = response.header.unwrap_or_default();
-        self.by_id.insert(response.watch_id, key);
-        let Some(entry) = self.entries.get_mut(&key) else { return Ok(()) };
-        entry.id = Some(response.watch_id);
+        // Once all responses are in, the watchers that remain are those that were refused.
+        if self.refusals.len() >= self.creating.len() {
+            let refused = std::mem::take(&mut self.creating).into_values();
+            for (key, error) in refused.zip(std::mem::take(&mut self.refusals)) {
+                self.end(key, error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles the response that the server has created a watcher with this id.
+    fn handle_made(&mut self, id: i64, header: pb::ResponseHeader) {
+        self.takes_ids |= self.creating.contains_key(&id);
+        let key = match self.takes_ids {
+            true => self.creating.remove(&id),
+            false => self.creating.pop_first().map(|(_, key)| key),
+        };
+        let Some(entry) = key.and_then(|key| self.entries.get_mut(&key)) else {
+            return self.cancel(id);
+        };
+        self.by_id.insert(id, entry.queue.key());
+        entry.id = Some(id);
         if entry.request.start_revision == 0 {
             // DIFF(etcd): a watch of new events begins after this revision, even if the stream breaks before there were
             // any.
@@ -196,7 +223,6 @@ impl Watches {
             created: true,
             ..WatchResponse::default()
         });
-        Ok(())
     }
 
     /// Ends one watcher with this error.

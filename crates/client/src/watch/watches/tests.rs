@@ -110,7 +110,7 @@ fn response(watch_id: i64, revision: i64) -> WatchResponse {
 }
 
 #[test]
-fn watchers_are_created_one_by_one_and_resume_after_their_last_event() {
+fn watchers_are_created_in_order_and_resume_after_their_last_event() {
     let mut played = Played::default();
     played.watch("a", 0);
     played.watch("b", 0);
@@ -279,4 +279,57 @@ fn a_slow_watcher_is_suspended_and_resumed() {
     played.command(Command::Resume(0));
     played.created(1, 10);
     played.expect("");
+}
+
+#[test]
+fn watchers_share_a_round_trip_once_the_server_has_taken_an_id() {
+    let mut played = Played::default();
+    for _ in 0..300 {
+        played.watch("a", 1);
+    }
+    // The second stream may lead to another server, so it begins with one watcher again.
+    for first in [1, 301] {
+        assert_eq!(std::mem::take(&mut played.log).matches("create").count(), 1);
+        played.created(first, 10);
+        assert_eq!(std::mem::take(&mut played.log).matches("create").count(), 299);
+        played.command(Command::Resume(7));
+        (first + 1..first + 300).rev().for_each(|id| played.created(id, 10));
+        played.events(first + 7, false, &[first]);
+        played.expect(&format!("  7: [{first}]"));
+        played.broken();
+    }
+}
+
+#[test]
+fn a_server_that_counts_its_own_ids_gets_one_request_at_a_time() {
+    let mut played = Played::default();
+    for _ in 0..5 {
+        played.watch("a", 1);
+    }
+    for id in 0..5 {
+        played.expect("create a from 1");
+        played.created(id, 10);
+    }
+    played.events(3, false, &[11]);
+    played.expect("  3: [11]");
+}
+
+#[test]
+fn a_refusal_ends_the_right_watcher_even_if_it_overtakes_other_responses() {
+    let mut played = Played::default();
+    played.watch("a", 1);
+    played.created(1, 10);
+    for key in ["b", "c", "d"] {
+        played.watch(key, 1);
+    }
+    played.expect("create a from 1\ncreate b from 1\ncreate c from 1\ncreate d from 1");
+    let cancel_reason = "etcdserver: permission denied".to_owned();
+    let refusal = WatchResponse { created: true, canceled: true, ..response(-1, 10) };
+    played.response(WatchResponse { cancel_reason, ..refusal });
+    played.watch("e", 1);
+    played.created(2, 10);
+    played.expect("");
+    played.created(4, 10);
+    played.events(4, false, &[11]);
+    played.expect("create e from 1\n  2: etcdserver: permission denied\n  3: [11]");
 }
