@@ -197,6 +197,10 @@ impl Caller {
         )
     }
 
+    pub(crate) fn dial_timeout(&self) -> Option<Duration> {
+        self.config.dial_timeout
+    }
+
     pub(crate) fn connect_timeout(&self) -> Duration {
         self.config.connect_timeout
     }

@@ -100,7 +100,8 @@ impl Config {
     }
 
     /// Sets how long the first login may take, and the version check of each endpoint, both part of
-    /// [`Client::connect`](crate::Client::connect). By default they have no limit.
+    /// [`Client::connect`](crate::Client::connect). By default they have no limit. The first renewal of a lease whose TTL is not
+    /// known may take a second longer, and at least five seconds.
     ///
     /// As in etcd's own client, this is not a limit for connecting: calls wait until an endpoint is connected, for at
     /// most [`Config::timeout`].

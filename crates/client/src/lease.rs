@@ -21,7 +21,7 @@ use crate::channel::ResponseStream;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::namespace;
-use keep_alive::{Command, Listener};
+use keep_alive::{Command, Listener, assumed_ttl};
 
 pub(crate) use keep_alive::{Deadline, KeepAlives};
 
@@ -137,6 +137,7 @@ impl Client {
     pub(crate) fn keep_alive(&self, id: i64, ttl: Option<Duration>) -> LeaseKeepAlive {
         let (sender, responses) = mpsc::channel(ANSWERS_MAX);
         let (end_sender, end) = mpsc::unbounded_channel();
+        let ttl = ttl.unwrap_or_else(|| assumed_ttl(self.caller().dial_timeout()));
         let deadline = Deadline::first(ttl);
         let listener = Listener {
             responses: sender,

@@ -32,7 +32,8 @@ const DEFAULT_TTL_S: i64 = 60;
 pub struct Session {
     client: Client,
     lease: i64,
-    ttl_s: i64,
+    /// How long the lease lives without renewal.
+    ttl: Duration,
     keeper: Arc<Keeper>,
     keys: Arc<SessionKeys>,
 }
@@ -91,7 +92,9 @@ impl SessionBuilder {
         });
         let keeper = Arc::new(Keeper { task: task.abort_handle(), done, deadline });
         let keys = self.client.session_keys().of_lease(lease);
-        Ok(Session { client: self.client, lease, ttl_s: self.ttl_s, keeper, keys })
+        // A cluster with a long election timeout grants more than a short TTL that was asked for.
+        let ttl = ttl.unwrap_or(Duration::from_secs(u64::try_from(self.ttl_s).unwrap_or(1)));
+        Ok(Session { client: self.client, lease, ttl, keeper, keys })
     }
 }
 
@@ -126,14 +129,9 @@ impl Session {
         self.lease
     }
 
-    /// How long the lease lives without renewal.
-    fn ttl(&self) -> Duration {
-        Duration::from_secs(u64::try_from(self.ttl_s).unwrap_or(1))
-    }
-
     /// Begins an attempt to get something, such as a lock, with this key.
     pub(super) fn attempt(&self, key: Bytes) -> Attempt {
-        Attempt::new(&self.client, &self.keys, self.ttl(), key)
+        Attempt::new(&self.client, &self.keys, self.ttl, key)
     }
 
     /// Begins an attempt with a key below the prefix that no other attempt uses. Also returns the revision at which the
@@ -198,7 +196,26 @@ impl Session {
     pub async fn close(self) -> Result<()> {
         self.orphan();
         // After this time the lease has expired anyway.
-        self.client.with_timeout(self.ttl()).lease_revoke(self.lease).await?;
+        self.client.with_timeout(self.ttl).lease_revoke(self.lease).await?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::etcd::embedded::{self, Cluster};
+
+    use crate::{Client, Config};
+
+    /// A session gives up releasing its keys after its TTL.
+    #[test]
+    fn a_session_has_the_ttl_that_was_granted() {
+        embedded::run(async {
+            let cluster = Cluster::start_async("session", 1, embedded::config()).await;
+            let client = Client::connect(Config::new(cluster.endpoints())).await.expect("a client");
+            let session = client.session().ttl(1).await.expect("a session");
+            // The member grants at least one and a half election timeouts.
+            assert_eq!(session.ttl.as_secs(), 2);
+        });
     }
 }

@@ -17,7 +17,7 @@ use crate::channel::ResponseStream;
 use crate::error::Error;
 use crate::on_demand_task::OnDemandTask;
 
-/// How long a lease is assumed to live until its TTL is known (as in clientv3).
+/// How long a lease is at least assumed to live until its TTL is known (as in clientv3).
 ///
 /// DIFF(etcd): clientv3 assumes this for leases that it has just granted, too, and ends their sessions when no member
 /// answers for that long.
@@ -26,15 +26,25 @@ const FIRST_TTL: Duration = Duration::from_secs(5);
 /// The longest sleep. Timers stop while the machine is suspended, but leases expire.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
+/// The shortest time between two passes over all leases. With a pass for each response, the cost would be the square of
+/// their number.
+const PASS_PAUSE: Duration = Duration::from_millis(10);
+
+/// How long a lease is assumed to live until its TTL is known. As in clientv3, the dial timeout allows for a distant
+/// server.
+pub(super) fn assumed_ttl(dial_timeout: Option<Duration>) -> Duration {
+    FIRST_TTL.max(dial_timeout.unwrap_or_default().saturating_add(Duration::from_secs(1)))
+}
+
 /// When a lease expires, as far as the client knows. The task updates it, and the program reads it.
 #[derive(Clone, Debug)]
 pub(crate) struct Deadline(Arc<AtomicU64>);
 
 impl Deadline {
-    /// The deadline of a lease that was granted just now if `ttl` is given, and otherwise an assumption.
-    pub(super) fn first(ttl: Option<Duration>) -> Self {
+    /// The deadline of a lease that has `ttl` left.
+    pub(super) fn first(ttl: Duration) -> Self {
         let deadline = Self(Arc::default());
-        deadline.set(uptime() + ttl.unwrap_or(FIRST_TTL));
+        deadline.set(uptime().saturating_add(ttl));
         deadline
     }
 
@@ -86,6 +96,8 @@ struct Lease {
     listeners: Vec<Listener>,
     /// When the lease expires, as far as the client knows. All times in this file are measured by [`uptime`].
     deadline: Duration,
+    /// Whether `deadline` comes from a response. An assumption does not change it then.
+    is_confirmed: bool,
     next_renewal: Duration,
     /// When the requests were sent that are not answered yet.
     unanswered: VecDeque<Duration>,
@@ -96,11 +108,14 @@ impl Leases {
         let fresh = || Lease {
             listeners: Vec::new(),
             deadline: now,
+            is_confirmed: false,
             next_renewal: now,
             unanswered: VecDeque::new(),
         };
         let lease = self.0.entry(id).or_insert_with(fresh);
-        lease.deadline = lease.deadline.max(listener.deadline.get());
+        if !lease.is_confirmed {
+            lease.deadline = lease.deadline.max(listener.deadline.get());
+        }
         listener.deadline.set(lease.deadline);
         lease.listeners.push(listener);
     }
@@ -147,8 +162,13 @@ impl Leases {
         // The response may be old, since the program or the machine may have stood still. It is only certain that the
         // lease was renewed after the request was sent, so its TTL counts from there.
         let Some(asked) = lease.unanswered.pop_front() else { return };
-        lease.deadline = lease.deadline.max(asked + ttl);
-        lease.next_renewal = now + lease.deadline.saturating_sub(now) / 3;
+        lease.deadline = lease.deadline.clamp(asked + ttl, now.max(asked) + ttl);
+        lease.is_confirmed = true;
+        // The wait counts from the last request, so that a long round trip is not added to it. It is shorter if the
+        // deadline is near.
+        let last_asked = lease.unanswered.back().copied().unwrap_or(asked);
+        let left = lease.deadline.saturating_sub(now);
+        lease.next_renewal = (last_asked + ttl / 3).min(now + left / 3);
         for listener in &lease.listeners {
             listener.deadline.set(lease.deadline);
             // A listener that has too many unread renewals does not get this one.
@@ -231,16 +251,22 @@ async fn serve(
     let mut opening = std::pin::pin!(opening);
     let mut responses: Option<ResponseStream<LeaseKeepAliveResponse>> = None;
     let mut has_handles = true;
+    let mut next_pass = Duration::ZERO;
     loop {
         let now = uptime();
-        leases.remove_ended(now);
-        for id in leases.due(now, responses.is_some()) {
-            // If the stream has ended, reading from it reports that.
-            let _ = requests.send(LeaseKeepAliveRequest { id });
-        }
-        // Requests wait until the stream is open. Their leases are not due again for some time, so this loop does not
-        // spin.
-        let wake = leases.next_time()?;
+        let wake = if now < next_pass {
+            next_pass
+        } else {
+            next_pass = now + PASS_PAUSE;
+            leases.remove_ended(now);
+            for id in leases.due(now, responses.is_some()) {
+                // If the stream has ended, reading from it reports that.
+                let _ = requests.send(LeaseKeepAliveRequest { id });
+            }
+            // Requests wait until the stream is open. Their leases are not due again for some time, so this loop does not
+            // spin.
+            leases.next_time()?
+        };
         tokio::select! {
             command = commands.recv(), if has_handles => match command {
                 Some(command) => leases.add(command, uptime()),

@@ -1,4 +1,8 @@
-use super::{Command, Deadline, Duration, LeaseKeepAliveResponse, Leases, Listener, uptime};
+use std::collections::VecDeque;
+
+use super::{
+    Command, Deadline, Duration, LeaseKeepAliveResponse, Leases, Listener, assumed_ttl, uptime,
+};
 use crate::error::Error;
 use api::Error::PermissionDenied;
 use tokio::sync::mpsc;
@@ -7,7 +11,7 @@ use tokio::sync::mpsc;
 fn a_lease_ends_while_the_machine_is_suspended() {
     let (responses, mut renewals) = mpsc::channel(1);
     let (end, mut ends) = mpsc::unbounded_channel();
-    let deadline = Deadline::first(Some(Duration::from_secs(60)));
+    let deadline = Deadline::first(Duration::from_secs(60));
     let listener = Listener { responses, end, requires_leader: false, deadline: deadline.clone() };
     let mut leases = Leases::default();
     let now = uptime();
@@ -35,7 +39,7 @@ fn a_lease_ends_while_the_machine_is_suspended() {
 fn requests_do_not_pile_up_while_the_stream_opens() {
     let (responses, _renewals) = mpsc::channel(1);
     let (end, _ends) = mpsc::unbounded_channel();
-    let deadline = Deadline::first(Some(Duration::from_secs(60)));
+    let deadline = Deadline::first(Duration::from_secs(60));
     let listener = Listener { responses, end, requires_leader: false, deadline };
     let mut leases = Leases::default();
     let now = uptime();
@@ -54,7 +58,7 @@ fn a_denied_renewal_does_not_affect_other_leases() {
     let mut ends = [1, 2, 3].map(|id| {
         let (responses, renewals) = mpsc::channel(1);
         let (end, ends) = mpsc::unbounded_channel();
-        let deadline = Deadline::first(Some(Duration::from_secs(60)));
+        let deadline = Deadline::first(Duration::from_secs(60));
         let listener = Listener { responses, end, requires_leader: false, deadline };
         leases.add(Command { id, listener }, now);
         (ends, renewals)
@@ -66,4 +70,45 @@ fn a_denied_renewal_does_not_affect_other_leases() {
     assert_eq!(leases.due(now, true), [1, 3]);
     let told = ends.each_mut().map(|(ends, _)| ends.try_recv().is_ok());
     assert_eq!(told, [false, true, false]);
+}
+
+/// Keeps a lease of five seconds alive for a minute, at a server that answers the requests of the first `served`. Returns
+/// when the lease has ended.
+fn end_of_lease(assumed: Duration, round_trip: Duration, served: Duration) -> Option<Duration> {
+    let (responses, _renewals) = mpsc::channel(1);
+    let (end, mut ends) = mpsc::unbounded_channel();
+    let deadline = Deadline::first(assumed);
+    let start = deadline.get() - assumed;
+    let mut leases = Leases::default();
+    let listener = Listener { responses, end, requires_leader: false, deadline };
+    leases.add(Command { id: 7, listener }, start);
+    let mut arrivals = VecDeque::new();
+    (0..600_u32).map(|step| step * Duration::from_millis(100)).find(|&time| {
+        if arrivals.front() == Some(&time) {
+            arrivals.pop_front();
+            let response = LeaseKeepAliveResponse { id: 7, ttl: 5, ..Default::default() };
+            leases.handle_response(response, start + time);
+        }
+        leases.remove_ended(start + time);
+        if !leases.due(start + time, true).is_empty() && time < served {
+            arrivals.push_back(time + round_trip);
+        }
+        ends.try_recv().is_ok()
+    })
+}
+
+#[test]
+fn a_lease_survives_round_trips_of_more_than_half_its_ttl() {
+    for round_trip in [100, 1200, 2400, 3000].map(Duration::from_millis) {
+        let end = end_of_lease(assumed_ttl(None), round_trip, Duration::MAX);
+        assert_eq!(end, None, "{round_trip:?}");
+    }
+}
+
+#[test]
+fn the_dial_timeout_is_the_time_for_the_first_response_only() {
+    let second = Duration::from_secs(1);
+    let assumed = assumed_ttl(Some(30 * second));
+    assert_eq!(end_of_lease(assumed, second, Duration::ZERO), Some(31 * second));
+    assert_eq!(end_of_lease(assumed, second, second / 10), Some(6 * second));
 }
