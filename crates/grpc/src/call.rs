@@ -60,6 +60,8 @@ pub(crate) struct Call {
     untaken: usize,
     /// Bytes of the flow-control window to give back once there is room for more messages.
     pub(crate) held: usize,
+    /// The bytes of the response body that have arrived.
+    pub(crate) received: u64,
     /// The response headers have arrived, or the call has ended.
     pub(crate) has_begun: bool,
     pub(crate) end: Option<End>,
@@ -74,6 +76,7 @@ impl Call {
             messages: VecDeque::new(),
             untaken: 0,
             held: 0,
+            received: 0,
             has_begun: false,
             end: None,
         }
@@ -84,6 +87,7 @@ impl Call {
     /// # Errors
     /// The status with which the call must end, because its messages can't be read.
     pub(crate) fn take_data(&mut self, mut data: &[u8]) -> Result<(), Status> {
+        self.received += data.len() as u64;
         while let Some(message) = self.assembly.take(&mut data, self.length_max)? {
             if self.kind == Kind::Unary && !self.messages.is_empty() {
                 return Err(Status::fixed(

@@ -19,9 +19,15 @@ pub const UNTAKEN_MAX: usize = 1 << 20;
 pub const REQUIRED_FIELDS: [Field<'static>; 2] =
     [Field::indexed("content-type", b"application/grpc"), Field::indexed("te", b"trailers")];
 
-/// The flow-control windows, in bytes: how much a server may send before the client has read it, for one call and for
-/// the whole connection.
-const WINDOW_BYTES: (u32, u32) = (4 << 20, 16 << 20);
+/// The first flow-control window of a call: how many bytes a server may send before the client has read them.
+const FIRST_WINDOW_BYTES: u32 = 4 << 20;
+
+/// The window of a call that has used up its first one, and whose owner keeps up. One window arrives in each round trip,
+/// and grpc-go's grows to this size.
+const WIDE_WINDOW_BYTES: u32 = 16 << 20;
+
+/// The window of the whole connection. Up to three calls that are not read leave room for the others.
+const CONNECTION_WINDOW_BYTES: u32 = 4 * WIDE_WINDOW_BYTES;
 
 /// The largest headers or trailers that are accepted, in bytes. Trailers contain error messages.
 const HEADER_LIST_MAX: u32 = 1 << 20;
@@ -58,8 +64,8 @@ impl Connection {
     /// Makes a connection that sends this `:authority`. The HTTP/2 preface is already in the output.
     pub fn new(authority: &str) -> Self {
         let config = Config {
-            initial_window: WINDOW_BYTES.0,
-            connection_window: WINDOW_BYTES.1,
+            initial_window: FIRST_WINDOW_BYTES,
+            connection_window: CONNECTION_WINDOW_BYTES,
             max_header_list: HEADER_LIST_MAX,
             ..Config::default()
         };
@@ -217,6 +223,11 @@ impl Connection {
                             let held = std::mem::take(&mut call.held);
                             self.http2.release(stream, held);
                         }
+                    }
+                    if call.received >= u64::from(FIRST_WINDOW_BYTES)
+                        && call.untaken() <= UNTAKEN_MAX
+                    {
+                        self.http2.widen_window(stream, WIDE_WINDOW_BYTES);
                     }
                     (stream, failure)
                 }

@@ -348,3 +348,35 @@ fn unread_messages_apply_back_pressure_to_the_server() {
         assert_eq!((taken, pair.server.unsent(stream)), (count, 0));
     }
 }
+
+/// grpc-go gets at most 16 MiB in a round trip.
+#[test]
+fn a_large_response_takes_few_round_trips() {
+    const MIB: usize = 1 << 20;
+    for (kind, length, count) in [(Kind::Unary, 48 * MIB, 1), (Kind::Streaming, MIB / 2, 96)] {
+        let mut pair = Pair::new(&Config::default(), usize::MAX);
+        let call = pair.client.start("/a.B/C", &REQUIRED_FIELDS, kind, length).expect("room");
+        pair.client.send(call, &request(), true);
+        pair.settle();
+        let stream = StreamId(1);
+        pair.server.send_headers(stream, 200, &HEAD, false);
+        pair.server.send_bytes(stream, [framed(&vec![7; length]).repeat(count).into()], false);
+        pair.server.send_trailers(stream, &[OK]);
+        let mut taken = 0;
+        // The first window, three wide ones, and one round trip for the rest.
+        for _ in 0..5 {
+            while pair.server.output().has_remaining() {
+                let back = cut_off(pair.server.output(), MIB / 4);
+                let mut input = &back[..];
+                while pair.client.receive(0, &mut input).expect("we keep the rules").is_some() {}
+                while let Next::Message(_) = pair.client.next(call) {
+                    taken += 1;
+                }
+            }
+            let there = cut_off(pair.client.output(), usize::MAX);
+            let mut input = &there[..];
+            while pair.server.receive(0, &mut input).expect("we keep the rules").is_some() {}
+        }
+        assert_eq!(taken, count, "{kind:?}");
+    }
+}

@@ -191,6 +191,17 @@ impl<H: Half> Connection<H> {
         self.release_connection(bytes);
     }
 
+    /// Raises this stream's receive window to `size` bytes, so that more can be on its way over a long link. The window
+    /// never shrinks.
+    pub fn widen_window(&mut self, stream: StreamId, size: u32) {
+        let extra = size.min(WINDOW_MAX).saturating_sub(self.granted_initial_window());
+        let open = self.streams.get_mut(stream.0).filter(|open| open.receiving);
+        if let Some(update) = open.and_then(|open| open.grant.widen(extra)) {
+            frame::put_window_update(self.output.small(), stream.0, update);
+            self.count_control();
+        }
+    }
+
     /// Bytes of this stream's body that wait for the peer's window or for the stream's quantum.
     pub fn unsent(&self, stream: StreamId) -> usize {
         self.streams.get(stream.0).map_or(0, |stream| stream.queue.len())

@@ -50,11 +50,13 @@ impl Window {
 pub(crate) struct Grant {
     window: Window,
     untold: u32,
+    /// How much the window was widened beyond the configured size.
+    extra: u32,
 }
 
 impl Grant {
     pub(crate) fn new(size: u32) -> Self {
-        Self { window: Window::new(size), untold: 0 }
+        Self { window: Window::new(size), untold: 0, extra: 0 }
     }
 
     /// Charges `bytes` that the peer sent.
@@ -68,6 +70,15 @@ impl Grant {
         let _ = self.window.adjust(by);
     }
 
+    /// Makes the window `extra` bytes larger than its configured size. Returns the WINDOW_UPDATE to send, unless it is as
+    /// wide already.
+    pub(crate) fn widen(&mut self, extra: u32) -> Option<u32> {
+        let update = extra.checked_sub(self.extra).filter(|update| *update > 0)?;
+        self.window.adjust(i64::from(update)).ok()?;
+        self.extra = extra;
+        Some(update)
+    }
+
     /// Releases `bytes`. Returns the WINDOW_UPDATE to send, once half of `size` is released.
     pub(crate) fn release(&mut self, bytes: u32, size: u32) -> Option<u32> {
         self.untold = self.untold.saturating_add(bytes);
@@ -77,7 +88,7 @@ impl Grant {
         let update = std::mem::take(&mut self.untold);
         let adjusted = self.window.adjust(i64::from(update));
         // Until the peer acknowledges a smaller window, it may use the default one.
-        let granted = self.window.available() <= size.max(WINDOW_DEFAULT) as usize;
+        let granted = self.window.available() <= (size.max(WINDOW_DEFAULT) + self.extra) as usize;
         assert!(adjusted.is_ok() && granted, "only what the peer has sent is returned to it");
         Some(update)
     }
