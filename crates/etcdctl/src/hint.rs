@@ -12,10 +12,11 @@ use tokio::time::timeout;
 
 use crate::log::{Peer, authority};
 use crate::output;
+use crate::session::Session;
 use crate::terminal::{Paint, Style};
 
-/// Time limit for connecting to an endpoint that is probed, and for its answer.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// A probe has `--dial-timeout` to connect, and again for the answer, but at least this long.
+const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// Number of endpoints that are probed; the first few are enough to find the problem.
 const PROBED_MAX: usize = 3;
 
@@ -48,19 +49,27 @@ enum Found {
     Silence,
 }
 
-/// Writes the hint for an error, if standard error is a terminal. `reason` is what the message omits, and `cause` the last
-/// failure to connect.
-pub(crate) fn write(message: &str, reason: &str, cause: Option<&ConnectError>, peers: &[Peer]) {
+/// Writes the hint for an error, if standard error is a terminal.
+pub(crate) fn write(message: &str, session: &Session) {
     if !io::stderr().is_terminal() {
         return;
     }
-    for line in hints(message, reason, cause, peers) {
+    let cause = session.connect_error();
+    let limit = session.dial_timeout().max(PROBE_TIMEOUT_MIN);
+    for line in hints(message, &session.reason(), cause.as_ref(), &session.peers(), limit) {
         let line = Paint::stderr().on(Style::Faint, &format!("Hint: {line}"));
         output::stderr(&format!("{line}\n"));
     }
 }
 
-fn hints(message: &str, reason: &str, cause: Option<&ConnectError>, peers: &[Peer]) -> Vec<String> {
+/// `reason` is what the message omits, `cause` the last failure to connect, and `limit` the time limit of a probe's steps.
+fn hints(
+    message: &str,
+    reason: &str,
+    cause: Option<&ConnectError>,
+    peers: &[Peer],
+    limit: Duration,
+) -> Vec<String> {
     let quotes = |text: &str| message.contains(text) || reason.contains(text);
     // A command may go on after a failure to connect, and end with another error.
     let cause = cause.filter(|cause| quotes(&cause.to_string()));
@@ -76,7 +85,7 @@ fn hints(message: &str, reason: &str, cause: Option<&ConnectError>, peers: &[Pee
         .iter()
         .take(PROBED_MAX)
         .filter(|peer| !peer.endpoint.starts_with("unix"))
-        .map(look_at)
+        .map(|peer| look_at(peer, limit))
         .collect()
 }
 
@@ -104,10 +113,10 @@ fn tls_hint(failure: TlsFailure) -> Option<&'static str> {
 }
 
 /// Probes an endpoint, and says what is there.
-fn look_at(peer: &Peer) -> String {
+fn look_at(peer: &Peer, limit: Duration) -> String {
     let address = authority(&peer.endpoint);
     let runtime = Builder::new_current_thread().enable_all().build();
-    match runtime.and_then(|runtime| runtime.block_on(probe(address))) {
+    match runtime.and_then(|runtime| runtime.block_on(probe(address, limit))) {
         Ok(found) => format!("{address} {}", found.hint(peer.speaks_tls)),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             format!(
@@ -119,25 +128,26 @@ fn look_at(peer: &Peer) -> String {
 }
 
 /// Determines the kind of server with plain HTTP requests.
-async fn probe(address: &str) -> io::Result<Found> {
-    let found =
-        get(address, PeerPage::Version.path()).await?.map_or(Found::Silence, |it| judge(&it));
+async fn probe(address: &str, limit: Duration) -> io::Result<Found> {
+    let found = get(address, PeerPage::Version.path(), limit)
+        .await?
+        .map_or(Found::Silence, |it| judge(&it));
     if found != Found::ClientPort {
         return Ok(found);
     }
     // Both ports of a member have the page with the versions, and only that for peers has this one.
-    let answer = get(address, PeerPage::Probe.path()).await?.unwrap_or_default();
+    let answer = get(address, PeerPage::Probe.path(), limit).await?.unwrap_or_default();
     let status = answer.split(|byte| *byte == b' ').nth(1);
     Ok(if status == Some(b"200") { Found::PeerPort } else { Found::ClientPort })
 }
 
 /// The beginning of the answer to a request, as far as it arrives in time. It is empty if the server has closed the
 /// connection instead, and `None` if nothing has happened.
-async fn get(address: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
-    let mut stream = dial::connect(address, PROBE_TIMEOUT).await?;
+async fn get(address: &str, path: &str, limit: Duration) -> io::Result<Option<Vec<u8>>> {
+    let mut stream = dial::connect(address, limit).await?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
     let mut bytes = Vec::new();
-    let ended = timeout(PROBE_TIMEOUT, stream.take(1 << 10).read_to_end(&mut bytes)).await;
+    let ended = timeout(limit, stream.take(1 << 10).read_to_end(&mut bytes)).await;
     Ok((ended.is_ok() || !bytes.is_empty()).then_some(bytes))
 }
 
@@ -193,6 +203,7 @@ mod tests {
     use std::time::Duration;
 
     use client::{Client, Config, ConnectError};
+    use testkit::PATIENCE;
     use tls::{Acceptor, Options};
 
     fn plain(endpoint: &str) -> [Peer; 1] {
@@ -234,14 +245,14 @@ mod tests {
 
     #[test]
     fn errors_say_what_to_do() {
-        let full = hints("etcdserver: mvcc: database space exceeded", "", None, &[]);
+        let full = hints("etcdserver: mvcc: database space exceeded", "", None, &[], PATIENCE);
         assert!(full.iter().any(|hint| hint.contains("alarm disarm")), "{full:?}");
-        assert!(hints("key not found", "", None, &plain("127.0.0.1:1")).is_empty());
+        assert!(hints("key not found", "", None, &plain("127.0.0.1:1"), PATIENCE).is_empty());
         let cause = distrust();
         let why = cause.to_string();
-        let stranger = hints("context deadline exceeded", &why, Some(&cause), &[]);
+        let stranger = hints("context deadline exceeded", &why, Some(&cause), &[], PATIENCE);
         assert!(stranger.len() == 1 && stranger[0].contains("--cacert"), "{stranger:?}");
-        assert!(hints("key not found", "", Some(&cause), &[]).is_empty());
+        assert!(hints("key not found", "", Some(&cause), &[], PATIENCE).is_empty());
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
         std::thread::spawn(move || {
@@ -251,15 +262,12 @@ mod tests {
                 }
             }
         });
-        // On a busy machine, the answer may come after the probe has given up.
-        testkit::eventually("the hint for TLS", || {
-            let found =
-                hints("context deadline exceeded", "", None, &plain(&format!("http://{address}")));
-            (found == [format!("{address} {}", Found::Tls.hint(false))]).then_some(())
-        });
+        let peers = plain(&format!("http://{address}"));
+        let found = hints("context deadline exceeded", "", None, &peers, PATIENCE);
+        assert_eq!(found, [format!("{address} {}", Found::Tls.hint(false))]);
         let closed = testkit::Port::reserve();
         let address = closed.address();
-        let found = hints("context deadline exceeded", "", None, &plain(&address));
+        let found = hints("context deadline exceeded", "", None, &plain(&address), PATIENCE);
         assert_eq!(found.len(), 1);
         assert!(found[0].starts_with(&format!("nothing listens at {address}")), "{found:?}");
     }

@@ -60,8 +60,7 @@ fn main() -> ExitCode {
                     if let Some(message) = message {
                         let error = Paint::stderr().on(Style::Bad, &format!("Error: {message}"));
                         output::stderr(&format!("{error}\n"));
-                        let cause = session.connect_error();
-                        hint::write(&message, &session.reason(), cause.as_ref(), &session.peers());
+                        hint::write(&message, &session);
                     }
                     code.into()
                 }

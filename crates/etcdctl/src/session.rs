@@ -131,7 +131,7 @@ impl Session {
                 ));
             }
         }
-        let limit = self.duration("dial-timeout") + self.timeout();
+        let limit = self.dial_timeout() + self.timeout();
         self.endpoints = discovery::endpoints(&self.input, limit)?;
         self.access = Access::read(&self.input, Target::Own)?;
         self.printer = Printer::new(&self.input.text("write-out"), self.input.bool("hex"))?;
@@ -210,6 +210,11 @@ impl Session {
         self.duration("command-timeout")
     }
 
+    /// The value of `--dial-timeout`.
+    pub(crate) fn dial_timeout(&self) -> Duration {
+        self.duration("dial-timeout")
+    }
+
     fn duration(&self, name: &str) -> Duration {
         Duration::from_nanos(u64::try_from(self.input.nanos(name)).unwrap_or_default())
     }
@@ -275,14 +280,14 @@ impl Session {
 
     fn entry(&self, endpoints: &[String], access: &Access) -> Entry {
         let credentials = access.credentials.clone();
-        let login_timeout = self.duration("dial-timeout");
+        let login_timeout = self.dial_timeout();
         let peer = access.peer(endpoints.first().map(String::as_str).unwrap_or_default());
         Entry { config: self.config(endpoints, access), credentials, login_timeout, peer }
     }
 
     fn config(&self, endpoints: &[String], access: &Access) -> Config {
-        let mut config = Config::new(endpoints.iter().map(String::as_str))
-            .dial_timeout(self.duration("dial-timeout"));
+        let mut config =
+            Config::new(endpoints.iter().map(String::as_str)).dial_timeout(self.dial_timeout());
         // Servers refuse more frequent pings, and Go's library does not send them more often either.
         let pause = self.duration("keepalive-time").max(Duration::from_secs(10));
         config = config.keep_alive(pause, self.duration("keepalive-timeout"));

@@ -79,13 +79,14 @@ impl Server {
     /// Serves the page until `stop` is ready. A running folder operation then ends after its current transaction.
     pub async fn run(self, stop: impl Future<Output = ()>) {
         let Self { listener, guard, client, options } = self;
+        let client = client.with_timeout(options.timeout);
         let store = Store::new(&client, options.timeout, options.user.clone());
         let (samples, overview) = watch::channel(None);
         let (points, traffic) = watch::channel(cluster::Traffic::default());
         let app = Arc::new(App::new(guard, store, overview.clone(), traffic, &options));
         tokio::select! {
             () = http::serve(listener, Arc::clone(&app)) => {}
-            () = cluster::sample(&client, samples) => {}
+            () = cluster::sample(&client, options.timeout, samples) => {}
             () = cluster::record(&client, overview, points) => {}
             () = stop => {}
         }

@@ -3,7 +3,6 @@
 //! etcd's tool does not have this command.
 
 use std::io::ErrorKind;
-use std::time::Duration;
 
 use ::ui::{Options, Server};
 use client::{Client, Code};
@@ -14,9 +13,6 @@ use crate::exit::{ERROR, Exit};
 use crate::output;
 use crate::printable::escape;
 use crate::session::Session;
-
-/// The time that the cluster has for its first answer, after which a warning follows the link.
-const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
@@ -63,10 +59,11 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
             (false, _) => "read-only",
         };
         output::line(&format!("Open {} ({mode}; Ctrl-C stops the page)", server.link()));
+        let timed = client.with_timeout(session.timeout());
         let stopped = async {
             tokio::select! {
                 () = stop.wait() => {}
-                () = Box::pin(warn_if_unreachable(&client)) => stop.wait().await,
+                () = Box::pin(warn_if_unreachable(&timed)) => stop.wait().await,
             }
         };
         Box::pin(server.run(stopped)).await;
@@ -76,7 +73,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
 
 /// The page is served anyway: it connects as soon as a member is up.
 async fn warn_if_unreachable(client: &Client) {
-    let answer = client.with_timeout(FIRST_ANSWER_TIMEOUT).member_list_serializable().await;
+    let answer = client.member_list_serializable().await;
     let Err(error) = answer else { return };
     if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) {
         let what = format!("no member answers at {} ({error})", client.endpoints().join(","));

@@ -1,15 +1,11 @@
 //! Collects the hot spots of all members that answer.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::overview::{Member, Overview};
 use crate::store::Store;
 
-/// The time that a member has to answer. It is short, because the page waits for all of them.
-const TIMEOUT: Duration = Duration::from_secs(2);
 /// The most characters of a member's refusal that are shown.
 const REFUSAL_CHARS_MAX: usize = 300;
 
@@ -27,8 +23,7 @@ pub(crate) async fn busy(store: &Store, overview: &Overview) -> Value {
 /// Returns the member's hot spots; `None` if it has no such page.
 async fn ask(store: &Store, member: &Member) -> Result<Option<Value>, String> {
     let status = member.status.as_ref().ok_or_else(|| member.error.clone().unwrap_or_default())?;
-    let client = store.client.with_timeout(TIMEOUT);
-    let response = Box::pin(client.http(&status.endpoint, "/debug/busy", None)).await;
+    let response = Box::pin(store.client.http(&status.endpoint, "/debug/busy", None)).await;
     let response = response.map_err(|error| format!("The member does not answer ({error})."))?;
     let text = String::from_utf8_lossy(&response.body);
     match response.status {

@@ -1,11 +1,14 @@
 //! Asks the members for their status in the background, so that a dead member never delays the page.
 
+mod calls;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::Client;
-use futures_util::future::{join, join_all};
+use client::maintenance::StatusResponse;
+use futures_util::future::join;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
@@ -14,14 +17,20 @@ use super::forecast::{Growth, Sample};
 use super::overview::{Alarm, Database, Member, Overview, Status};
 use crate::error::{Code, Error};
 use crate::wire::Id;
+use calls::Calls;
 
-/// The time between two samples, which is also the time that a member has to answer.
+/// The time between two samples.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Publishes an overview every two seconds, until the future is dropped.
-pub(crate) async fn sample(client: &Client, overviews: watch::Sender<Option<Arc<Overview>>>) {
+/// Publishes an overview every two seconds, until the future is dropped. `timeout` is that of the client's calls.
+pub(crate) async fn sample(
+    client: &Client,
+    timeout: Duration,
+    overviews: watch::Sender<Option<Arc<Overview>>>,
+) {
     let mut sampler = Sampler {
-        client: client.with_timeout(INTERVAL),
+        client: client.clone(),
+        calls: Calls::new(timeout),
         members: Vec::new(),
         endpoints: BTreeMap::new(),
         growth: Growth::default(),
@@ -39,6 +48,7 @@ type Answers = BTreeMap<String, Result<Status, Error>>;
 
 struct Sampler {
     client: Client,
+    calls: Calls<StatusResponse>,
     /// The last list of members that could be read.
     members: Vec<client::cluster::Member>,
     /// The endpoint at which each member last answered. Behind a tunnel, it is not the one that the member advertises.
@@ -50,8 +60,9 @@ impl Sampler {
     async fn overview(&mut self) -> Overview {
         let mut endpoints: BTreeSet<String> = self.client.endpoints().into_iter().collect();
         endpoints.extend(self.members.iter().filter_map(|member| self.endpoint(member)));
+        let lister = self.client.with_timeout(self.calls.longest_wait());
         let (list, mut answers) =
-            join(self.client.member_list_serializable(), self.ask(endpoints)).await;
+            join(lister.member_list_serializable(), self.ask(endpoints)).await;
         if let Ok(list) = list {
             self.members = list.members;
         }
@@ -59,9 +70,11 @@ impl Sampler {
             self.endpoints.insert(status.member, status.endpoint.clone());
         }
         self.endpoints.retain(|id, _| self.members.iter().any(|member| member.id == id.0));
-        let endpoints = self.members.iter().filter_map(|member| self.endpoint(member));
-        let new = endpoints.filter(|endpoint| !answers.contains_key(endpoint)).collect();
+        let mut new: BTreeSet<String> =
+            self.members.iter().filter_map(|member| self.endpoint(member)).collect();
+        new.retain(|endpoint| !answers.contains_key(endpoint));
         answers.extend(self.ask(new).await);
+        self.calls.retain(|endpoint| answers.contains_key(endpoint));
         self.summarize(&answers)
     }
 
@@ -70,14 +83,22 @@ impl Sampler {
         self.endpoints.get(&Id(member.id)).cloned().or_else(advertised)
     }
 
-    async fn ask(&self, endpoints: BTreeSet<String>) -> Answers {
-        let calls = endpoints.into_iter().map(|endpoint| async move {
-            let begun = Instant::now();
-            let response = self.client.status(&endpoint).await;
-            let status = response.map(|response| Status::new(&endpoint, response, begun.elapsed()));
-            (endpoint, status.map_err(Error::from))
-        });
-        join_all(calls).await.into_iter().collect()
+    async fn ask(&mut self, endpoints: BTreeSet<String>) -> Answers {
+        for endpoint in &endpoints {
+            let client = self.client.clone();
+            let url = endpoint.clone();
+            self.calls.start(endpoint, async move { Box::pin(client.status(&url)).await });
+        }
+        let mut answers = Answers::new();
+        for (endpoint, outcome) in self.calls.wait(&endpoints).await {
+            let status = match outcome {
+                Some((Ok(response), latency)) => Ok(Status::new(&endpoint, response, latency)),
+                Some((Err(error), _)) => Err(Error::from(error)),
+                None => Err(Error::timed_out()),
+            };
+            answers.insert(endpoint, status);
+        }
+        answers
     }
 
     fn summarize(&mut self, answers: &Answers) -> Overview {

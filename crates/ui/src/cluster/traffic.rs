@@ -14,7 +14,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::overview::{Overviews, latest};
 use crate::wire::Id;
 
-/// The time between two points, which is also the time that a member has to answer.
+/// The time between two points.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A quarter of an hour.
 const POINTS_MAX: usize = 180;
@@ -54,7 +54,6 @@ type Rates = BTreeMap<&'static str, f64>;
 
 /// Adds a point after each interval, until the future is dropped.
 pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch::Sender<Traffic>) {
-    let client = client.with_timeout(INTERVAL);
     let mut before: BTreeMap<Id, (Instant, Readings)> = BTreeMap::new();
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -62,7 +61,7 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
         ticks.tick().await;
         let Ok(overview) = latest(&overviews).await else { return };
         let statuses = overview.members.iter().filter_map(|member| member.status.as_ref());
-        let answers = statuses.map(|it| async { (it.member, read(&client, &it.endpoint).await) });
+        let answers = statuses.map(|it| async { (it.member, read(client, &it.endpoint).await) });
         let mut now = BTreeMap::new();
         let mut rates = Vec::new();
         let mut error = None;

@@ -1,0 +1,121 @@
+//! Decides how long a sample waits for each endpoint, so that a distant member is shown and a dead one delays it little.
+//!
+//! A call may take its whole timeout, but a sample waits only as long as the endpoint's last answer suggests. A call that is
+//! late goes on, and a later sample has its answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use tokio::time::{Instant, timeout};
+
+use super::INTERVAL;
+
+/// The result of a call, and how long it took.
+type Outcome<T> = (client::Result<T>, Duration);
+
+/// At most one call for each endpoint.
+pub(super) struct Calls<T> {
+    /// How long a sample waits for an endpoint that is asked for the first time.
+    first_wait: Duration,
+    endpoints: BTreeMap<String, Endpoint<T>>,
+}
+
+struct Endpoint<T> {
+    wait: Duration,
+    call: Option<BoxFuture<'static, Outcome<T>>>,
+}
+
+impl<T: 'static> Calls<T> {
+    pub(super) fn new(first_wait: Duration) -> Self {
+        Self { first_wait, endpoints: BTreeMap::new() }
+    }
+
+    /// Starts a call, unless the endpoint still has one.
+    pub(super) fn start(
+        &mut self,
+        name: &str,
+        call: impl Future<Output = client::Result<T>> + Send + 'static,
+    ) {
+        let new = Endpoint { wait: self.first_wait, call: None };
+        let endpoint = self.endpoints.entry(name.to_owned()).or_insert(new);
+        if endpoint.call.is_none() {
+            let begun = Instant::now();
+            endpoint.call = Some(Box::pin(async move {
+                let result = call.await;
+                (result, begun.elapsed())
+            }));
+        }
+    }
+
+    /// Waits for the calls of these endpoints. A late one has no outcome.
+    pub(super) async fn wait(
+        &mut self,
+        names: &BTreeSet<String>,
+    ) -> Vec<(String, Option<Outcome<T>>)> {
+        let mut waits = Vec::new();
+        for (name, endpoint) in &mut self.endpoints {
+            if names.contains(name) {
+                waits.push(async move { (name.clone(), endpoint.outcome().await) });
+            }
+        }
+        join_all(waits).await
+    }
+
+    /// The longest time that a sample waits for an endpoint.
+    pub(super) fn longest_wait(&self) -> Duration {
+        self.endpoints.values().map(|endpoint| endpoint.wait).max().unwrap_or(self.first_wait)
+    }
+
+    /// Forgets the other endpoints, and ends their calls.
+    pub(super) fn retain(&mut self, is_used: impl Fn(&str) -> bool) {
+        self.endpoints.retain(|name, _| is_used(name));
+    }
+}
+
+impl<T: 'static> Endpoint<T> {
+    async fn outcome(&mut self) -> Option<Outcome<T>> {
+        let wait = std::mem::replace(&mut self.wait, INTERVAL);
+        let (result, latency) = timeout(wait, self.call.as_mut()?).await.ok()?;
+        self.call = None;
+        if result.is_ok() {
+            self.wait = INTERVAL.max(2 * latency);
+        }
+        Some((result, latency))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Takes a sample of a member that needs this many seconds. Returns whether it has answered, and the seconds waited.
+    async fn sample(calls: &mut Calls<()>, seconds: u64) -> (bool, u64) {
+        let begun = Instant::now();
+        calls.start("a", async move {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            Ok(())
+        });
+        let outcomes = calls.wait(&BTreeSet::from(["a".to_owned()])).await;
+        (outcomes[0].1.is_some(), begun.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_distant_member_is_waited_for_and_a_dead_one_is_not() {
+        let mut calls = Calls::new(Duration::from_secs(30));
+        for (seconds, expected) in [
+            (5, (true, 5)),
+            (7, (true, 7)),
+            (1, (true, 1)),
+            // The link gets longer. The late answer counts, and shows how long to wait.
+            (3, (false, 2)),
+            (3, (true, 1)),
+            (3, (true, 3)),
+            // The member dies.
+            (30, (false, 6)),
+            (30, (false, 2)),
+        ] {
+            assert_eq!(sample(&mut calls, seconds).await, expected, "{seconds}");
+        }
+    }
+}
