@@ -12,11 +12,11 @@ use tracing::warn;
 
 use super::Context;
 use super::clock::Probe;
-use super::members::{self, Member};
+use super::members::Member;
 use super::recorder::Stored;
 use super::start::Past;
 use super::status::Failure;
-use super::votes::Votes;
+use super::votes::{Ballot, Votes};
 use crate::hash::RecordedHash;
 use crate::time::between;
 use crate::{ClusterHash, Error, Result};
@@ -91,13 +91,11 @@ impl<'a> Audit<'a> {
     /// Returns the hash of the majority. Fails if the source of the segments contradicts it.
     async fn compare(&mut self, revision_max: i64) -> Result<Option<ClusterHash>> {
         let options = self.context.options;
+        let choose = |members: &[Member]| common_revision(members).min(revision_max);
+        let ballot = Ballot::hold(options, self.source.cluster, choose, 0).await;
         // The probes report an outage.
-        let Ok(mut members) = members::survey(options, &[self.source.cluster]).await else {
-            return Ok(None);
-        };
-        members::discover(options, &mut members).await;
-        self.revision = common_revision(&members).min(revision_max);
-        let votes = Votes::collect(&members, self.revision, 0).await;
+        let Ok(Ballot { members, votes, .. }) = ballot else { return Ok(None) };
+        self.revision = choose(&members);
         let (majority, dissenters) = judge(self.context, &votes);
         if dissenters.contains(&self.source.member) {
             self.past.needs_base.set(Some("segments came from a damaged member"));
@@ -131,7 +129,10 @@ pub(super) async fn dissenters(context: Context<'_>, members: &[Member]) -> Vec<
     if members.len() < 3 || context.options.hash_interval.is_none() {
         return Vec::new();
     }
-    let votes = timeout(DELAY_MAX, Votes::collect(members, common_revision(members), 0)).await;
+    // The members are asked in turn, so their distances add up. A probe has measured each.
+    let distances = members.iter().map(|it| between(it.probe.mark.until, it.probe.mark.reached));
+    let limit = DELAY_MAX + distances.sum::<Duration>();
+    let votes = timeout(limit, Votes::collect(members, common_revision(members), 0)).await;
     let Ok(votes) = votes else { return Vec::new() };
     let (_, dissenters) = judge(context, &votes);
     dissenters

@@ -20,7 +20,7 @@ use crate::{Discontinuity, Error, Mark, Nanos, Result, now};
 const MARKS_MAX: usize = 1 << 20;
 /// How far the wall clock may go back within a timeline. The recorded time then stands still until it has caught up.
 const STEP_BACK_MAX: Duration = Duration::from_secs(1);
-/// How long a member that has failed a probe gets for the next, once another member has answered.
+/// How much longer than the members that have answered a member may take for a probe, after it has failed one.
 const LAST_CHANCE: Duration = Duration::from_secs(1);
 /// The key that a probe reads. It need not exist; its name explains the probes in the hot spots and the access log.
 const PROBE_KEY: &str = "(probe of etcdutl backup follow)";
@@ -96,7 +96,12 @@ impl Clock {
                         warn!(%error, "the member does not answer; times will be imprecise");
                     }
                     match Box::pin(members::survey(options, &[cluster])).await {
-                        Ok(_) => Probe::send(&client.with_timeout(LAST_CHANCE)).await?,
+                        Ok(members) => {
+                            let marks = members.iter().map(|member| member.probe.mark);
+                            let slowest = marks.map(|it| between(it.until, it.reached)).max();
+                            let limit = slowest.unwrap_or_default() + LAST_CHANCE;
+                            Probe::send(&client.with_timeout(limit)).await?
+                        }
                         Err(error @ Error::OtherCluster(_)) => return Err(error),
                         Err(_) => continue,
                     }

@@ -17,8 +17,8 @@ use super::clock::Probe;
 use super::{FollowOptions, is_fatal};
 use crate::{Error, Result};
 
-/// How long the other endpoints get once most have answered.
-const GRACE: Duration = Duration::from_millis(300);
+/// Once most endpoints have answered, the others get as long again, but at least this long.
+const GRACE_MIN: Duration = Duration::from_millis(300);
 /// How many connections are made for each member that may be behind a load balancer.
 const CONNECTIONS_PER_MEMBER: usize = 3;
 /// The most members that are looked for behind load balancers.
@@ -63,6 +63,23 @@ impl Member {
 /// Connects to the members of the first of `clusters` that answers, or of any cluster if that list is empty. The result is
 /// in the order of the endpoints, and not empty.
 pub(super) async fn survey(options: &FollowOptions, clusters: &[u64]) -> Result<Vec<Member>> {
+    survey_until(options, clusters, Answered::Most).await
+}
+
+/// Which endpoints a survey waits for. One that is down takes its whole timeout.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Answered {
+    Most,
+    All,
+}
+
+/// As [`survey`], which waits only for most endpoints.
+pub(super) async fn survey_until(
+    options: &FollowOptions,
+    clusters: &[u64],
+    answered: Answered,
+) -> Result<Vec<Member>> {
+    let begun = Instant::now();
     let attempts = options.endpoints.iter().enumerate();
     let mut attempts: FuturesUnordered<_> =
         attempts.map(async |(index, endpoint)| (index, Member::connect(endpoint).await)).collect();
@@ -87,8 +104,8 @@ pub(super) async fn survey(options: &FollowOptions, clusters: &[u64]) -> Result<
             |member: &Member| clusters.first().is_none_or(|it| *it == member.probe.cluster);
         let wanted = answers.iter().filter(|(_, member)| is_wanted(member)).count();
         let have_most_answered = 2 * wanted > options.endpoints.len();
-        if have_most_answered {
-            deadline.get_or_insert_with(|| Instant::now() + GRACE);
+        if have_most_answered && answered == Answered::Most {
+            deadline.get_or_insert_with(|| Instant::now() + begun.elapsed().max(GRACE_MIN));
         }
     }
     answers.sort_by_key(|(index, _)| *index);

@@ -4,8 +4,8 @@ use std::fs::File;
 
 use tracing::warn;
 
-use super::votes::Votes;
-use super::{FollowOptions, members, snapshot};
+use super::votes::Ballot;
+use super::{FollowOptions, snapshot};
 use crate::{ClusterHash, Result, hash, resident};
 
 pub(super) enum Verdict {
@@ -28,11 +28,10 @@ pub(super) async fn of(
     file: &File,
     revision: i64,
 ) -> Result<Verdict> {
-    // A member that answers the survey's probe has applied the revision.
-    let mut members = members::survey(options, &[cluster]).await?;
-    let voters = members::discover(options, &mut members).await;
     let compact = hash::compact_revision(&resident::open(file)?)?;
-    let votes = Votes::collect(&members, revision, compact).await;
+    // A member that answers the survey's probe has applied the revision.
+    let Ballot { members, voters, votes } =
+        Ballot::hold(options, cluster, |_| revision, compact).await?;
     let tally = votes.tally();
     let work_dir = options.work_dir.clone();
     let compare = move |file: &File| {

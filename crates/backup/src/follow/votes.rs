@@ -8,13 +8,45 @@ use prost::Message;
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::members::Member;
-use super::{STALL_TIMEOUT, stalled};
+use super::members::{self, Answered, Member};
+use super::{FollowOptions, STALL_TIMEOUT, stalled};
 use crate::{ClusterHash, Result};
 
 /// The hashes of distinct members at one revision.
 #[derive(Default)]
 pub(super) struct Votes(Vec<(u64, Hash)>);
+
+/// The members of a cluster that have answered, and their hashes.
+pub(super) struct Ballot {
+    pub(super) members: Vec<Member>,
+    /// The number of voters in the cluster.
+    pub(super) voters: usize,
+    pub(super) votes: Votes,
+}
+
+impl Ballot {
+    /// Finds the members, and asks them for their hashes at the revision that `choose` returns. A distant member may be too
+    /// late for the survey, so a tie is repeated with a survey that waits for all.
+    pub(super) async fn hold(
+        options: &FollowOptions,
+        cluster: u64,
+        choose: impl Fn(&[Member]) -> i64,
+        compact_min: i64,
+    ) -> Result<Self> {
+        let mut answered = Answered::Most;
+        loop {
+            let mut members =
+                Box::pin(members::survey_until(options, &[cluster], answered)).await?;
+            let is_complete = answered == Answered::All || members.len() == options.endpoints.len();
+            let voters = members::discover(options, &mut members).await;
+            let votes = Votes::collect(&members, choose(&members), compact_min).await;
+            if is_complete || votes.0.is_empty() || votes.majority().is_some() {
+                return Ok(Self { members, voters, votes });
+            }
+            answered = Answered::All;
+        }
+    }
+}
 
 impl Votes {
     /// Asks one member after the other, since hashing holds up the commits of Go's etcd. Hashes that are relative to a
