@@ -69,7 +69,7 @@ spec:
       readinessProbe:
         httpGet: {path: "/readyz?include=redundancy", port: metrics}
         periodSeconds: 5
-        timeoutSeconds: 5
+        timeoutSeconds: {{ include "quorate.quorumSeconds" . }}
         failureThreshold: 3
       {{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
       # The nodes need a moment to take the pod out of the service. A connection to its address would hang once it is gone.

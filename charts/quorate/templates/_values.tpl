@@ -34,3 +34,8 @@
 - {{ printf "--%s=%s" $flag (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
 {{- end }}
 {{- end }}
+
+{{- /* The seconds that a call may take which needs a quorum: two election timeouts, since those describe the network, and at least 5. */}}
+{{- define "quorate.quorumSeconds" -}}
+{{- max 5 (div (get (.Values.settings | default dict) "election-timeout" | default 1000 | int64) 500) -}}
+{{- end }}

@@ -26,6 +26,7 @@ spec:
           command: [etcdutl, backup, follow, {{ $backup.store | default "/backup/store" | quote }}]
           args:
             - --listen-metrics-urls=http://0.0.0.0:2381
+            - --command-timeout={{ include "quorate.quorumSeconds" . }}s
             {{- with $backup.keep }}
             - --keep={{ . }}
             {{- with $backup.keepDaily }}

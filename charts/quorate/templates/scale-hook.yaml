@@ -23,7 +23,7 @@ spec:
       containers:
         - name: scale
           {{- include "quorate.container" . | nindent 10 }}
-          command: [etcdctl, member, scale, {{ include "quorate.replicas" . | quote }}, --wait={{ .Values.scaleHook.wait }}, --dial-timeout=10s]
+          command: [etcdctl, member, scale, {{ include "quorate.replicas" . | quote }}, --wait={{ .Values.scaleHook.wait }}, --dial-timeout=10s, --command-timeout={{ include "quorate.quorumSeconds" . }}s]
           args: ["--pods=$(PODS)"]
           env:
             # The hook runs before Helm changes this.
