@@ -20,7 +20,8 @@ pub struct Config {
     pub urls: Vec<String>,
     /// The server's version, like `3.7.5`.
     pub version: String,
-    /// The time limit for opening a connection; etcd uses one second plus the election timeout.
+    /// The time limit for opening a connection; etcd uses one second plus the election timeout. The handshake of TLS has as much
+    /// time again, and at least ten seconds.
     pub dial_timeout: Duration,
     /// How long a stream, or the body of a request, may bring no data before it is given up. Heartbeats are sent on
     /// idle streams at a third of this interval.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use rustix::net::sockopt;
 use tokio::net::{TcpStream, UnixStream};
-use tokio::time::Instant;
 
 use crate::io::Connection;
 use crate::secure::Tls;
@@ -13,6 +12,8 @@ use crate::url::PeerUrl;
 
 /// How long a connection may be idle before the kernel probes the other side, and the time between probes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
+/// The least time for the handshake of TLS, which comes on top of the time for connecting, as in etcd.
+const HANDSHAKE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// Opens a connection to `url`.
 ///
@@ -45,8 +46,7 @@ async fn open(
     tls: Option<&Tls>,
     timeout: Duration,
 ) -> io::Result<Box<dyn Connection>> {
-    let start = Instant::now();
-    let time_left = || timeout.saturating_sub(start.elapsed());
+    let for_handshake = timeout.max(HANDSHAKE_TIMEOUT_MIN);
     let needs_tls = || io::Error::new(io::ErrorKind::Unsupported, "no TLS was set up for peers");
     let address = url.address();
     if url.is_unix() {
@@ -55,7 +55,7 @@ async fn open(
             // As in etcd, the socket of `unixs://name:port` needs a certificate for that name. A path has no name.
             let named = address.rsplit_once(':').filter(|_| !address.contains('/'));
             let host = named.map_or("localhost", |(host, _)| host);
-            return within(time_left(), tls.ok_or_else(needs_tls)?.connect(host, stream)).await;
+            return within(for_handshake, tls.ok_or_else(needs_tls)?.connect(host, stream)).await;
         }
         return Ok(Box::new(stream));
     }
@@ -65,7 +65,7 @@ async fn open(
         return Ok(Box::new(stream));
     }
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    within(time_left(), tls.ok_or_else(needs_tls)?.connect(host, stream)).await
+    within(for_handshake, tls.ok_or_else(needs_tls)?.connect(host, stream)).await
 }
 
 async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {

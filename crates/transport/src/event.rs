@@ -16,8 +16,9 @@ pub enum Event {
     Message(Message),
     /// A message to this member may have been lost, and the next ones may be lost too.
     Unreachable(u64),
-    /// A member that was connected is gone: its machine refuses connections. So its process has ended, and nothing that
-    /// it had begun continues. Reported once, until the member is connected again.
+    /// A member that was connected is gone: its machine refuses connections, and it has closed the streams that it had
+    /// requested. So its process has ended, and nothing that it had begun continues. Reported once, until the member is
+    /// connected again.
     Gone(u64),
     /// How sending a snapshot ended.
     Snapshot {

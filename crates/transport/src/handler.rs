@@ -96,6 +96,7 @@ async fn serve_requests(
     });
     let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())
+        .half_close(true)
         .header_read_timeout(HEADER_TIMEOUT.max(shared.config.read_timeout))
         .serve_connection(io, service);
     let mut stop = pin!(until_stopped(&mut stopped));

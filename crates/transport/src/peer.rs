@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use raft::{Message, MessageType, SnapshotStatus};
@@ -37,8 +36,17 @@ pub(crate) struct Peer {
     tasks: Mutex<Vec<AbortHandle>>,
     /// The tasks that probe the peer's URLs; they are restarted when the URLs change.
     probes: Mutex<Vec<AbortHandle>>,
-    /// Whether a stream from the peer has been opened since [`Event::Gone`] was last reported.
-    was_connected: AtomicBool,
+    port: Mutex<Port>,
+}
+
+/// What this member has found at the peer's port since [`Event::Gone`] was last reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Port {
+    Unknown,
+    /// It has served a stream.
+    Open,
+    /// It has served a stream, and has refused the last connection.
+    Closed,
 }
 
 impl Peer {
@@ -62,7 +70,7 @@ impl Peer {
             pipeline: Mutex::new(Some(pipeline.start())),
             tasks: Mutex::default(),
             probes: Mutex::default(),
-            was_connected: AtomicBool::new(false),
+            port: Mutex::new(Port::Unknown),
         });
         for stream in [StreamType::Append, StreamType::Message] {
             info!(
@@ -220,15 +228,30 @@ impl Peer {
 
     /// Notes that a stream from the peer was opened.
     pub(crate) fn on_stream_opened(&self) {
-        self.was_connected.store(true, Ordering::Relaxed);
+        *self.port.lock() = Port::Open;
     }
 
-    /// Handles a connection that could not be opened. If a peer was connected before and its machine now refuses
-    /// connections, its process has ended, and this is reported.
+    /// Handles a connection that could not be opened.
     pub(crate) fn on_dial_failed(&self, err: &io::Error) {
-        if err.kind() == io::ErrorKind::ConnectionRefused
-            && self.was_connected.swap(false, Ordering::Relaxed)
-        {
+        let mut port = self.port.lock();
+        if *port != Port::Unknown {
+            let is_refused = err.kind() == io::ErrorKind::ConnectionRefused;
+            *port = if is_refused { Port::Closed } else { Port::Open };
+        }
+        drop(port);
+        self.report_if_gone();
+    }
+
+    /// Reports a peer whose process has ended. A closed port alone may be that of a proxy, so the peer must also have left the
+    /// streams that it has requested from this member. Either can be noticed first.
+    pub(crate) fn report_if_gone(&self) {
+        if self.appends.has_reader() || self.messages.has_reader() {
+            return;
+        }
+        let mut port = self.port.lock();
+        if *port == Port::Closed {
+            *port = Port::Unknown;
+            drop(port);
             self.shared.report(Event::Gone(self.id));
         }
     }

@@ -5,6 +5,9 @@
 //!
 //! A thread that writes takes the [`Wire`] out of the stream's state, and gives it back afterwards. So no lock of the stream is
 //! held during a write or a call of the owner, and a thread that finds the wire gone just leaves its messages in the queue.
+//!
+//! A proxy may close its sending half after the request, and go on reading. Only a write tells that from a peer that has closed the
+//! whole connection, so the task then sends link heartbeats at once, and with pauses that double.
 
 mod wire;
 
@@ -15,6 +18,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::Message;
@@ -40,6 +44,11 @@ const PART_BYTES: usize = 64 << 10;
 
 /// An empty queue keeps room for this many messages.
 const KEPT_MESSAGES_MAX: usize = 256;
+
+/// A half-closed stream that has taken writes for this long is being read.
+const DOUBT_TIME: Duration = DEFAULT_IO_TIMEOUT;
+/// The first pause between the link heartbeats that test a half-closed stream.
+const PROBE_PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// The two kinds of streams. Between two members there is one of each kind in each direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +148,12 @@ impl Writer {
         self.slot.lock().attached.is_some()
     }
 
+    /// Whether the peer has the stream open, and has given no reason to doubt that.
+    pub(crate) fn has_reader(&self) -> bool {
+        let slot = self.slot.lock();
+        slot.attached.as_ref().is_some_and(|stream| stream.0.lock().doubted_for().is_none())
+    }
+
     /// Ends the stream after the messages in its queue, and any later stream at once. Returns whether a stream was open.
     pub(crate) fn finish(&self) -> bool {
         let mut slot = self.slot.lock();
@@ -185,6 +200,15 @@ struct State {
     task: Waker,
     /// Whether the task has found the wire in use, and waits for it.
     is_wire_wanted: bool,
+    /// When the peer closed its sending half.
+    half_closed_at: Option<Instant>,
+}
+
+impl State {
+    /// For how long it has been in doubt whether the peer reads the stream, if it is.
+    fn doubted_for(&self) -> Option<Duration> {
+        self.half_closed_at.map(|at| at.elapsed()).filter(|time| *time < DOUBT_TIME)
+    }
 }
 
 impl Stream {
@@ -272,6 +296,7 @@ impl Task {
             wire: Some(Box::new(Wire::new(connection, kind, head, is_chunked, sent_bytes))),
             task: Waker::noop().clone(),
             is_wire_wanted: false,
+            half_closed_at: None,
         })));
         if peer.writer(kind).attach(&stream) {
             warn!(
@@ -293,7 +318,7 @@ impl Task {
     }
 
     /// Writes at most one part, so that the other tasks of the thread get their turns.
-    fn poll(&self, cx: &mut Context<'_>, heartbeat: Pin<&mut Sleep>) -> Poll<io::Result<()>> {
+    fn poll(&self, cx: &mut Context<'_>, mut heartbeat: Pin<&mut Sleep>) -> Poll<io::Result<()>> {
         let mut state = self.stream.0.lock();
         state.task.clone_from(cx.waker());
         let Some(mut wire) = state.wire.take() else {
@@ -302,8 +327,10 @@ impl Task {
         };
         let count = state.messages.len();
         let ending = state.ending;
+        let doubted_for = state.doubted_for();
         drop(state);
-        let needs_heartbeat = self.poll_heartbeat(cx, heartbeat, wire.written_at());
+        let needs_heartbeat =
+            self.poll_heartbeat(cx, heartbeat.as_mut(), wire.written_at(), doubted_for);
         if wire.is_idle() {
             match (ending, count) {
                 (Some(Ending::Cut), _) | (Some(Ending::Drained), 0) => wire.close(),
@@ -315,7 +342,15 @@ impl Task {
             }
         }
         wire.write(cx);
+        let was_half_closed = wire.is_half_closed();
         let end = wire.poll_end(cx);
+        if wire.is_half_closed() && !was_half_closed {
+            // The wire has asked for another poll, which finds the timer due.
+            let now = Instant::now();
+            self.stream.0.lock().half_closed_at = Some(now);
+            heartbeat.reset(now);
+            self.peer.report_if_gone();
+        }
         if end.is_pending() {
             self.stream.give_back(wire, false);
         }
@@ -330,13 +365,16 @@ impl Task {
         cx: &mut Context<'_>,
         mut timer: Pin<&mut Sleep>,
         written_at: Instant,
+        doubted_for: Option<Duration>,
     ) -> bool {
         let mut is_due = false;
         while timer.as_mut().poll(cx).is_ready() {
-            let next = self.peer.shared().heartbeats.after(Instant::now());
-            timer.as_mut().reset(next);
+            let now = Instant::now();
+            let next = self.peer.shared().heartbeats.after(now);
+            let probe = doubted_for.map(|time| now + time.max(PROBE_PAUSE_MIN));
+            timer.as_mut().reset(probe.map_or(next, |probe| probe.min(next)));
             let silence_max = self.peer.config().read_timeout.min(DEFAULT_IO_TIMEOUT) / 2;
-            is_due = next.duration_since(written_at) > silence_max;
+            is_due = probe.is_some() || next.duration_since(written_at) > silence_max;
         }
         is_due
     }
@@ -357,6 +395,7 @@ impl Drop for Task {
         }
         let failure = Failure { source: self.kind.name(), action: "write" };
         self.peer.status.deactivate(failure, &"connection closed");
+        self.peer.report_if_gone();
         let to = hex(self.peer.id);
         self.peer.metrics().peer_sent_failures_total.with_label_values(&[&to]).inc();
         warn!(

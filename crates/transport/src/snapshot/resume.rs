@@ -149,7 +149,8 @@ async fn ask(peer: &Peer, url: PeerUrl, transfer: Transfer) -> io::Result<Standi
     let config = peer.config();
     let mut all = HeaderMap::from_iter(transfer.headers());
     headers::identify(config, &mut all);
-    let mut call = Call::get(url, PATH, config.dial_timeout).with_tls(config.tls.as_ref());
+    let timeout = config.dial_timeout.saturating_add(config.read_timeout);
+    let mut call = Call::get(url, PATH, timeout).with_tls(config.tls.as_ref());
     call.headers.extend(all.iter().map(|(name, value)| (name.clone(), value.clone())));
     let answer = call.send().await?;
     Ok(match number(&answer.headers, &OFFSET) {

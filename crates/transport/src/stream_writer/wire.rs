@@ -51,6 +51,7 @@ pub(super) struct Wire {
     unsent: usize,
     phase: Phase,
     written_at: Instant,
+    is_half_closed: bool,
     sent_bytes: IntCounter,
 }
 
@@ -75,6 +76,7 @@ impl Wire {
             unsent: 0,
             phase: Phase::Writing,
             written_at: Instant::now(),
+            is_half_closed: false,
             sent_bytes,
         }
     }
@@ -87,6 +89,11 @@ impl Wire {
     /// When the connection last took the end of a part.
     pub(super) const fn written_at(&self) -> Instant {
         self.written_at
+    }
+
+    /// Whether the peer has closed its sending half. It may still be reading.
+    pub(super) const fn is_half_closed(&self) -> bool {
+        self.is_half_closed
     }
 
     /// The size of the part that is being built.
@@ -174,7 +181,7 @@ impl Wire {
         Pin::new(&mut self.connection).poll_flush(cx)
     }
 
-    /// Ready when the connection has ended: by [`Wire::close`], by a failed write, or because the peer has closed it.
+    /// Ready when the connection has ended: by [`Wire::close`], or by a failed write or read.
     pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.phase {
             Phase::Failed(err) => Poll::Ready(Err(io::Error::new(err.kind(), err.to_string()))),
@@ -182,13 +189,12 @@ impl Wire {
                 ready!(self.poll_write(cx))?;
                 Pin::new(&mut self.connection).poll_shutdown(cx)
             }
+            Phase::Idle | Phase::Writing if self.is_half_closed => Poll::Pending,
             Phase::Idle | Phase::Writing => {
                 let mut ignored = [0; 512];
                 let mut ignored = ReadBuf::new(&mut ignored);
                 ready!(Pin::new(&mut self.connection).poll_read(cx, &mut ignored))?;
-                if ignored.filled().is_empty() {
-                    return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
-                }
+                self.is_half_closed = ignored.filled().is_empty();
                 cx.waker().wake_by_ref();
                 Poll::Pending
             }

@@ -1,6 +1,6 @@
 //! Tests of the sending side of streams, mostly over a connection that the test controls.
 
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::TcpListener;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raft::{Message, MessageType};
 use testkit::authority::{Authority, HERE, params};
-use testkit::{Scratch, eventually};
+use testkit::{Port, Scratch, eventually};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use transport::codec::{MessageDecoder, is_link_heartbeat};
 use transport::{Config, Event, STREAM_MESSAGES_MAX, Tls, TlsFiles, TlsVersion};
@@ -84,7 +84,10 @@ impl AsyncWrite for Pipe {
 impl Pipe {
     /// Requests the stream `message` of the node. Returns the connection, and the head of the response.
     fn open_with(node: &Node, version: &str) -> (Self, String) {
-        let pipe = Self::default();
+        Self::request(Self::default(), node, version)
+    }
+
+    fn request(pipe: Self, node: &Node, version: &str) -> (Self, String) {
         let request =
             format!("GET /raft/stream/message/2 {version}\r\n{HONEST}X-Raft-To: 1\r\n\r\n");
         pipe.0.lock().request = request.into_bytes();
@@ -104,6 +107,18 @@ impl Pipe {
         let mut state = self.0.lock();
         state.room = room;
         state.writer.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Closes the peer's sending half.
+    fn half_close(&self) {
+        let mut state = self.0.lock();
+        state.is_closed = true;
+        state.reader.take().into_iter().for_each(Waker::wake);
+    }
+
+    fn close(&self) {
+        self.0.lock().is_shut_down = true;
+        self.half_close();
     }
 
     /// The sizes of the writes that this thread has made.
@@ -252,11 +267,7 @@ fn a_stream_is_lost_when_it_stalls_fails_or_is_closed() {
             pipe.0.lock().is_shut_down = true;
             node.transport.send(numbered(1, 0));
         },
-        |_, pipe| {
-            let mut state = pipe.0.lock();
-            state.is_closed = true;
-            state.reader.take().expect("a reader").wake();
-        },
+        |_, pipe| pipe.close(),
     ];
     for (trouble, count) in troubles.into_iter().zip(1..) {
         trouble(&node, &Pipe::open(&node));
@@ -265,6 +276,55 @@ fn a_stream_is_lost_when_it_stalls_fails_or_is_closed() {
         assert_eq!((node.transport.open_streams(2), node.transport.active_peers()), (0, 0));
         assert_eq!(node.metrics.peer_sent_failures_total.with_label_values(&["2"]).get(), count);
     }
+}
+
+#[test]
+fn a_half_closed_stream_goes_on_until_a_write_fails() {
+    let (node, _silent) = sender(|_| {});
+    for is_with_request in [true, false] {
+        let pipe = Pipe::default();
+        pipe.0.lock().is_closed = is_with_request;
+        let (pipe, _) = Pipe::request(pipe, &node, "HTTP/1.1");
+        pipe.half_close();
+        assert!(pipe.wait_messages(3).iter().all(is_link_heartbeat));
+        let sent = numbered(1, 0);
+        node.transport.send(sent.clone());
+        eventually("the message", || pipe.messages().contains(&sent[0]).then_some(()));
+        assert!(node.events.try_recv().is_err());
+        pipe.0.lock().is_shut_down = true;
+        node.transport.send(sent);
+        assert_eq!(node.wait_unreachable(), 2);
+        assert_eq!(node.transport.open_streams(2), 0);
+    }
+}
+
+/// The port is that of a proxy, which serves both streams once and then ends.
+#[test]
+fn a_peer_with_a_closed_port_is_gone_only_when_it_leaves_its_own_streams() {
+    let node = Node::start(1);
+    let port = Port::reserve();
+    let proxy = TcpListener::bind(port.address()).expect("a reserved port");
+    node.transport.add_peer(2, &[format!("http://{}", port.address())]).expect("a URL");
+    let pipe = Pipe::open(&node);
+    let mut streams = Vec::new();
+    while streams.len() < 2 {
+        let (mut connection, _) = proxy.accept().expect("a connection");
+        let mut head = [0; 2048];
+        let len = connection.read(&mut head).expect("a request");
+        if head[..len].starts_with(b"GET /raft/stream/") {
+            let answer = b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.5\r\n\r\n";
+            connection.write_all(answer).expect("an answer");
+            streams.push(connection);
+        }
+    }
+    drop(proxy);
+    drop(streams);
+    // The streams end in an orderly way, so only a connection that fails makes the peer inactive.
+    eventually("a refusal", || (node.transport.active_peers() == 0).then_some(()));
+    settle(&node);
+    assert!(!node.events.try_iter().any(|event| matches!(event, Event::Gone(_))));
+    pipe.close();
+    node.wait(|event| matches!(event, Event::Gone(2)).then_some(()));
 }
 
 #[test]
