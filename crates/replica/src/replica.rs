@@ -10,8 +10,7 @@ mod promoter;
 mod proposals;
 mod start;
 
-use std::collections::VecDeque;
-use std::ops::Range;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use known_bugs::known_bug;
@@ -30,7 +29,7 @@ use crate::reads::Reads;
 use crate::writes::Writes;
 
 use back_pressure::FORWARDED;
-use leadership::Leadership;
+use leadership::{Candidacy, Leadership};
 use log::{AppendAck, LeaderAck};
 use placement::Placement;
 use proposals::refuse;
@@ -56,6 +55,8 @@ pub struct Replica {
     held_changes: VecDeque<(u32, raft::ConfChange)>,
     /// A follower's membership change that this leader is too new to accept.
     early_change: Option<Box<Message>>,
+    /// The ticks for which membership changes may still wait until the new leader's first entry is applied.
+    settling_ticks: u32,
     forwarded: Forwarded,
     reads: Reads,
     /// Set while this member leads.
@@ -86,9 +87,9 @@ pub struct Replica {
     leadership: Leadership,
     placement: Placement,
     committed: u64,
-    /// The ticks during which this member tries to become leader, counted from now, because the
-    /// leader is gone.
-    candidacy: Option<Range<u32>>,
+    /// The members that have gone since a leader was last heard from.
+    gone: BTreeSet<u64>,
+    candidacy: Option<Candidacy>,
     /// The ticks for which the leader that is gone may still acknowledge renewals of leases.
     former_leader_ticks: u32,
     is_stopping: bool,
@@ -210,6 +211,11 @@ impl Replica {
                 self.handle_log_read(follower, index, *excerpt);
             }
             Event::Peer(mut message) => {
+                if !self.gone.is_empty()
+                    && matches!(message.msg_type, MessageType::App | MessageType::Heartbeat)
+                {
+                    self.gone.clear();
+                }
                 if self.backlog.is_some() && !self.admit_message(&mut message, out) {
                     return;
                 }
@@ -245,6 +251,7 @@ impl Replica {
 
     fn handle_tick(&mut self, out: &mut Vec<Effect>) {
         self.former_leader_ticks = self.former_leader_ticks.saturating_sub(1);
+        self.settling_ticks = self.settling_ticks.saturating_sub(1);
         self.writes.tick();
         self.applying.tick();
         self.forwarded.tick();

@@ -1,5 +1,7 @@
 //! Who leads: following changes of the leader, and handing the leadership over.
 
+use std::ops::Range;
+
 use raft::{Message, MessageType};
 
 use super::Replica;
@@ -23,6 +25,15 @@ pub(super) fn is_too_early(message: &Message) -> bool {
     matches!(message.msg_type, MessageType::PreVote | MessageType::Vote)
         && message.reject_hint != OUTWAITS_FORMER_LEADER
         && message.context.is_empty()
+}
+
+/// This member's attempt to succeed a leader that is gone.
+#[derive(Debug)]
+pub(super) struct Candidacy {
+    /// The term of that leader.
+    term: u64,
+    /// The ticks during which this member tries, counted from now.
+    ticks: Range<u32>,
 }
 
 /// The term and its leader, as far as this member knows.
@@ -70,39 +81,53 @@ impl Replica {
     /// Handles the end of another member's process. If it was the leader, the remaining voters try to become leader in the
     /// order of their ids, each for some ticks. Simultaneous candidates would split the votes, and members that have not
     /// noticed the end yet do not vote.
+    ///
+    /// If so many seem gone that no quorum remains, there is no early election. It could succeed only because they are alive after
+    /// all, as when a proxy before all members restarts, and it would then depose a sound leader.
     pub(super) fn handle_gone(&mut self, id: u64) {
         let status = self.node.basic_status();
-        if status.soft_state.lead != id || id == status.id || !self.options.pre_vote {
+        if id == status.id || self.leads() || !self.options.pre_vote {
             return;
         }
-        let mut is_voter = false;
-        let mut before = 0;
+        self.gone.insert(id);
+        let mut voters = 0;
+        let mut remaining = Vec::new();
         self.node.with_progress(|other, progress| {
-            if progress.is_learner || other == id {
-                return;
+            voters += usize::from(!progress.is_learner);
+            if !progress.is_learner && !self.gone.contains(&other) {
+                remaining.push(other);
             }
-            is_voter |= other == status.id;
-            before += u32::from(other < status.id);
         });
+        let has_quorum = cluster::is_majority(remaining.len(), voters);
+        if !has_quorum {
+            self.candidacy = None;
+        }
+        if status.soft_state.lead != id {
+            return;
+        }
         // This can only fail on a leader, and this member is not the leader.
         let _ = self.node.forget_leader();
         self.former_leader_ticks = self.options.election_ticks;
-        if is_voter {
-            let first = before * CANDIDACY_TICKS;
-            self.candidacy = Some(first..first + CANDIDACY_TICKS);
+        if has_quorum && remaining.contains(&status.id) {
+            let before = remaining.iter().filter(|other| **other < status.id).count();
+            let first = before as u32 * CANDIDACY_TICKS;
+            let ticks = first..first + CANDIDACY_TICKS;
+            self.candidacy = Some(Candidacy { term: status.hard_state.term, ticks });
             self.try_to_lead();
         }
     }
 
+    /// Campaigns if that is due. A later term ends the candidacy, because an election is under way then. Over a long link or on a slow
+    /// disk it takes more than a tick, and another campaign would break it off.
     pub(super) fn try_to_lead(&mut self) {
-        let Some(candidacy) = &mut self.candidacy else { return };
-        let is_over = candidacy.end == 0 || self.node.basic_status().soft_state.lead != 0;
-        if is_over {
+        let Some(Candidacy { term, ticks }) = &mut self.candidacy else { return };
+        let status = self.node.basic_status();
+        if ticks.end == 0 || status.soft_state.lead != 0 || status.hard_state.term != *term {
             self.candidacy = None;
             return;
         }
-        let is_due = candidacy.start == 0;
-        *candidacy = candidacy.start.saturating_sub(1)..candidacy.end - 1;
+        let is_due = ticks.start == 0;
+        *ticks = ticks.start.saturating_sub(1)..ticks.end - 1;
         if is_due && !self.is_stalled() {
             // Raft refuses if this member must not start an election now.
             let _ = self.node.campaign();
@@ -172,6 +197,7 @@ impl Replica {
             return;
         }
         self.leadership = leadership;
+        self.settling_ticks = self.options.election_ticks;
         if leadership.leader.is_some() && self.reads.are_waiting() {
             out.push(Effect::ReadDelayed(ReadDelay::LeaderChanged));
         }

@@ -62,25 +62,27 @@ impl Replica {
         if self.held_changes.is_empty() && self.early_change.is_none() {
             return;
         }
-        let is_settled = self.is_settled();
+        let is_settling = self.is_settling();
         if !self.leads() {
             self.early_change = None;
-        } else if let Some(message) = self.early_change.take_if(|_| is_settled) {
+        } else if let Some(message) = self.early_change.take_if(|_| !is_settling) {
             // If raft refuses, the client's request times out.
             let _ = self.node.step(*message);
         }
         while let Some((_, change)) = self.held_changes.front()
             && self.leadership.leader.is_some()
-            && is_settled
+            && !is_settling
             && self.node.propose_conf_change(change).is_ok()
         {
             self.held_changes.pop_front();
         }
     }
 
-    /// Whether an entry of the current term is applied.
-    fn is_settled(&self) -> bool {
-        self.node.storage().term(self.applied).is_ok_and(|it| it == self.leadership.term)
+    /// Whether membership changes wait because no entry of the current term is applied yet. Writes overtake them meanwhile, and their
+    /// clients may give up. So they wait for only one election timeout, and raft then takes them or drops them for good, as in etcd.
+    fn is_settling(&self) -> bool {
+        let applied_term = self.node.storage().term(self.applied).ok();
+        self.settling_ticks > 0 && applied_term != Some(self.leadership.term)
     }
 
     /// Whether raft would drop a forwarded membership change only because this leader is new. One that follows an unapplied
@@ -92,7 +94,7 @@ impl Replica {
         matches!(&message.entries[..], [entry] if is_change(entry))
             && self.early_change.is_none()
             && self.leads()
-            && !self.is_settled()
+            && self.is_settling()
             && !self.entries_from(first_unapplied()).iter().any(is_change)
     }
 

@@ -1,6 +1,6 @@
 //! Starts a replica: its options, and the state that it continues from.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use raft::{ConfState, Config, Entry, EntryId, EntryType, HardState, RawNode, Snapshot};
@@ -170,6 +170,7 @@ impl Replica {
             held: VecDeque::new(),
             held_changes: VecDeque::new(),
             early_change: None,
+            settling_ticks: 0,
             applying: Applying::default(),
             acknowledged: AppendAck::default(),
             leader_ack: LeaderAck::default(),
@@ -183,6 +184,7 @@ impl Replica {
             leadership: Leadership::default(),
             placement: Placement::default(),
             committed: 0,
+            gone: BTreeSet::new(),
             candidacy: None,
             former_leader_ticks: 0,
             is_stopping: false,

@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod early_change;
+mod elections;
 mod forwarding;
 mod leases;
 mod messages;

@@ -1,9 +1,9 @@
 //! A follower's membership change that reaches a leader which has not applied the log of its predecessor.
 
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
-use replica::{Effect, Event, Replica};
+use replica::{ConfProposal, Effect, Event, Replica};
 
-use super::{append, elect, from, member, persists, settle, step};
+use super::{append, elect, from, member, persists, sent, settle, step};
 
 fn change(change_type: ConfChangeType) -> Entry {
     let data = ConfChange { change_type, node_id: 3, ..ConfChange::default() }.encode_to_vec();
@@ -66,4 +66,52 @@ fn a_waiting_change_ends_with_the_leadership() {
     let successor = Event::Peer(from(2, MessageType::Heartbeat, 3));
     let events = vec![forward(change(ConfChangeType::RemoveNode)), successor, applied()];
     assert_eq!(logged_changes(new_leader(Entry::default()), events), 0);
+}
+
+/// Lets ticks pass in which member 2 answers the leader. No change may enter the log meanwhile.
+fn wait(leader: &mut Replica, ticks: u32) {
+    for _ in 0..ticks {
+        let mut effects = step(leader, Event::Tick);
+        effects.extend(step(leader, Event::Peer(from(2, MessageType::HeartbeatResp, 2))));
+        for persist in persists(effects) {
+            assert!(!persist.entries.iter().any(|entry| entry.entry_type.is_conf_change()));
+            step(leader, Event::Persisted(persist.responses));
+        }
+    }
+}
+
+#[test]
+fn a_change_never_takes_effect_if_the_leader_applies_an_election_timeout_late() {
+    let forwarded = || forward(change(ConfChangeType::RemoveNode));
+    let own = || {
+        let change_type = ConfChangeType::RemoveNode;
+        let change = ConfChange { change_type, node_id: 3, ..ConfChange::default() };
+        Event::ProposeConfChange(ConfProposal { change, needs_ready_learner: false })
+    };
+    // The ticks before the change and after it, and whether it is made.
+    for (before, after, expected) in [(0, 9, 1), (0, 10, 0), (5, 5, 0), (30, 0, 0)] {
+        for event in [forwarded(), own()] {
+            let mut leader = new_leader(Entry::default());
+            wait(&mut leader, before);
+            let effects = step(&mut leader, event);
+            settle(&mut leader, effects);
+            wait(&mut leader, after);
+            assert_eq!(logged_changes(leader, vec![applied()]), expected, "{before}, {after}");
+        }
+    }
+}
+
+#[test]
+fn a_follower_that_applies_late_keeps_a_change_for_only_an_election_timeout() {
+    let mut follower = member(1, 7);
+    let effects = step(&mut follower, Event::Peer(append(1, 2, 2)));
+    settle(&mut follower, effects);
+    let change = ConfChange { node_id: 4, ..ConfChange::default() };
+    let proposal = ConfProposal { change, needs_ready_learner: false };
+    step(&mut follower, Event::ProposeConfChange(proposal));
+    let passed_on = (1..=20).find(|_| {
+        step(&mut follower, Event::Peer(from(2, MessageType::Heartbeat, 2)));
+        sent(&step(&mut follower, Event::Tick)).contains(&(MessageType::Prop, 2))
+    });
+    assert_eq!(passed_on, Some(10));
 }
