@@ -49,6 +49,8 @@ pub struct Options {
     pub lease_checkpoint_persist: bool,
     /// The member's name and client URLs, which it publishes to the cluster once there is a leader.
     pub attributes: cluster::Attributes,
+    /// If the cluster does not show the attributes yet, the member publishes them again after this time.
+    pub publish_timeout: Duration,
     /// The version that a new cluster gets.
     pub cluster_version: cluster::Version,
     /// The first request id for proposals that this member makes itself.
@@ -107,6 +109,7 @@ impl Default for Options {
             lease_ttl_min: 2,
             lease_checkpoint_persist: false,
             attributes: cluster::Attributes::default(),
+            publish_timeout: Duration::from_secs(7),
             cluster_version: cluster::Version::new(3, 7, 0),
             first_request_id: 1 << 40,
             watch: mvcc::watch::Options::default(),

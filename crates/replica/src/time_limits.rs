@@ -16,6 +16,10 @@ impl TimeLimits {
     /// The time that etcd allows a request for the disks and the queues.
     pub const DISK: Duration = Duration::from_secs(5);
 
+    /// How long a member waits for an answer that it can do without, or from a member that shows no sign of life. It does not
+    /// grow with the flags, because a member that is down would cause this delay each time.
+    pub const GRACE: Duration = Duration::from_secs(1);
+
     /// The limits of a member with this `--election-timeout`.
     #[must_use]
     pub const fn new(election_timeout: Duration) -> Self {
@@ -39,5 +43,24 @@ impl TimeLimits {
     #[must_use]
     pub fn request(self) -> Duration {
         self.disk + 2 * self.election_timeout
+    }
+
+    /// [`Self::request`] as a number of ticks of this length.
+    #[must_use]
+    pub fn request_ticks(self, tick: Duration) -> u32 {
+        u32::try_from(self.request().as_nanos() / tick.as_nanos().max(1)).unwrap_or(u32::MAX)
+    }
+
+    /// The limit for a question whose failure is an answer, too, so that a client or a start waits for the whole limit. It is
+    /// enough for a connection and an election, and ends well before [`Self::request`].
+    #[must_use]
+    pub fn short_request(self) -> Duration {
+        Self::GRACE + 2 * self.election_timeout
+    }
+
+    /// The limit for opening a connection to a peer, without the handshake of TLS, as in etcd.
+    #[must_use]
+    pub fn dial(self) -> Duration {
+        Duration::from_secs(1) + self.election_timeout
     }
 }

@@ -13,7 +13,6 @@ pub(crate) mod monitor;
 use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use platform::OsDisk;
 use replica::BootError;
@@ -79,11 +78,6 @@ pub(crate) fn plain_start(config: &Config) -> Start {
 
 pub(crate) fn files(config: &Config) -> Files<OsDisk> {
     Files { disk: OsDisk, member_dir: config.data_dir().join("member"), wal_dir: config.wal_dir() }
-}
-
-/// The time limit for waits that hold up a sound member. It is enough for a connection and an election.
-fn short_wait(config: &Config) -> Duration {
-    Duration::from_secs(1) + 2 * Duration::from_millis(config.election_ms)
 }
 
 fn disk_error(files: &Files<OsDisk>, err: io::Error) -> LaunchError {

@@ -9,6 +9,7 @@ pub(crate) mod promotion;
 mod promotion_line;
 pub(crate) mod requests;
 pub(crate) mod snapshot;
+pub(crate) mod waits;
 
 use std::sync::Arc;
 

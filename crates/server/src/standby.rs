@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use cluster::standby::takeover::Plan;
 use cluster::standby::{Contact, Lag};
 use platform::{Clock, OsClock, OsDisk};
+use replica::TimeLimits;
 use replica::standby::StandbyFiles;
 use rpc::{Standby, StandbyCall};
 use settings::ExtraSettings;
@@ -66,6 +67,7 @@ pub(crate) struct Role {
     takeover: Option<Plan>,
     /// See [`Contact::Busy`].
     is_busy: AtomicBool,
+    limits: TimeLimits,
 }
 
 impl Role {
@@ -95,7 +97,9 @@ impl Tasks {
         let age = files.current_at().and_then(|at| OsClock::new().unix_time().checked_sub(at));
         let (standby, calls) = Standby::new(Lag::new(extra.standby_max_staleness(), age));
         let standby = Arc::new(standby);
-        let role = Role { standby, files, cluster_id, takeover, is_busy: AtomicBool::new(false) };
+        let is_busy = AtomicBool::new(false);
+        let role =
+            Role { standby, files, cluster_id, takeover, is_busy, limits: config.time_limits() };
         Self { role: Arc::new(role), calls }
     }
 

@@ -12,8 +12,6 @@ use crate::plan::{MS, Plan};
 use crate::process::Process;
 use crate::world::{Action, World};
 
-/// The ticks after which a request times out, as with the default flags.
-pub(crate) const REQUEST_TICKS: u32 = 70;
 /// The memory for writes, as a multiple of the window.
 const MEMORY_WINDOWS: usize = 32;
 
@@ -108,7 +106,7 @@ impl Member for View<'_> {
     }
 
     fn request_timeout(&self) -> Duration {
-        self.plan.settings.tick * REQUEST_TICKS
+        self.plan.settings.time_limits().request()
     }
 
     fn window(&self) -> u64 {

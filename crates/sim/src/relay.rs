@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use replica::relay::{ATTEMPT_TIMEOUT, Attempt, End, Question, Relay, Request};
 use replica::{Event, LeaseAnswer, LeaseQuestion};
 
-use crate::front_door::REQUEST_TICKS;
 use crate::world::{Action, World};
 
 /// The most renewals in one request. It is low, so that a few clients fill a batch.
@@ -60,7 +59,7 @@ fn is_single(leader: usize, origin: Origin) -> bool {
 impl World {
     /// Gives a client's renewal to the relay of a member.
     pub(crate) fn relay_renewal(&mut self, site: usize, call: u64, lease: i64) {
-        let deadline = self.clock(site) + self.plan.settings.tick * REQUEST_TICKS;
+        let deadline = self.clock(site) + self.plan.settings.time_limits().request();
         let question = Question { token: call, deadline, request: Request::Renew(lease) };
         self.relay(site).add(question);
         self.advance_relay(site);

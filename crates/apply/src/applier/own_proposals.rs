@@ -11,10 +11,6 @@ use super::Applier;
 use crate::message::Output;
 use crate::{LeaseRequests, LeasesDue};
 
-/// If the cluster does not show a member's name yet, the member publishes it again after this time,
-/// as in etcd.
-const PUBLISH_RETRY_INTERVAL: Duration = Duration::from_secs(7);
-
 impl Applier {
     pub(super) fn handle_leader_change(
         &mut self,
@@ -82,7 +78,7 @@ impl Applier {
             _ if !self.has_leader => None,
             None => Some(Duration::ZERO),
             Some(_) if !self.awaits_publication() => None,
-            Some(at) => Some(at + PUBLISH_RETRY_INTERVAL),
+            Some(at) => Some(at + self.options.publish_timeout),
         }
     }
 

@@ -1,15 +1,17 @@
 //! Keeps a sound member from joining a cluster of another history, such as one that was founded while its volume was away.
 //! Raft cannot tell the two apart, and would mix their logs or overwrite the member's data with a snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use cluster::Member;
 use platform::Disk;
 
 use super::journal::{Journal, Stage};
 use super::{Files, Testimony};
 
-/// The check before an ordinary start. Its owner asks [`Precheck::urls`] for their testimonies, and waits only briefly.
+/// The check before an ordinary start. Its owner asks [`Precheck::urls`] for their testimonies, and waits only briefly unless
+/// [`Precheck::is_in_doubt`].
 #[derive(Debug)]
 pub struct Precheck<'a, D> {
     files: &'a Files<D>,
@@ -27,8 +29,29 @@ impl<'a, D: Disk> Precheck<'a, D> {
 
     /// The peer URLs of the voters as the member last saw them.
     pub fn urls(&self) -> Vec<String> {
-        let voters = self.journal.members.iter().filter(|member| !member.is_learner);
-        voters.flat_map(|voter| voter.peer_urls.clone()).collect()
+        self.voters().flat_map(|voter| voter.peer_urls.clone()).collect()
+    }
+
+    /// Whether the member would be kept out if all `awaited` URLs testified to another history.
+    pub fn is_in_doubt(
+        &self,
+        testimonies: &BTreeMap<String, Testimony>,
+        awaited: &BTreeSet<String>,
+    ) -> bool {
+        let may_be_foreign = |voter: &&Member| {
+            self.is_foreign(voter, testimonies)
+                || voter.peer_urls.iter().any(|url| awaited.contains(url))
+        };
+        cluster::is_majority(self.voters().filter(may_be_foreign).count(), self.voters().count())
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.journal.members.iter().filter(|member| !member.is_learner)
+    }
+
+    fn is_foreign(&self, voter: &Member, testimonies: &BTreeMap<String, Testimony>) -> bool {
+        let mut given = voter.peer_urls.iter().filter_map(|url| testimonies.get(url));
+        given.any(|it| it.history.conflicts_with(&self.journal.notes.history))
     }
 
     /// Takes the testimonies by URL, and returns whether the member may start. Otherwise it needs a clearance. Only a
@@ -37,12 +60,8 @@ impl<'a, D: Disk> Precheck<'a, D> {
     /// # Errors
     /// If the disk fails.
     pub fn finish(mut self, testimonies: &BTreeMap<String, Testimony>) -> io::Result<bool> {
-        let own = &self.journal.notes.history;
-        let conflicts = |url| testimonies.get(url).is_some_and(|it| it.history.conflicts_with(own));
-        let voters = || self.journal.members.iter().filter(|member| !member.is_learner);
-        let foreign = voters().filter(|voter| voter.peer_urls.iter().any(conflicts));
-        let foreign = foreign.count();
-        let may_start = !cluster::is_majority(foreign, voters().count());
+        let foreign = self.voters().filter(|voter| self.is_foreign(voter, testimonies)).count();
+        let may_start = !cluster::is_majority(foreign, self.voters().count());
         if foreign > 0 {
             if may_start {
                 // A voter of another history may lead, and add its entries to this member's.

@@ -9,7 +9,8 @@ use platform::{Disk, MemDisk};
 use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
 use replica::heal::{
     Action, Answer, Applicant, Audit, Clearance, Facts, Files, History, Join, Loss, Monitor,
-    MonitorOptions, Obstacle, PeerHash, Refusal, Round, Start, Step, Testimony, Verdict, Witness,
+    MonitorOptions, Obstacle, PeerHash, Precheck, Refusal, Round, Start, Step, Testimony, Verdict,
+    Witness,
 };
 
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -94,6 +95,20 @@ fn an_added_member_joins_for_the_quorum_but_an_emptied_one_does_not() {
 
 fn witness(is_current: bool, hash: PeerHash) -> Witness {
     Witness { is_current, testimony: None, hashes: vec![Some(hash)] }
+}
+
+#[test]
+fn a_sound_member_waits_for_silent_voters_only_if_they_could_keep_it_out() {
+    let files = stopped_files(None);
+    let mut running = Running::new(files.clone());
+    running.audit(1, [(true, 5), (true, 5)]);
+    running.poll();
+    let check = Precheck::new(&files).expect("a journal");
+    let is_in_doubt = |silent: &[u64]| {
+        check.is_in_doubt(&Default::default(), &silent.iter().copied().map(url).collect())
+    };
+    assert!(is_in_doubt(&[2, 3]));
+    assert!(!is_in_doubt(&[3]) && !is_in_doubt(&[]));
 }
 
 #[test]

@@ -72,14 +72,15 @@ pub(crate) fn replica(
     leases: lease::Reader,
     clock: OsClock,
 ) -> replica::Options {
+    let tick = Duration::from_millis(config.heartbeat_ms);
     replica::Options {
         id: member_id,
-        tick: Duration::from_millis(config.heartbeat_ms),
+        tick,
         election_ticks: config.election_ticks() as u32,
         leader_priority: extra.leader_priority(),
         hands_over_when_slow: extra.slow_leader_transfer(),
         pre_vote: config.pre_vote,
-        change_ticks: (config.request_timeout().as_millis() as u64 / config.heartbeat_ms) as u32,
+        change_ticks: config.time_limits().request_ticks(tick),
         catchup_entries: config.snapshot_catchup_entries,
         cache_bytes: log_bytes(resources).min(LOG_CACHE_BYTES_MAX),
         log_bytes: Some(log_bytes(resources)),
@@ -122,6 +123,7 @@ pub(crate) fn apply(
             name: config.name.clone(),
             client_urls: config.advertise_client_urls.iter().map(ToString::to_string).collect(),
         },
+        publish_timeout: config.request_timeout(),
         cluster_version,
         first_request_id,
         watch: mvcc::watch::Options {
@@ -156,6 +158,7 @@ pub(crate) fn front_door(config: &Config, extra: &ExtraSettings, resources: Reso
         enable_reflection: config.enable_grpc_reflection,
         stop_grpc_service_on_defrag: config.feature_gates.stop_grpc_service_on_defrag,
         priority_request: config.feature_gates.priority_request,
+        drain_timeout: config.request_timeout(),
         extra: extra.clone(),
         ..Limits::default()
     };
@@ -208,6 +211,16 @@ mod tests {
         assert_eq!(threads(None), [1, 1, 1, 2, 8, 16, 16]);
         assert_eq!(threads(Some(512)), [1, 1, 1, 2, 4, 4, 4]);
         assert_eq!(threads(Some(64)), [1; 7]);
+    }
+
+    #[test]
+    fn a_shutdown_waits_as_long_as_an_open_call_may_take() {
+        for (election_ms, seconds) in [(1000, 7), (10_000, 25)] {
+            let config = Config { election_ms, ..Config::default() };
+            let limits = front_door(&config, &ExtraSettings::default(), host(1, None));
+            let times = [limits.request_timeout(), limits.drain_timeout];
+            assert_eq!(times, [Duration::from_secs(seconds); 2]);
+        }
     }
 
     #[test]

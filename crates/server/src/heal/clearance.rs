@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use transport::{Declined, Donor, Tls};
 
 use super::inquiry::{EMPTY, Inquiry, Replies, WAITING};
-use super::{disk_error, log_mended, short_wait};
+use super::{disk_error, log_mended};
 use crate::peers::donor::Data;
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::listener::Stopper;
@@ -27,8 +27,6 @@ use crate::start::systemd_report::StartReport;
 use crate::start::{discovery, resolve};
 use crate::{Config, LaunchError};
 
-/// How long members that do not answer can delay the start of a sound one.
-const PRECHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two rounds of questions.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// The pause is at least this many times as long as the others have hashed their databases for the last round.
@@ -55,8 +53,9 @@ pub(super) fn admit(
             "self-heal: ignoring --force-new-cluster, because this member has no sound data"
         );
     }
+    let short_wait = config.time_limits().short_request();
     match resumed {
-        Some(Start::Ordinary) if !precheck(tls, files)? => {}
+        Some(Start::Ordinary) if !precheck(Inquiry::new(tls, short_wait), files)? => {}
         Some(start) => return Ok(start),
         None => {}
     }
@@ -90,12 +89,12 @@ pub(super) fn admit(
             drop(permit);
         });
     })?;
-    let inquiry = Inquiry::new(tls, short_wait(config));
+    let inquiry = Inquiry::new(tls, short_wait);
     let work = move || {
         // If there are other members, they dial this one ten times a second.
         if !clearance.knows_others()
             && let Ok(Some((from, to, urls))) =
-                runtime.block_on(async { timeout(short_wait(config), calls.recv()).await })
+                runtime.block_on(async { timeout(short_wait, calls.recv()).await })
         {
             clearance.on_call(from, to, urls);
         }
@@ -108,13 +107,12 @@ pub(super) fn admit(
 }
 
 /// Returns whether a sound member may join the members that run at the URLs of its cluster.
-fn precheck(tls: &Tls, files: &Files<OsDisk>) -> Result<bool, LaunchError> {
+fn precheck(inquiry: Inquiry, files: &Files<OsDisk>) -> Result<bool, LaunchError> {
     let failed = |err| disk_error(files, err);
     let check = Precheck::new(files).map_err(failed)?;
-    let inquiry = Inquiry::new(tls, PRECHECK_TIMEOUT);
-    let urls = check.urls();
     let runtime = new_runtime()?;
-    let testimonies = on_own_thread(move || runtime.block_on(inquiry.testimonies(urls)));
+    let open = &check;
+    let testimonies = on_own_thread(move || runtime.block_on(inquiry.testimonies(open)));
     check.finish(&testimonies).map_err(failed)
 }
 
@@ -148,7 +146,7 @@ fn applicant(config: &Config, has_journal: bool) -> Result<Applicant, LaunchErro
         is_founder: !config.initial_cluster_existing,
         others,
         max_learners: config.max_learners,
-        patience: 2 * short_wait(config),
+        patience: 2 * config.time_limits().short_request(),
     })
 }
 

@@ -8,8 +8,11 @@ use api::page::PeerPage;
 use bytes::Bytes;
 use cluster::{Cluster, Member, PeerRelease};
 use mvcc::KvHash;
-use replica::heal::{Answer, PeerHash, Round, Testimony, Witness};
+use platform::OsDisk;
+use replica::TimeLimits;
+use replica::heal::{Answer, PeerHash, Precheck, Round, Testimony, Witness};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 use transport::{Call, Download, HashKv, PeerUrl, Tls};
 
 use crate::peers::pages::{HashRefusal, PageClient, PageError, expect_status};
@@ -103,14 +106,30 @@ impl Inquiry {
         }
     }
 
-    /// The testimonies of those members that give one, by URL.
-    pub(super) async fn testimonies(&self, urls: Vec<String>) -> BTreeMap<String, Testimony> {
+    /// The testimonies of the voters, by URL. After [`TimeLimits::GRACE`], only those are waited for that could keep the member out.
+    pub(super) async fn testimonies(
+        &self,
+        check: &Precheck<'_, OsDisk>,
+    ) -> BTreeMap<String, Testimony> {
+        let begun = Instant::now();
+        let mut awaited = BTreeSet::from_iter(check.urls());
         let mut asking = JoinSet::new();
-        for url in urls {
+        for url in awaited.clone() {
             let inquiry = self.clone();
-            asking.spawn(async move { inquiry.testimony(&url).await.map(|it| (url, it)) });
+            asking.spawn(async move { (inquiry.testimony(&url).await, url) });
         }
-        asking.join_all().await.into_iter().flatten().collect()
+        let mut testimonies = BTreeMap::new();
+        loop {
+            let next = if check.is_in_doubt(&testimonies, &awaited) {
+                asking.join_next().await
+            } else {
+                let left = TimeLimits::GRACE.saturating_sub(begun.elapsed());
+                timeout(left, asking.join_next()).await.ok().flatten()
+            };
+            let Some(Ok((testimony, url))) = next else { return testimonies };
+            awaited.remove(&url);
+            testimonies.extend(testimony.map(|testimony| (url, testimony)));
+        }
     }
 
     pub(super) async fn testimony(&self, url: &str) -> Option<Testimony> {

@@ -86,7 +86,7 @@ pub(crate) fn start(
         auditor: Auditor {
             requests: Arc::clone(requests),
             record: Arc::clone(record),
-            inquiry: Inquiry::new(&requests.tls, super::short_wait(config)),
+            inquiry: Inquiry::new(&requests.tls, config.time_limits().short_request()),
         },
         audits_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
         incarnation: shared.extra.join().then(|| shared.extra.join_incarnation()),

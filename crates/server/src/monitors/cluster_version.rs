@@ -9,12 +9,15 @@ use std::time::Duration;
 use api::internal::OpRef;
 use cluster::{Cluster, Member, Version};
 use prost::Message as _;
+use rpc::State;
+use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use crate::VERSION;
 use crate::config::version_hold::VersionHold;
-use crate::peers::pages::{PageClient, VERSION_TIMEOUT};
+use crate::peers::pages::PageClient;
 use crate::peers::requests::PeerRequests;
+use crate::peers::waits::{is_connected, while_expected};
 
 /// The time between two checks, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -26,7 +29,7 @@ const SHORT_INTERVALS: u32 = 100;
 /// Checks the cluster version while this member leads. Runs as long as the runtime.
 pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
     let highest = hold.highest();
-    let pages = PageClient::new(&requests.tls, VERSION_TIMEOUT);
+    let pages = PageClient::new(&requests.tls, requests.timeout);
     let mut has_warned = false;
     let mut term = 0;
     let mut checks_in_term = 0;
@@ -47,7 +50,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
         {
             continue;
         }
-        let versions = versions(&cluster, &pages, !is_new_term).await;
+        let versions = versions(&cluster, &requests.state, &pages, !is_new_term).await;
         if let Some(version) = decide(&cluster, &versions, highest) {
             let proposal = Some((term, version));
             if is_new_term && proposed == proposal {
@@ -88,14 +91,14 @@ fn warn_about_way_back(cluster: &Cluster, hold: VersionHold) -> bool {
 
 /// Checks at each `interval` whether a downgrade is complete, and ends it then. Runs as long as the runtime.
 pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Duration) {
-    let pages = PageClient::new(&requests.tls, VERSION_TIMEOUT);
+    let pages = PageClient::new(&requests.tls, requests.timeout);
     while !interval.is_zero() {
         tokio::time::sleep(interval).await;
         let term = requests.state.term.load(Ordering::Relaxed);
         let cluster = requests.state.cluster();
         if requests.state.is_leader()
             && cluster.downgrade().enabled
-            && is_downgraded(&cluster, &versions(&cluster, &pages, false).await)
+            && is_downgraded(&cluster, &versions(&cluster, &requests.state, &pages, false).await)
         {
             let version = cluster.downgrade().target_version.as_str();
             info!("cluster-version" = version, "the cluster has been downgraded");
@@ -134,31 +137,37 @@ fn is_downgraded(cluster: &Cluster, versions: &[Version]) -> bool {
 }
 
 /// The server versions of all members. Empty if one does not answer, which is logged if `warns` is set.
-async fn versions(cluster: &Cluster, pages: &PageClient, warns: bool) -> Vec<Version> {
-    let mut versions = vec![VERSION];
-    let mut is_complete = true;
+async fn versions(
+    cluster: &Cluster,
+    state: &Arc<State>,
+    pages: &PageClient,
+    warns: bool,
+) -> Vec<Version> {
+    let mut asking = JoinSet::new();
     for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
-        match server_version(member, pages, warns).await {
-            Ok(version) => versions.push(version),
-            Err(error) => {
-                is_complete = false;
-                if warns {
-                    let id = format!("{:x}", member.id);
-                    warn!("remote-member-id" = id, error, "failed to get version");
-                }
-            }
-        }
+        asking.spawn(server_version(member.clone(), Arc::clone(state), pages.clone(), warns));
     }
-    if is_complete { versions } else { Vec::new() }
+    let others = asking.join_all().await;
+    others.into_iter().chain([Some(VERSION)]).collect::<Option<_>>().unwrap_or_default()
 }
 
 async fn server_version(
-    member: &Member,
-    pages: &PageClient,
+    member: Member,
+    state: Arc<State>,
+    pages: PageClient,
     warns: bool,
-) -> Result<Version, String> {
-    let page = pages.version_of(member, warns).await.map_err(|error| error.to_string())?;
-    page.server.ok_or_else(|| format!("not a version: {}", page.text))
+) -> Option<Version> {
+    let asking = pages.version_of(&member, warns);
+    let error = match while_expected(asking, || is_connected(&state, member.id)).await {
+        Some(Ok(page)) if page.server.is_some() => return page.server,
+        Some(Ok(page)) => format!("not a version: {}", page.text),
+        Some(Err(error)) => error.to_string(),
+        None => "i/o timeout".to_owned(),
+    };
+    if warns {
+        warn!("remote-member-id" = member.id_text(), error, "failed to get version");
+    }
+    None
 }
 
 #[cfg(test)]

@@ -18,12 +18,11 @@ use transport::Call;
 
 use crate::peers::pages::PageClient;
 use crate::peers::requests::PeerRequests;
+use crate::peers::waits::{is_connected, while_expected};
 use crate::shared::Shared;
 
 /// The pause between two rounds of questions while the member waits.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// How long a member may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest report that is read.
 const REPORT_BYTES_MAX: usize = 16 << 10;
 
@@ -43,7 +42,7 @@ impl SlotTaker {
             slots: Mutex::new(DefragSlots::new(shared.state.member_id, seed)),
             state: shared.defrag_state.subscribe(),
             requests: Arc::clone(requests),
-            pages: PageClient::new(&requests.tls, ANSWER_TIMEOUT),
+            pages: PageClient::new(&requests.tls, shared.config.request_timeout()),
             clock: shared.clock,
         })
     }
@@ -99,7 +98,12 @@ impl SlotTaker {
         for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
             let member = member.clone();
             let pages = self.pages.clone();
-            asking.spawn(async move { (member.id, ask(&member, &pages).await) });
+            let state = Arc::clone(&self.requests.state);
+            asking.spawn(async move {
+                let answer = Box::pin(ask(&member, &pages));
+                let answer = while_expected(answer, || is_connected(&state, member.id)).await;
+                (member.id, answer.unwrap_or(SlotAnswer::Silent))
+            });
         }
         asking.join_all().await.into_iter().collect()
     }

@@ -14,8 +14,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
-use crate::peers::pages::{PageClient, VERSION_TIMEOUT};
+use crate::peers::pages::PageClient;
 use crate::peers::requests::PeerRequests;
+use crate::peers::waits::{is_connected, while_expected};
 
 /// The time after which the warnings are logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -46,14 +47,14 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         let renewal = state.peer_releases().pending_renewal();
         let asks_all = renewal.is_some();
         let connections = state.active_since.read().clone();
-        answered.retain(|id, since| !asks_all && connections.get(id) == Some(since));
+        answered.retain(|id, since| connections.get(id) == Some(since));
         let cluster = state.cluster();
         let others = || cluster.members().filter(|member| member.id != state.member_id);
         let due = others().filter(|member| match connections.contains_key(&member.id) {
-            true => !answered.contains_key(&member.id),
+            true => asks_all || !answered.contains_key(&member.id),
             false => asks_all && member.is_started(),
         });
-        let answers = ask(due.cloned().collect(), &requests).await;
+        let answers = ask(due.cloned().collect(), &answered, &requests).await;
         answered.extend(answers.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
         note_ordinary(&requests, &answers, &connections);
 
@@ -87,14 +88,22 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     }
 }
 
-/// Asks members at the same time. Returns the releases of those that answer.
-async fn ask(members: Vec<Member>, requests: &PeerRequests) -> Answers {
+/// Asks members at the same time. Returns the releases of those that answer. A client may be waiting, so only connected members
+/// that have not `answered` on their connection get the whole time of a request.
+async fn ask(
+    members: Vec<Member>,
+    answered: &BTreeMap<u64, std::time::Instant>,
+    requests: &PeerRequests,
+) -> Answers {
     let mut asking = JoinSet::new();
     for member in members {
         // A release is asked for once after each start of a member, so no connection is kept.
-        let pages = PageClient::new(&requests.tls, VERSION_TIMEOUT);
+        let pages = PageClient::new(&requests.tls, requests.timeout);
+        let state = Arc::clone(&requests.state);
+        let is_known = answered.contains_key(&member.id);
         asking.spawn(async move {
-            let page = pages.version_of(&member, false).await.ok()?;
+            let is_expected = || !is_known && is_connected(&state, member.id);
+            let page = while_expected(pages.version_of(&member, false), is_expected).await?.ok()?;
             Some((member.id, (page.release?, page.contact)))
         });
     }

@@ -7,13 +7,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster::{Member, Partner};
-use rpc::Redundancy;
+use rpc::{Redundancy, State};
 use tokio::task::JoinSet;
 use tracing::info;
 use transport::Transport;
 
-use crate::peers::pages::{CATCH_UP_TIMEOUT, PageClient, VERSION_TIMEOUT};
+use crate::peers::pages::PageClient;
 use crate::peers::requests::PeerRequests;
+use crate::peers::waits::{is_connected, while_expected};
 
 /// The pause before the members are asked again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -23,18 +24,24 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, transport: Weak<Transport>)
     let state = &requests.state;
     // The state outlives this task, and with it the sender.
     let _ = state.redundancy().subscribe().wait_for(|it| *it == Redundancy::Awaited).await;
-    let pages = PageClient::new(&requests.tls, CATCH_UP_TIMEOUT);
+    let pages = PageClient::new(&requests.tls, requests.timeout);
     let mut logged = Vec::new();
     loop {
         let cluster = state.cluster();
         let others = || cluster.voters().filter(|member| member.id != state.member_id);
         let mut asking = JoinSet::new();
         for member in others() {
-            let has_connected =
-                transport.upgrade().is_some_and(|it| it.open_streams(member.id) > 0);
-            asking.spawn(ask(member.clone(), has_connected, pages.clone()));
+            asking.spawn(ask(member.clone(), Arc::clone(state), transport.clone(), pages.clone()));
         }
-        let partners: Vec<Partner> = asking.join_all().await.into_iter().flatten().collect();
+        let mut partners: Vec<Partner> = Vec::new();
+        while let Some(partner) = asking.join_next().await {
+            partners.extend(partner.ok().flatten());
+            // Once a quorum is connected, no further answer can change a yes.
+            let connected = partners.iter().filter(|it| it.has_connected).count();
+            if cluster.is_quorum(connected) && cluster.is_ready_for_restart(&partners) {
+                break;
+            }
+        }
         if cluster.is_ready_for_restart(&partners) {
             state.redundancy().send_replace(Redundancy::Reached);
             return;
@@ -54,13 +61,17 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, transport: Weak<Transport>)
 }
 
 /// `None` if the member does not answer, or has not caught up with a quorum.
-async fn ask(member: Member, has_connected: bool, pages: PageClient) -> Option<Partner> {
-    let version = pages.with_timeout(VERSION_TIMEOUT).version_of(&member, false).await.ok()?;
-    let is_waiting = version.awaits_redundancy;
-    for url in &member.peer_urls {
-        if pages.catch_up(url).await.is_ok() {
-            return Some(Partner { id: member.id, has_connected, is_waiting });
-        }
-    }
-    None
+async fn ask(
+    member: Member,
+    state: Arc<State>,
+    transport: Weak<Transport>,
+    pages: PageClient,
+) -> Option<Partner> {
+    let id = member.id;
+    let both =
+        async { tokio::join!(pages.version_of(&member, false), pages.catch_up_member(&member)) };
+    let (version, caught_up) = while_expected(both, || is_connected(&state, id)).await?;
+    let is_waiting = caught_up.and(version.ok())?.awaits_redundancy;
+    let has_connected = transport.upgrade().is_some_and(|it| it.open_streams(id) > 0);
+    Some(Partner { id, has_connected, is_waiting })
 }

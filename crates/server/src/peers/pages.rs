@@ -13,10 +13,8 @@ use transport::{
     STANDBY_HEADER, Tls,
 };
 
-/// How long a running member may take to return its version.
-pub(crate) const VERSION_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a member that has caught up may take for a linearizable read.
-pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+use super::waits::first_answer;
+
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
 /// Asks other members. It keeps its connections until its last clone is dropped.
@@ -87,24 +85,26 @@ impl PageClient {
         self.get(url, PeerPage::Version).await.map(|page| VersionPage::read(&page))
     }
 
-    /// Reads `/version` at the first URL of a member that answers. The others are logged if `warns` is set.
+    /// Reads `/version` at the first URL of a member that answers. Those that fail are logged if `warns` is set.
     pub(crate) async fn version_of(&self, member: &Member, warns: bool) -> io::Result<VersionPage> {
-        let mut last_error = io::Error::other(InitialError::NoUrls);
-        for url in &member.peer_urls {
-            match self.version(url).await {
-                Ok(page) => return Ok(page),
-                Err(error) => last_error = error,
+        let id = member.id;
+        let ask = |url: String| {
+            let pages = self.clone();
+            async move {
+                let page = pages.version(&url).await;
+                if warns && let Err(error) = &page {
+                    warn!(
+                        address = format!("{url}/version"),
+                        "remote-member-id" = hex(id),
+                        error = error.to_string(),
+                        "failed to reach the peer URL"
+                    );
+                }
+                page
             }
-            if warns {
-                warn!(
-                    address = format!("{url}/version"),
-                    "remote-member-id" = hex(member.id),
-                    error = last_error.to_string(),
-                    "failed to reach the peer URL"
-                );
-            }
-        }
-        Err(last_error)
+        };
+        let page = first_answer(&member.peer_urls, ask).await;
+        page.map_err(|last| last.unwrap_or_else(|| io::Error::other(InitialError::NoUrls)))
     }
 
     /// The cluster as the member at `url` knows it.
@@ -120,6 +120,15 @@ impl PageClient {
         let page = expect_status(self.get(url, PeerPage::DowngradeEnabled).await?, 200)?;
         let is_downgrading = page.body.trim_ascii() == b"true";
         Ok(CaughtUp { cluster_id: cluster_id(&page).ok(), is_downgrading })
+    }
+
+    /// Like [`PageClient::catch_up`], at the first URL of a member that answers.
+    pub(crate) async fn catch_up_member(&self, member: &Member) -> Option<CaughtUp> {
+        let ask = |url: String| {
+            let pages = self.clone();
+            async move { pages.catch_up(&url).await }
+        };
+        first_answer(&member.peer_urls, ask).await.ok()
     }
 
     /// The hash of the member at `url` at a revision. The answer has a `hash_revision` even if the member has sent none.

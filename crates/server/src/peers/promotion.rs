@@ -15,8 +15,9 @@ use replica::{ConfProposal, Event};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::pages::{CATCH_UP_TIMEOUT, PageClient};
+use super::pages::PageClient;
 use super::requests::PeerRequests;
+use super::waits::{is_connected, while_expected};
 use crate::shared::Shared;
 
 /// How often the members are looked at until the promotion is applied.
@@ -28,6 +29,8 @@ pub(crate) struct OwnPromotions {
     consensus: mpsc::Sender<Event>,
     metrics: Arc<Metrics>,
     is_strict: bool,
+    /// A learner that takes longer for a read is not ready.
+    read_timeout: Duration,
 }
 
 impl OwnPromotions {
@@ -37,6 +40,7 @@ impl OwnPromotions {
             consensus: shared.consensus.clone(),
             metrics: Arc::clone(&shared.metrics),
             is_strict: shared.config.strict_reconfig_check,
+            read_timeout: shared.config.time_limits().short_request(),
         }
     }
 
@@ -84,13 +88,10 @@ impl OwnPromotions {
         if learner.name.is_empty() {
             return false;
         }
-        let pages = PageClient::new(&self.requests.tls, CATCH_UP_TIMEOUT);
-        let cluster_id = Some(self.requests.state.cluster_id);
-        for url in &learner.peer_urls {
-            if pages.catch_up(url).await.is_ok_and(|answer| answer.cluster_id == cluster_id) {
-                return true;
-            }
-        }
-        false
+        let state = &self.requests.state;
+        let pages = PageClient::new(&self.requests.tls, self.read_timeout);
+        let read = pages.catch_up_member(learner);
+        let answer = while_expected(read, || is_connected(state, learner.id)).await.flatten();
+        answer.is_some_and(|answer| answer.cluster_id == Some(state.cluster_id))
     }
 }

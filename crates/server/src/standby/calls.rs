@@ -5,21 +5,24 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb::AlarmType;
+use cluster::Member;
 use cluster::standby::takeover::Plan;
 use cluster::standby::{Contact, Refusal, Report, Seat};
-use rpc::StandbyCall;
+use rpc::{StandbyCall, State};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{error, warn};
 
 use super::{RestartToTakeOver, Role, lag};
-use crate::peers::pages::{PageClient, VERSION_TIMEOUT};
+use crate::peers::pages::PageClient;
 use crate::peers::requests::PeerRequests;
+use crate::peers::waits::{is_connected, while_expected};
 use crate::shared::fatal::end_with;
 
-/// How long a cluster that has a quorum may take for a linearizable read.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest that a report waits for its linearizable read, and for members that are not connected. Both may never answer, and
+/// the report must still arrive within the default `--command-timeout` of `etcdctl`.
+const PATIENCE_MAX: Duration = Duration::from_secs(4);
 /// The time in which the answer leaves before the restart. A command that misses it asks again.
 const ANSWER_TIME: Duration = Duration::from_millis(200);
 /// The most requests that are worked on at a time.
@@ -55,9 +58,11 @@ async fn answer(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall)
 /// Asks these members and the quorum, and then looks at this member.
 async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Report {
     let state = &requests.state;
-    let pages = PageClient::new(&requests.tls, VERSION_TIMEOUT);
-    let asking: JoinSet<_> = members.into_iter().map(|it| ask(it, pages.clone())).collect();
-    let has_quorum = timeout(READ_TIMEOUT, lag::read(role, requests)).await.unwrap_or(false);
+    let pages = PageClient::new(&requests.tls, role.limits.request());
+    let end = Instant::now() + role.limits.short_request().min(PATIENCE_MAX);
+    let asking: JoinSet<_> =
+        members.into_iter().map(|it| ask(it, Arc::clone(state), pages.clone(), end)).collect();
+    let has_quorum = timeout_at(end, lag::read(role, requests)).await.unwrap_or(false);
     let mut members = asking.join_all().await;
     members.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
     let is_own_damage = |alarm: &apply::Alarm| {
@@ -83,9 +88,12 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
     }
 }
 
-async fn ask(seat: Seat, pages: PageClient) -> Seat {
-    let page = pages.version_of(&seat.clone().into(), false).await;
-    Seat { contact: page.map_or(Contact::Silent, |page| page.contact), ..seat }
+/// A standby that has left for a takeover is not connected, so such members have until `end`.
+async fn ask(seat: Seat, state: Arc<State>, pages: PageClient, end: Instant) -> Seat {
+    let member = Member::from(seat.clone());
+    let is_expected = || Instant::now() < end || is_connected(&state, member.id);
+    let page = while_expected(pages.version_of(&member, false), is_expected).await;
+    Seat { contact: page.and_then(Result::ok).map_or(Contact::Silent, |page| page.contact), ..seat }
 }
 
 /// Ends the process, unless the plan is refused. A plan that arrives while another is examined gets no answer.

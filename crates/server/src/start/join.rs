@@ -1,25 +1,25 @@
 //! Asks the members of a running cluster about a member that has no log yet.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
-use std::io;
 use std::ops::RangeInclusive;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster::{Cluster, InitialCluster, Member, Version};
 use daemon::log::List;
+use replica::TimeLimits;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tracing::{error, info, warn};
 use transport::Tls;
 
 use super::resolve;
 use crate::peers::pages::{PageClient, PageError, VersionPage};
-use crate::shared::spawn;
+use crate::peers::waits::first_answer;
+use crate::shared::spawn::block_on;
 use crate::{Config, LaunchError, VERSION};
 
-/// How long all other members together may take to return the list of members, as in etcd.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same limit for a founder of a new cluster, whose other members may not run yet.
-const FOUNDER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The least time that a member has to return the list of members, which is etcd's.
+const MEMBERS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// The place of a new member in a running cluster.
 #[derive(Debug)]
@@ -39,10 +39,10 @@ pub(crate) fn join(
     initial.verify_join(&config.name)?;
     let mut cluster = Cluster::bootstrap(initial, &config.initial_cluster_token)?;
     let urls = urls_of_others(&cluster, &config.name);
-    let log_failure = |address: &str, message: &str, error: &dyn Display| {
-        warn!(address, %error, "{message}");
-    };
-    let existing = fetch(&urls, MEMBERS_TIMEOUT, tls, log_failure)
+    let pages = || PageClient::new(tls, config.request_timeout());
+    let patient = pages().with_timeout(config.request_timeout().max(MEMBERS_TIMEOUT_MIN));
+    let existing = block_on(fetch(&urls, patient, true))
+        .map_err(LaunchError::resources)?
         .map_err(|err| LaunchError::ClusterUnreachable(err.to_string()))?;
     let names = resolve::look_up(cluster.names_to_resolve(&existing));
     cluster.assign_ids(&existing, &names).map_err(|err| {
@@ -50,7 +50,7 @@ pub(crate) fn join(
         LaunchError::OtherMembers(format!("{}: {err}", describe(&existing)))
     })?;
     let local = cluster.member_by_name(&config.name).expect("verified above").id;
-    if !is_compatible(&cluster, local, config.request_timeout(), tls) {
+    if !block_on(is_compatible(&cluster, local, pages())).map_err(LaunchError::resources)? {
         return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
     }
     check_learners(config, &existing)?;
@@ -80,9 +80,10 @@ fn log_other_members(config: &Config, existing: &Cluster) {
 /// Whether a founder was started before and has lost its data: another member knows it with client URLs.
 pub(crate) fn is_bootstrapped(cluster: &Cluster, name: &str, tls: &Tls) -> bool {
     let Some(local) = cluster.member_by_name(name) else { return false };
-    // The other members of a new cluster may start later, so it is not logged if they don't answer.
-    let Ok(existing) = fetch(&urls_of_others(cluster, name), FOUNDER_TIMEOUT, tls, |_, _, _| {})
-    else {
+    // The other members of a new cluster may start later, so they get little time, and it is not logged if they don't answer.
+    let urls = urls_of_others(cluster, name);
+    let asking = fetch(&urls, PageClient::new(tls, TimeLimits::GRACE), false);
+    let Ok(Ok(Ok(existing))) = block_on(async { timeout(TimeLimits::GRACE, asking).await }) else {
         return false;
     };
     existing.member(local.id).is_some_and(|member| !member.client_urls.is_empty())
@@ -104,48 +105,43 @@ fn urls_of_others(cluster: &Cluster, name: &str) -> Vec<String> {
     urls
 }
 
-/// Gets the members of the cluster from the first of `urls` that answers. `log_failure` is called for each that does not,
-/// with its address, what happened, and why.
-fn fetch(
-    urls: &[String],
-    timeout: Duration,
-    tls: &Tls,
-    log_failure: impl Fn(&str, &str, &dyn Display),
-) -> Result<Cluster, &'static str> {
-    const NO_RESPONSE: &str = "failed to get cluster response";
-    let end = Instant::now() + timeout;
-    for url in urls {
-        let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            break;
-        }
-        let (message, error) = match block_on(PageClient::new(tls, left).members(url)) {
-            Ok(cluster) if cluster.members().next().is_some() => return Ok(cluster),
-            Ok(_) => return Err("failed to get raft cluster member(s) from the given URLs"),
-            Err(PageError::Status(status, _)) => (NO_RESPONSE, format!("status {status}")),
-            Err(PageError::Unreachable(error)) => (NO_RESPONSE, error.to_string()),
-            Err(PageError::Json(error)) => {
-                ("failed to unmarshal cluster response", error.to_string())
+/// Gets the members of the cluster from the first of `urls` that answers. Those that fail are logged if `warns` is set.
+async fn fetch(urls: &[String], pages: PageClient, warns: bool) -> Result<Cluster, &'static str> {
+    let ask = |url: String| {
+        let pages = pages.clone();
+        async move {
+            let members = pages.members(&url).await;
+            if warns && let Err(error) = &members {
+                log_failure(&url, error);
             }
-            Err(PageError::ClusterId(text)) => ("failed to parse cluster ID", text),
-        };
-        log_failure(&format!("{url}/members"), message, &error);
+            members
+        }
+    };
+    match first_answer(urls, ask).await {
+        Ok(cluster) if cluster.members().next().is_some() => Ok(cluster),
+        Ok(_) => Err("failed to get raft cluster member(s) from the given URLs"),
+        Err(_) => Err("could not retrieve cluster information from the given URLs"),
     }
-    Err("could not retrieve cluster information from the given URLs")
 }
 
-/// Waits for a request. A runtime that cannot be started counts as a failure of the request.
-fn block_on<T, E: From<io::Error>>(request: impl Future<Output = Result<T, E>>) -> Result<T, E> {
-    spawn::block_on(request)?
+fn log_failure(url: &str, error: &PageError) {
+    const NO_RESPONSE: &str = "failed to get cluster response";
+    let (message, error) = match error {
+        PageError::Status(status, _) => (NO_RESPONSE, format!("status {status}")),
+        PageError::Unreachable(error) => (NO_RESPONSE, error.to_string()),
+        PageError::Json(error) => ("failed to unmarshal cluster response", error.to_string()),
+        PageError::ClusterId(text) => ("failed to parse cluster ID", text.clone()),
+    };
+    warn!(address = format!("{url}/members"), %error, "{message}");
 }
 
 /// Whether at least one other member reports a cluster version, and this server can serve all versions that are
 /// reported.
-fn is_compatible(cluster: &Cluster, local: u64, timeout: Duration, tls: &Tls) -> bool {
+async fn is_compatible(cluster: &Cluster, local: u64, pages: PageClient) -> bool {
     let others: Vec<&Member> = cluster.members().filter(|member| member.id != local).collect();
-    let version = |member: &&Member| Some((member.id, cluster_version(member, timeout, tls)?));
-    let versions: BTreeMap<u64, Version> = others.iter().filter_map(version).collect();
-    let range = versions_to_join(is_downgrading(&others, timeout, tls));
+    let (versions, is_downgrading) =
+        tokio::join!(cluster_versions(&others, &pages), is_downgrading(&others, &pages));
+    let range = versions_to_join(is_downgrading);
     for (id, version) in &versions {
         if !range.contains(version) {
             let how = if version < range.start() { "low" } else { "high" };
@@ -176,32 +172,57 @@ fn versions_to_join(is_downgrading: bool) -> RangeInclusive<Version> {
 }
 
 /// Whether a downgrade is enabled, according to the first member that answers.
-fn is_downgrading(others: &[&Member], timeout: Duration, tls: &Tls) -> bool {
-    for url in others.iter().flat_map(|member| &member.peer_urls) {
-        match block_on(PageClient::new(tls, timeout).catch_up(url)) {
-            Ok(answer) => return answer.is_downgrading,
-            // Releases before 3.5 have no such page.
-            Err(PageError::Status(404, _)) => {}
-            Err(PageError::Status(status, _)) => {
-                warn!(%url, status, "failed to get downgrade enabled status");
-            }
-            Err(error) => warn!(%url, %error, "failed to get downgrade enabled status"),
+async fn is_downgrading(others: &[&Member], pages: &PageClient) -> bool {
+    let urls: Vec<String> = others.iter().flat_map(|member| member.peer_urls.clone()).collect();
+    let ask = |url: String| {
+        let pages = pages.clone();
+        async move {
+            pages.catch_up(&url).await.inspect_err(|error| match error {
+                // Releases before 3.5 have no such page.
+                PageError::Status(404, _) => {}
+                PageError::Status(status, _) => {
+                    warn!(%url, status, "failed to get downgrade enabled status");
+                }
+                error => warn!(%url, %error, "failed to get downgrade enabled status"),
+            })
         }
-    }
-    false
+    };
+    first_answer(&urls, ask).await.is_ok_and(|answer| answer.is_downgrading)
 }
 
-fn cluster_version(member: &Member, timeout: Duration, tls: &Tls) -> Option<Version> {
-    for url in &member.peer_urls {
-        match block_on(PageClient::new(tls, timeout).version(url)) {
-            Ok(VersionPage { cluster: Some(version), .. }) => return Some(version),
-            Ok(VersionPage { text, .. }) => {
-                error!(%url, text, "failed to parse cluster version of remote member");
-            }
-            Err(error) => warn!(%url, %error, "failed to reach the peer URL"),
-        }
+/// The cluster version that each member reports. One is enough, so each further one has only [`TimeLimits::GRACE`].
+async fn cluster_versions(others: &[&Member], pages: &PageClient) -> BTreeMap<u64, Version> {
+    let mut asking = JoinSet::new();
+    for member in others {
+        let member = Member::clone(member);
+        let pages = pages.clone();
+        asking.spawn(async move {
+            let ask = |url: String| cluster_version(url, pages.clone());
+            Some((member.id, first_answer(&member.peer_urls, ask).await.ok()?))
+        });
     }
-    None
+    let mut versions = BTreeMap::new();
+    loop {
+        let next = if versions.is_empty() {
+            asking.join_next().await
+        } else {
+            timeout(TimeLimits::GRACE, asking.join_next()).await.ok().flatten()
+        };
+        let Some(answer) = next else { return versions };
+        versions.extend(answer.ok().flatten());
+    }
+}
+
+/// A failure is logged here.
+async fn cluster_version(url: String, pages: PageClient) -> Result<Version, ()> {
+    match pages.version(&url).await {
+        Ok(VersionPage { cluster: Some(version), .. }) => return Ok(version),
+        Ok(VersionPage { text, .. }) => {
+            error!(%url, text, "failed to parse cluster version of remote member");
+        }
+        Err(error) => warn!(%url, %error, "failed to reach the peer URL"),
+    }
+    Err(())
 }
 
 /// The cluster as in etcd's error text, where Go prints it as a structure.

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use apply::Applier;
 use bytes::Bytes;
@@ -91,7 +90,7 @@ fn start_transport<D: Disk>(
         cluster_id: shared.state.cluster_id,
         urls: shared.config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
         version: version.to_string(),
-        dial_timeout: Duration::from_secs(1) + Duration::from_millis(shared.config.election_ms),
+        dial_timeout: shared.config.time_limits().dial(),
         read_timeout: shared.config.raft_read_timeout,
         write_timeout: shared.config.raft_write_timeout,
         pace: MinThroughput::default(),

@@ -11,7 +11,7 @@ use cluster::Cluster;
 use platform::{Disk, MemDisk};
 use raft::Peer;
 use replica::lazy::{Untold, Unwritten};
-use replica::{Boot, LogWriter, Replica, boot};
+use replica::{Boot, LogWriter, Replica, TimeLimits, boot};
 use wal::Wal;
 use wal::snap::Snapshotter;
 
@@ -75,6 +75,13 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// The time limits of the members. The disks have as many ticks as with the default flags, however long a tick is.
+    #[must_use]
+    pub fn time_limits(&self) -> TimeLimits {
+        const DISK_TICKS: u32 = 50;
+        TimeLimits::new(self.tick * self.election_ticks).with_disk(self.tick * DISK_TICKS)
+    }
+
     /// The leader priority of the member with this id.
     #[must_use]
     pub fn priority_of(&self, id: u64) -> u64 {
@@ -192,7 +199,7 @@ impl Process {
             leader_priority: settings.priority_of(identity.metadata.node_id),
             hands_over_when_slow: settings.hands_over_when_slow,
             pre_vote: settings.pre_vote,
-            change_ticks: 70,
+            change_ticks: settings.time_limits().request_ticks(settings.tick),
             catchup_entries: settings.catchup_entries,
             cache_bytes: settings.cache_bytes,
             log_bytes: settings.log_bytes,

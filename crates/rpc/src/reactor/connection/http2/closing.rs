@@ -14,8 +14,10 @@ use crate::reactor::call_owner::CallOwner as _;
 use crate::reactor_state::ReactorState;
 use crate::service::{CallState, CallStream};
 
-/// How long a client may take to answer the PING of a graceful shutdown before it gets the final GOAWAY anyway.
-const DRAIN_PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// A client has a round trip to answer the PING of a graceful shutdown before it gets the final GOAWAY anyway, within these
+/// bounds. DIFF(etcd): there it always has the longer time, so a client that is not reading holds up each shutdown for that long.
+const DRAIN_PING_MIN: Duration = Duration::from_secs(1);
+const DRAIN_PING_MAX: Duration = Duration::from_secs(5);
 
 /// How long a closing connection waits for a client that does not read the last output.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -80,7 +82,8 @@ impl Http2 {
             self.finish(stream, Error::Stopped.into(), reactor);
         }
         self.engine.drain();
-        self.drain_deadline = Some(reactor.now + DRAIN_PING_TIMEOUT);
+        let round_trip = reactor.link.limits.time_limits().round_trip();
+        self.drain_deadline = Some(reactor.now + round_trip.clamp(DRAIN_PING_MIN, DRAIN_PING_MAX));
     }
 
     /// Drops all calls and requests of a connection that is gone.

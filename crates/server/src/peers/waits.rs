@@ -1,0 +1,115 @@
+//! Waits for other members in ways that are long enough for a distant one, and that a silent one does not hold up.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use replica::TimeLimits;
+use rpc::State;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// How often a wait checks whether its answer is still expected.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a URL may be silent before the next one is asked, too.
+const HEAD_START: Duration = Duration::from_millis(300);
+
+/// Whether raft's messages pass between this member and another. That tells a distant member from one that is down.
+pub(crate) fn is_connected(state: &State, id: u64) -> bool {
+    state.active_since.read().contains_key(&id)
+}
+
+/// Waits for an answer for [`TimeLimits::GRACE`], and then for as long as it is expected. The answer must have a limit of its own.
+pub(crate) async fn while_expected<T>(
+    answer: impl Future<Output = T>,
+    is_expected: impl Fn() -> bool,
+) -> Option<T> {
+    let mut answer = pin!(answer);
+    let mut limit = TimeLimits::GRACE;
+    loop {
+        match timeout(limit, &mut answer).await {
+            Ok(answer) => return Some(answer),
+            Err(_) if is_expected() => limit = CHECK_INTERVAL,
+            Err(_) => return None,
+        }
+    }
+}
+
+/// Asks the URLs in their order, and returns the first answer. The next URL is asked when the last has failed or is slow, and
+/// the earlier requests stay open. The error is the last one, or `None` if there is no URL.
+pub(crate) async fn first_answer<T, E, F>(
+    urls: &[String],
+    ask: impl Fn(String) -> F,
+) -> Result<T, Option<E>>
+where
+    F: Future<Output = Result<T, E>> + Send + 'static,
+    T: Send + 'static,
+    E: Send + 'static,
+{
+    let mut urls = urls.iter();
+    let mut asking = JoinSet::new();
+    let mut last_error = None;
+    loop {
+        let next = match urls.next() {
+            Some(url) => {
+                asking.spawn(ask(url.clone()));
+                timeout(HEAD_START, asking.join_next()).await.ok().flatten()
+            }
+            None if asking.is_empty() => return Err(last_error),
+            None => asking.join_next().await,
+        };
+        match next {
+            Some(Ok(Ok(answer))) => return Ok(answer),
+            Some(Ok(Err(error))) => last_error = Some(error),
+            Some(Err(_)) | None => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_answer_that_is_expected_is_waited_for_beyond_the_grace() {
+        // When the answer comes and until when it is expected, then whether it counts and when the wait ends, in milliseconds.
+        let cases = [
+            (900, 0, true, 900),
+            (3650, 0, false, 1000),
+            (3650, 9000, true, 3650),
+            (9000, 4950, false, 5000),
+        ];
+        for (answer_at, expected_until, counts, end) in cases {
+            let begun = Instant::now();
+            let answer = sleep(Duration::from_millis(answer_at));
+            let answer =
+                while_expected(answer, || begun.elapsed().as_millis() < expected_until).await;
+            assert_eq!((answer.is_some(), begun.elapsed().as_millis()), (counts, end));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_url_does_not_hold_up_the_others_and_a_distant_one_still_counts() {
+        // Each URL says whether it answers or fails, and after how many milliseconds.
+        let cases: [(&[&str], _, _); 6] = [
+            (&["+200", "+0"], Ok(200), 200),
+            (&["-0", "-0", "+10"], Ok(10), 10),
+            (&["-9000", "+10"], Ok(10), 310),
+            (&["+3600", "+3500", "-0"], Ok(3600), 3600),
+            (&["-9000", "-0"], Err(Some(9000)), 9000),
+            (&[], Err(None), 0),
+        ];
+        for (urls, expected, end) in cases {
+            let urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
+            let ask = |url: String| async move {
+                let millis: u64 = url[1..].parse().expect("a number");
+                sleep(Duration::from_millis(millis)).await;
+                if url.starts_with('+') { Ok(millis) } else { Err(millis) }
+            };
+            let begun = Instant::now();
+            assert_eq!(first_answer(&urls, ask).await, expected, "{urls:?}");
+            assert_eq!(begun.elapsed().as_millis(), end, "{urls:?}");
+        }
+    }
+}
