@@ -289,7 +289,7 @@ step_chart() {
 }
 
 step kube 45m 'real API servers with quotas, a full database, moves and takeovers' --needs 'build release' --totals 'kube: ' \
-    --waits --ignores "$DOCUMENTS $(other_tests tests/kube tests/faults crates/sim)"
+    --waits --ignores "$DOCUMENTS $(other_tests tests/kube)"
 step_kube() {
     from_debian curl
     # Without micromamba, the test compiles the API server.

@@ -1,13 +1,12 @@
 //! `--only proxy`: the CPU time of etcd's gRPC proxy and of ours, in front of the same member of etcd.
 
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use harness::process::KillOnDrop;
-use harness::server::{Member, Server, free_port, http_get};
+use harness::GrpcProxy;
+use harness::server::{Member, Server};
 use harness::tools::Tools;
 
-use crate::{Comparison, LINEARIZABLE_RANGE, Load, PUT, RANGE, Row, Side, WATCH};
+use crate::{Comparison, LINEARIZABLE_RANGE, Load, PUT, RANGE, Row, WATCH};
 use crate::{benchmark, cpu_seconds, load, read_report};
 
 /// The most CPU time of our proxy, as a fraction of that of etcd's.
@@ -28,12 +27,12 @@ pub(crate) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
         put.args(["put", "bench", &"v".repeat(256)]),
         Duration::from_secs(10),
     )?;
-    let etcd = Proxy::start(etcd, &member)?;
-    let ours = Proxy::start(ours, &member)?;
+    let etcd = GrpcProxy::start(&etcd.binary, &member.member)?;
+    let ours = GrpcProxy::start(&ours.binary, &member.member)?;
     for load in LOADS {
         eprintln!("bench: {} through both proxies", load.title);
-        let etcd = etcd.cpu_us(tools, load, *quick)?;
-        let ours = ours.cpu_us(tools, load, *quick)?;
+        let etcd = cpu_us(&etcd, tools, load, *quick)?;
+        let ours = cpu_us(&ours, tools, load, *quick)?;
         let what = format!("{}: proxy CPU each", load.title);
         let part = ours / etcd;
         let result = if part <= CPU_MAX { Ok(()) } else { Err(format!("{part:.2}")) };
@@ -43,32 +42,10 @@ pub(crate) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
     Ok(())
 }
 
-struct Proxy {
-    process: KillOnDrop,
-    address: String,
-}
-
-impl Proxy {
-    fn start(side: &Side, member: &Server) -> Result<Self, String> {
-        let port = free_port();
-        let address = format!("127.0.0.1:{port}");
-        let mut command = Command::new(&side.binary);
-        command.args(["grpc-proxy", "start", "--endpoints", &member.endpoint()]);
-        command.args(["--listen-addr", &address, "--advertise-client-url", &address]);
-        let process = command.stderr(Stdio::null()).spawn().map(KillOnDrop);
-        let process = process.map_err(|error| format!("{}: {error}", side.binary.display()))?;
-        let healthy = || http_get(port, "/health").ok().filter(|page| page.contains("\"true\""));
-        harness::wait_for(Duration::from_secs(30), Duration::from_millis(50), healthy)
-            .ok_or_else(|| format!("the proxy ({}) did not become healthy", side.name))?;
-        Ok(Self { process, address })
-    }
-
-    /// Runs a load, and returns the proxy's CPU time for each operation.
-    fn cpu_us(&self, tools: &Tools, load: &Load, quick: bool) -> Result<f64, String> {
-        let pid = self.process.0.id();
-        let size = load.size(quick);
-        let before = cpu_seconds(pid)?;
-        read_report(&benchmark(tools, &self.address, &load.args(size))?)?;
-        Ok((cpu_seconds(pid)? - before) * 1e6 / (size * load.weight) as f64)
-    }
+/// Runs a load, and returns the proxy's CPU time for each operation.
+fn cpu_us(proxy: &GrpcProxy, tools: &Tools, load: &Load, quick: bool) -> Result<f64, String> {
+    let size = load.size(quick);
+    let before = cpu_seconds(proxy.pid())?;
+    read_report(&benchmark(tools, &proxy.endpoint, &load.args(size))?)?;
+    Ok((cpu_seconds(proxy.pid())? - before) * 1e6 / (size * load.weight) as f64)
 }

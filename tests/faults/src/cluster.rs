@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use faults::network::Network;
 use harness::grpc::{Address, Channel};
+use harness::network::Network;
 use harness::process::{Signal, signal_id};
-use harness::server::{Member, Server, free_port};
-use harness::{Cluster, Node, Wait};
+use harness::server::{Member, Server};
+use harness::{Cluster, Wait};
 use tokio::time::timeout;
 
 use super::access::{self, Access};
@@ -47,13 +47,8 @@ impl FaultyCluster {
         let mut processes = Cluster::new(binary, members, PATIENCE);
         processes.flags =
             flags.iter().map(|flag| (*flag).to_owned()).chain(access.flags()).collect();
-        let mut ports = Vec::new();
-        for Node { member, flags, .. } in &mut processes.nodes {
-            let own_port = if seed.is_some() { free_port() } else { member.peer_port };
-            flags.push(format!("--listen-peer-urls={}://127.0.0.1:{own_port}", member.peer_scheme));
-            ports.push((member.peer_port, own_port));
-        }
-        Self { processes, access, network: seed.map(|seed| Network::new(ports, seed)) }
+        let network = seed.map(|seed| Network::before(&mut processes, seed));
+        Self { processes, access, network }
     }
 
     pub(super) fn members(&self) -> Vec<usize> {

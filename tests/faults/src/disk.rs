@@ -1,28 +1,17 @@
-//! Faults of a member's disk. strace makes the system calls of a running process fail or delays
-//! them, and a small separate file system is filled.
+//! Fills the disk of a member, which gets a small file system of its own for that.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use harness::process::{KillOnDrop, Signal, signal};
+use harness::process::KillOnDrop;
 
 /// The size of the small file system: enough for two segments of the log, and little else.
 const MEGABYTES: u32 = 160;
 /// The file that takes the remaining space.
 const BALLAST: &str = "ballast";
-
-/// Why disks can't be made to fail on this machine; `None` if they can.
-pub(super) fn missing() -> Option<String> {
-    let sleeper = Command::new("sleep").arg("60").spawn();
-    let Ok(mut sleeper) = sleeper else { return Some("no process can be started".to_owned()) };
-    let attached = Injection::start(sleeper.id(), "fsync", "error=EIO");
-    let _ = sleeper.kill();
-    let _ = sleeper.wait();
-    attached.err()
-}
 
 /// A way for this user to get a mount namespace: options for `unshare` and `nsenter` in addition to `--mount`.
 #[derive(Clone, Copy, Debug)]
@@ -36,43 +25,6 @@ const NAMESPACES: [Namespace; 2] = [
     // A user who may not mount may do so as root of a user namespace.
     Namespace { unshare: &["--map-root-user"], nsenter: &["--user", "--preserve-credentials"] },
 ];
-
-/// strace, attached to a process. The fault ends when this is dropped.
-#[derive(Debug)]
-pub(super) struct Injection {
-    strace: Child,
-}
-
-impl Injection {
-    /// Applies `fault`, in strace's notation, to the system calls `calls` of a process from now on.
-    pub(super) fn start(pid: u32, calls: &str, fault: &str) -> Result<Self, String> {
-        let mut strace = Command::new("strace")
-            .args(["-f", "-p", &pid.to_string()])
-            .args(["-e", &format!("trace={calls}"), "-e", &format!("inject={calls}:{fault}")])
-            .args(["-o", "/dev/null"])
-            .stdin(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(|e| format!("cannot run strace: {e}"))?;
-        // strace prints a line when it has attached.
-        let stderr = strace.stderr.take().ok_or("no stderr")?;
-        let mut stderr = BufReader::new(stderr);
-        let mut line = String::new();
-        stderr.read_line(&mut line).map_err(|e| format!("strace: {e}"))?;
-        // The rest of its output is read, so that strace does not block at a full pipe.
-        std::thread::spawn(move || stderr.lines().for_each(drop));
-        let injection = Self { strace };
-        if line.contains("attached") { Ok(injection) } else { Err(format!("strace: {line}")) }
-    }
-}
-
-impl Drop for Injection {
-    fn drop(&mut self) {
-        // At SIGINT, strace detaches from the process before it ends.
-        let _ = signal(&self.strace, Signal::INT);
-        let _ = self.strace.wait();
-    }
-}
 
 /// A small file system that only a member's process sees. It goes away when this is dropped.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! `cargo xtask faults`: tests clusters of real processes against kills, pauses, cut, slow and
 //! lossy links, and failing disks.
 //!
-//! Members talk to each other through proxies (`network.rs`). During the faults, clients of every member write
+//! Members talk to each other through proxies (`harness::network`). During the faults, clients of every member write
 //! and read, hold leases and locks, and watch. Every call is recorded with its begin, its end and its answer, if there was
 //! one. At the end all members must serve and agree, and the recorded history must be consistent (`judge.rs`).
 
@@ -28,8 +28,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use harness::tools;
-use harness::{Outcome, our_binary, run_parallel};
+use harness::{Outcome, injection, our_binary, run_parallel, tools};
 use lexopt::prelude::{Long, ValueExt as _};
 
 use access::{Access, Manner};
@@ -212,7 +211,8 @@ fn find(name: &str) -> Result<Kind, String> {
 
 /// The stories that can run on this machine, and the reasons why others can't.
 fn possible(kinds: &[Kind]) -> (Vec<Kind>, Vec<String>) {
-    let missing = if kinds.iter().any(|kind| kind.needs_disk) { disk::missing() } else { None };
+    let missing =
+        if kinds.iter().any(|kind| kind.needs_disk) { injection::missing() } else { None };
     let mut possible = Vec::new();
     let mut skipped = Vec::new();
     let needs_etcd = kinds.iter().any(Kind::needs_etcd);

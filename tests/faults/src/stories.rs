@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use faults::network::Link;
+use harness::injection::Injection;
+use harness::network::Link;
 use tokio::time::sleep;
 
 use super::access::Manner;
 use super::cluster::FaultyCluster;
-use super::disk::{Injection, SmallDisk};
+use super::disk::SmallDisk;
 use super::healing::Loss;
 use super::holders::TTL;
 use super::lease_stories::MANY_OPERATIONS;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use faults::network::Network;
 use harness::grpc::{Address, Channel};
+use harness::network::Network;
 use sim::rng::Rng;
 use tokio::time::{Instant, sleep};
 

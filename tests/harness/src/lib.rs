@@ -2,6 +2,7 @@
 //!
 //! A program calls [`main`] with functions that parse its arguments and run it. [`tools::prepare`] builds or installs etcd's
 //! programs, and [`our_binary`] builds the server under test. [`server::Server`] runs one of them as a member, and [`Cluster`] several.
+//! [`network`] delays or cuts the links between them, and [`injection`] makes their disks slow or faulty.
 //! [`Wait`] waits for a condition. [`Outcome`] counts the cases, and decides the exit code. Processes, waits, the making
 //! of certificates and the gRPC client come from `testkit`, where the tests of the crates use them too.
 
@@ -12,10 +13,13 @@ pub mod certificates;
 mod cluster;
 pub mod go_test;
 pub mod grpc;
+pub mod injection;
+pub mod network;
 mod outcome;
 pub mod page;
 mod parallel;
 pub mod prometheus;
+mod proxy;
 mod repository;
 pub mod seaweed;
 pub mod server;
@@ -26,6 +30,7 @@ use std::process::ExitCode;
 pub use cluster::{Cluster, Node};
 pub use outcome::Outcome;
 pub use parallel::{run_both, run_parallel};
+pub use proxy::GrpcProxy;
 pub use repository::{
     cargo, cargo_build, lock, our_binary, our_tool, root, server_with, target_dir,
 };

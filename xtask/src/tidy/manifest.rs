@@ -18,7 +18,6 @@ const RANKS: &[&[&str]] = &[
     &["benchmark", "etcd", "etcdctl", "etcdutl", "raftexample"],
     &["testkit"],
     &["harness"],
-    &["faults"],
     &[
         "bench",
         "cases",
@@ -26,6 +25,7 @@ const RANKS: &[&[&str]] = &[
         "conformance",
         "cost",
         "dist",
+        "faults",
         "kube",
         "manual",
         "peers",

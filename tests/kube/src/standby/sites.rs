@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use faults::network::{Link, Network};
+use harness::network::{Link, Network};
 use harness::server::{Member, free_port};
 use harness::{Cluster, Wait, process};
 use tokio::runtime::Runtime;

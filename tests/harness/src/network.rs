@@ -3,39 +3,52 @@
 //! members can have its own faults.
 //!
 //! A cut behaves like that of a cable: data on its way is held back, and arrives when the cut has healed.
+//!
+//! In a [`UniformNetwork`] all links are alike. Its proxies need not find out which member has connected, so they are cheap enough
+//! for thousands of connections and for benchmarks.
 
 use std::fs;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use fastrand::Rng;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
-use sim::rng::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::server::free_port;
+use crate::{Cluster, Node};
+
 /// The most chunks on their way in one direction of a connection, like the buffers of a kernel.
 const CHUNKS_MAX: usize = 64;
+/// The same in a [`UniformNetwork`], where a long link must hold all that is sent during its delay.
+const UNIFORM_CHUNKS_MAX: usize = 4096;
 const CHUNK_BYTES: usize = 16 << 10;
+/// The most connections that wait to be accepted. The kernel would delay further ones by a second.
+const BACKLOG: u32 = 4096;
 
 /// The faults of the link from one member to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Link {
     /// Whether nothing passes.
     pub is_cut: bool,
-    /// The least and the most delay of each chunk.
+    /// The least and the most delay of each chunk. A new connection first waits for the least delays of both directions, as for
+    /// the handshake of TCP.
     pub delay_ms: (u64, u64),
     /// Of 1,000 chunks, how many are lost and sent again: they and all chunks after them are
     /// delayed by 200 ms to 1 s.
     pub lost: u64,
     /// Of 1,000 chunks, how many reset the connection.
     pub reset: u64,
-    /// The number of bytes that pass in 10 ms; 0 for no limit.
+    /// The number of bytes that pass on each connection in 10 ms; 0 for no limit.
     pub bytes_per_10_ms: usize,
 }
 
@@ -45,6 +58,8 @@ struct Links {
     links: Vec<Vec<Link>>,
     /// The number of times that all connections were reset.
     resets: u64,
+    /// Whether all links are alike at all times.
+    is_uniform: bool,
 }
 
 /// The proxies of all members.
@@ -62,14 +77,25 @@ impl Network {
     /// A network without faults. `ports` are the advertised port and its own port for each member.
     pub fn new(ports: Vec<(u16, u16)>, seed: u64) -> Self {
         let count = ports.len();
-        let links = Links { links: vec![vec![Link::default(); count]; count], resets: 0 };
+        let links = vec![vec![Link::default(); count]; count];
         Self {
-            links: watch::Sender::new(links),
+            links: watch::Sender::new(Links { links, resets: 0, is_uniform: false }),
             callers: Arc::new(Mutex::new(vec![0; count])),
             ports,
             proxies: (0..count).map(|_| None).collect(),
             seed,
         }
+    }
+
+    /// A network for a cluster that has not started. Each member gets the flag that makes it listen behind its proxy.
+    pub fn before(cluster: &mut Cluster, seed: u64) -> Self {
+        let mut ports = Vec::new();
+        for Node { member, flags, .. } in &mut cluster.nodes {
+            let own = free_port();
+            flags.push(format!("--listen-peer-urls={}://127.0.0.1:{own}", member.peer_scheme));
+            ports.push((member.peer_port, own));
+        }
+        Self::new(ports, seed)
     }
 
     /// Opens the port of a member. [`Network::is_process`] must then tell its process.
@@ -80,7 +106,7 @@ impl Network {
         let (advertised, own) = self.ports[member];
         // A proxy that was just ended may still hold the port.
         let listener = loop {
-            match TcpListener::bind(("127.0.0.1", advertised)).await {
+            match listen(advertised) {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
@@ -94,7 +120,7 @@ impl Network {
             own,
             callers: Arc::clone(&self.callers),
             links: self.links.subscribe(),
-            rng: Rng::new(self.seed),
+            rng: Rng::with_seed(self.seed),
         };
         self.proxies[member] = Some(tokio::spawn(proxy.accept(listener)));
         Ok(())
@@ -150,6 +176,45 @@ impl Drop for Network {
     }
 }
 
+/// A network with the same round trip between any two members. Its proxies have a thread of their own.
+#[derive(Debug)]
+pub struct UniformNetwork {
+    network: Network,
+    _runtime: Runtime,
+}
+
+impl UniformNetwork {
+    /// Opens the proxies, without a delay yet, for a cluster that has not started.
+    pub fn before(cluster: &mut Cluster) -> Result<Self, String> {
+        // A follower that runs etcd opens a connection for each renewal that it forwards at the same time.
+        platform::raise_descriptor_limit();
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime = runtime.map_err(|e| e.to_string())?;
+        let mut network = Network::before(cluster, 0);
+        network.links.send_modify(|links| links.is_uniform = true);
+        for member in 0..cluster.nodes.len() {
+            runtime.block_on(network.open(member))?;
+        }
+        Ok(Self { network, _runtime: runtime })
+    }
+
+    /// Changes all links. The bandwidth is that of each connection in each direction.
+    pub fn set(&self, round_trip_ms: u64, bytes_per_second: Option<usize>) {
+        let one_way_ms = round_trip_ms.div_ceil(2);
+        let bytes_per_10_ms = bytes_per_second.map_or(0, |bytes| bytes.div_ceil(100));
+        let link = Link { delay_ms: (one_way_ms, one_way_ms), bytes_per_10_ms, ..Link::default() };
+        let members: Vec<usize> = (0..self.network.ports.len()).collect();
+        self.network.set(&members, &members, link);
+    }
+}
+
+fn listen(port: u16) -> io::Result<TcpListener> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::from(([127, 0, 0, 1], port)))?;
+    socket.listen(BACKLOG)
+}
+
 struct Proxy {
     member: usize,
     own: u16,
@@ -184,15 +249,24 @@ impl Connection {
     async fn carry(mut self, socket: TcpStream, from: u16, pids: Vec<u32>) {
         let Ok(to) = socket.local_addr().map(|address| address.port()) else { return };
         let resets = self.links.borrow().resets;
-        // Reading the kernel's tables takes time, which must not delay other connections.
-        let found = tokio::task::spawn_blocking(move || caller(from, to, &pids));
-        // If the caller has ended, the connection needs no answer.
-        let Ok(Some(caller)) = found.await else { return };
-        let Ok(onward) = TcpStream::connect(("127.0.0.1", self.own)).await else { return };
+        let is_uniform = self.links.borrow().is_uniform;
+        let caller = if is_uniform {
+            // The link from any other member will do.
+            (self.member + 1) % pids.len()
+        } else {
+            // Reading the kernel's tables takes time, which must not delay other connections.
+            let found = tokio::task::spawn_blocking(move || caller(from, to, &pids));
+            // If the caller has ended, the connection needs no answer.
+            let Ok(Some(caller)) = found.await else { return };
+            caller
+        };
         let mut pump =
             |from, to| Pump { from, to, resets, links: self.links.clone(), rng: self.rng.fork() };
         let there = pump(caller, self.member);
         let back = pump(self.member, caller);
+        let handshake = Duration::from_millis(there.link().delay_ms.0 + back.link().delay_ms.0);
+        wait_until(Instant::now() + handshake).await;
+        let Ok(onward) = TcpStream::connect(("127.0.0.1", self.own)).await else { return };
         let _ = socket.set_nodelay(true);
         let _ = onward.set_nodelay(true);
         let near = socket.into_split();
@@ -222,7 +296,9 @@ impl Pump {
 
     /// Passes on all data and the end of the stream. An error resets the connection.
     async fn run(self, from: OwnedReadHalf, to: OwnedWriteHalf) -> io::Result<()> {
-        let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
+        let is_uniform = self.links.borrow().is_uniform;
+        let chunks_max = if is_uniform { UNIFORM_CHUNKS_MAX } else { CHUNKS_MAX };
+        let (sender, receiver) = mpsc::channel(chunks_max);
         tokio::try_join!(read(from, sender), self.write(receiver, to))?;
         Ok(())
     }
@@ -232,30 +308,32 @@ impl Pump {
         mut chunks: mpsc::Receiver<(Instant, Bytes)>,
         mut to: OwnedWriteHalf,
     ) -> io::Result<()> {
+        // The time until which earlier bytes use up the bandwidth.
+        let mut busy_until = Instant::now();
         while let Some((read_at, chunk)) = chunks.recv().await {
             let link = self.link();
-            let chance = |rng: &mut Rng, of_1000| of_1000 > 0 && rng.below(1000) < of_1000;
+            let chance = |rng: &mut Rng, of_1000: u64| rng.u64(0..1000) < of_1000;
             if chance(&mut self.rng, link.reset) {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
             let (least, most) = link.delay_ms;
-            let mut delay = if most > 0 { self.rng.between(least, most) } else { 0 };
+            let mut delay = self.rng.u64(least..=most);
             if chance(&mut self.rng, link.lost) {
-                delay += self.rng.between(200, 1000);
+                delay += self.rng.u64(200..=1000);
             }
-            // A timer that is due already may still wait for the next millisecond.
-            if delay > 0 {
-                tokio::time::sleep_until(read_at + Duration::from_millis(delay)).await;
-            }
+            let due = read_at + Duration::from_millis(delay);
+            wait_until(due).await;
             if link.bytes_per_10_ms == 0 {
                 self.passable().await?;
                 to.write_all(&chunk).await?;
                 continue;
             }
             for piece in chunk.chunks(link.bytes_per_10_ms) {
+                let share = piece.len() as f64 / link.bytes_per_10_ms as f64;
+                busy_until = busy_until.max(due) + Duration::from_millis(10).mul_f64(share);
+                wait_until(busy_until).await;
                 self.passable().await?;
                 to.write_all(piece).await?;
-                tokio::time::sleep(Duration::from_millis(10)).await;
             }
         }
         self.passable().await?;
@@ -273,6 +351,13 @@ impl Pump {
             Ok(_) => Err(io::ErrorKind::ConnectionReset.into()),
             Err(_) => Err(io::ErrorKind::NotConnected.into()),
         }
+    }
+}
+
+async fn wait_until(due: Instant) {
+    // A timer that is due already may still wait for the next millisecond.
+    if due > Instant::now() {
+        tokio::time::sleep_until(due).await;
     }
 }
 

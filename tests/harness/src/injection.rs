@@ -1,0 +1,61 @@
+//! Makes the system calls of a running process fail, or delays them, with strace.
+
+use std::ffi::OsStr;
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use crate::process::{Signal, signal};
+
+/// Why system calls can't be made to fail on this machine; `None` if they can.
+pub fn missing() -> Option<String> {
+    let sleeper = Command::new("sleep").arg("60").spawn();
+    let Ok(mut sleeper) = sleeper else { return Some("no process can be started".to_owned()) };
+    let attached = Injection::start(sleeper.id(), "fsync", "error=EIO");
+    let _ = sleeper.kill();
+    let _ = sleeper.wait();
+    attached.err()
+}
+
+/// strace, attached to a process. The fault ends when this is dropped.
+#[derive(Debug)]
+pub struct Injection {
+    strace: Child,
+}
+
+impl Injection {
+    /// Applies `fault`, in strace's notation, to the system calls `calls` of a process from now on.
+    pub fn start(pid: u32, calls: &str, fault: &str) -> Result<Self, String> {
+        Self::on_files(pid, &[], calls, fault)
+    }
+
+    /// Like [`Injection::start`], for the calls on these files only, unless there is none. Their paths must be canonical.
+    pub fn on_files(pid: u32, files: &[PathBuf], calls: &str, fault: &str) -> Result<Self, String> {
+        let mut strace = Command::new("strace")
+            .args(["-f", "-p", &pid.to_string()])
+            .args(files.iter().flat_map(|file| [OsStr::new("-P"), file.as_os_str()]))
+            .args(["-e", &format!("trace={calls}"), "-e", &format!("inject={calls}:{fault}")])
+            .args(["-o", "/dev/null"])
+            .stdin(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .map_err(|e| format!("cannot run strace: {e}"))?;
+        // strace prints a line when it has attached.
+        let stderr = strace.stderr.take().ok_or("no stderr")?;
+        let mut stderr = BufReader::new(stderr);
+        let mut line = String::new();
+        stderr.read_line(&mut line).map_err(|e| format!("strace: {e}"))?;
+        // The rest of its output is read, so that strace does not block at a full pipe.
+        std::thread::spawn(move || stderr.lines().for_each(drop));
+        let injection = Self { strace };
+        if line.contains("attached") { Ok(injection) } else { Err(format!("strace: {line}")) }
+    }
+}
+
+impl Drop for Injection {
+    fn drop(&mut self) {
+        // At SIGINT, strace detaches from the process before it ends.
+        let _ = signal(&self.strace, Signal::INT);
+        let _ = self.strace.wait();
+    }
+}
