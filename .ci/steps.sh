@@ -13,13 +13,13 @@ readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # `tests` would have to wait for a step that has locked cargo's folder before it.
 readonly DEFAULT=(
     "${CHECKS[@]}" build tests
-    chart-sample conformance-sample manual runner suite-sample cases-sample peers faults-sample raft-scripts lint clippy keep
+    chart-sample conformance-sample manual runner twins-sample suite-sample cases-sample peers faults-sample raft-scripts lint clippy keep
 )
 
 # The parts of --all, each a job of the workflow. Those with steps that compute come last, so that these can run beside the others.
 readonly PARTS=(tests timed kubernetes conformance suites compilers simulator)
 readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
-readonly PART_TIMED=(release cost robustness suite)
+readonly PART_TIMED=(release cost robustness suite twins)
 readonly PART_KUBERNETES=(chart kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring})
 readonly PART_SUITES=(known-bugs faults cases manual peers runner raft-scripts)
@@ -324,13 +324,16 @@ step_suite_sample() { "$debug/suite" --ours "$debug/etcd" --etcdctl ours common 
 step faults-sample 10m 'a leader is killed under load' --needs build --totals 'faults: ' --waits
 step_faults_sample() { "$debug/faults" --ours "$debug/etcd" --story kill-leader; }
 
+step twins-sample 10m 'four kinds of burst at a round trip of 200 ms, beside etcd' --needs build --totals 'twins: ' --waits
+step_twins_sample() { "$debug/twins" --ours "$debug/etcd" --cell continents --burst={locks,times-to-live,watchers,many-streams}; }
+
 # The long suites.
 
 step known-bugs 30m "the crates' tests and clusters with etcd find the known bugs" --needs build --totals 'known-bugs: ' \
     --waits --ignores "$BACKGROUND"
 step_known_bugs() {
     local list crates=()
-    for list in crates/*/known-bugs.txt; do
+    for list in {crates,tests}/*/known-bugs.txt; do
         if [[ $list != crates/sim/* ]]; then crates+=("$(basename "$(dirname "$list")")"); fi
     done
     cargo xtask known-bugs "${crates[@]}"
@@ -405,6 +408,14 @@ step faults 15m 'kills, cut links and failing disks' --needs 'build release' --t
 step_faults() {
     install_for_tests
     "$debug/faults"
+}
+
+# Up to 28 members run at once, and their times are compared.
+step twins 40m 'whatever etcd serves over long links and on slow disks' --needs 'build release' --totals 'twins: ' \
+    --busy --ignores "$DOCUMENTS $(other_tests tests/twins)"
+step_twins() {
+    from_debian strace
+    "$debug/twins"
 }
 
 step robustness 20m "etcd's robustness suite" --needs 'build release' --totals 'robustness: ' \

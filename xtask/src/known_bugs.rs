@@ -1,8 +1,9 @@
 //! `cargo xtask known-bugs`: puts known bugs back, one at a time, and demands that a test finds each.
 //!
 //! A bug is in the source, behind `known_bug!("NAME")`, and in the `known-bugs.txt` of a crate. That crate decides what must find
-//! it: the simulator for `sim`, the random test with members of etcd for `etcd`, and otherwise the crate's own tests. The builds
-//! of the tests and of the simulator contain all switches, so this task compiles nothing that those do not.
+//! it: the simulator for `sim`, the random test with members of etcd for `etcd`, the program `twins` for its own list, and otherwise
+//! the crate's own tests. The builds of the tests and of the simulator contain all switches, so this task compiles nothing that
+//! those do not.
 
 mod list;
 mod mixed;
@@ -55,7 +56,8 @@ pub(crate) fn run(root: &Path, names: &[String]) -> Result<bool, String> {
         eprintln!("known-bugs: preparing the search for those of {krate}");
         let find = match krate.as_str() {
             "sim" => simulator::finder()?,
-            "etcd" => mixed::finder(),
+            "etcd" => mixed::finder(mixed::RANDOM),
+            "twins" => mixed::finder(mixed::TWINS),
             _ => tests_of_crate::finder(root, krate, &messages)?,
         };
         for bug in bugs {

@@ -4,7 +4,12 @@
 
 use std::marker::PhantomData;
 
-use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::{self as pb, AuthenticateRequest, AuthenticateResponse};
+use api::range::prefix_end;
+use bytes::Bytes;
 use prost::Message;
 use rustls::pki_types::ServerName;
 pub use testkit::grpc::Failure;
@@ -126,5 +131,33 @@ impl<Q: Message, A: Message + Default> Stream<Q, A> {
     /// The next message. The end of the call is an error, whose text is empty if the call has succeeded.
     pub async fn next(&mut self) -> Result<A, Failure> {
         self.call.next().await
+    }
+}
+
+/// The transaction with which clientv3 takes the lock of this prefix. It creates or reads the key of the lease, and then reads
+/// the oldest key of the prefix.
+pub fn lock_request(prefix: &str, lease: i64) -> pb::TxnRequest {
+    let key = Bytes::from(format!("{prefix}{lease:x}"));
+    let is_new = pb::Compare {
+        key: key.clone(),
+        target: CompareTarget::Create.into(),
+        target_union: Some(TargetUnion::CreateRevision(0)),
+        ..Default::default()
+    };
+    let put = Request::RequestPut(pb::PutRequest { key: key.clone(), lease, ..Default::default() });
+    let get = Request::RequestRange(pb::RangeRequest { key, ..Default::default() });
+    let oldest = Request::RequestRange(pb::RangeRequest {
+        key: prefix.to_owned().into(),
+        range_end: prefix_end(prefix.as_bytes()),
+        limit: 1,
+        sort_order: SortOrder::Ascend.into(),
+        sort_target: SortTarget::Create.into(),
+        ..Default::default()
+    });
+    let operation = |request: Request| pb::RequestOp { request: Some(request) };
+    pb::TxnRequest {
+        compare: vec![is_new],
+        success: vec![operation(put), operation(oldest.clone())],
+        failure: vec![operation(get), operation(oldest)],
     }
 }

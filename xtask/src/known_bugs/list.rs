@@ -21,7 +21,7 @@ pub(super) struct KnownBug {
 pub(super) fn read_all(root: &Path) -> Result<BTreeMap<String, Vec<KnownBug>>, String> {
     let mut lists = BTreeMap::new();
     let mut switches = BTreeSet::new();
-    let mut folders = vec![root.join("crates")];
+    let mut folders = vec![root.join("crates"), root.join("tests/twins")];
     while let Some(folder) = folders.pop() {
         let items = fs::read_dir(&folder).map_err(|err| format!("{}: {err}", folder.display()))?;
         for item in items {

@@ -34,6 +34,7 @@ const RANKS: &[&[&str]] = &[
         "released",
         "robustness",
         "suite",
+        "twins",
         "xtask",
     ],
 ];

@@ -1,0 +1,109 @@
+//! A client that makes the same calls over gRPC or through the JSON gateway, and never repeats one.
+
+use std::error::Error;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::json;
+use api::schema::ROUTES;
+use api::service::Rpc;
+use harness::grpc::{Address, Channel, Stream};
+use prost::Message;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::runtime::Builder;
+use tokio::time::timeout;
+
+use crate::Result;
+
+/// The longest wait for anything. It is far longer than the members' own limits, so their answers are what counts.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Runs clients on this thread. Their connections are closed afterwards.
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(text)?;
+    let work = Box::pin(work);
+    let ended = runtime.block_on(async { timeout(PATIENCE, work).await });
+    ended.map_err(|_| format!("not over after {PATIENCE:?}"))?
+}
+
+pub(crate) fn text(error: impl ToString) -> String {
+    error.to_string()
+}
+
+pub(crate) struct Client {
+    channel: Channel,
+    /// The address of the gateway, if calls go through it.
+    gateway: Option<String>,
+}
+
+impl Client {
+    pub(crate) async fn connect(address: Address, uses_gateway: bool) -> Result<Self> {
+        let channel = Box::pin(Channel::connect_to(&address)).await.map_err(text)?;
+        Ok(Self { channel, gateway: uses_gateway.then_some(address.place) })
+    }
+
+    pub(crate) async fn call<A: Message + Default>(
+        &self,
+        rpc: Rpc,
+        request: &impl Message,
+    ) -> Result<A> {
+        let Some(place) = &self.gateway else {
+            return self.channel.unary(rpc.method().path, request).await.map_err(text);
+        };
+        let answer = post(place, rpc, &request.encode_to_vec()).await.map_err(text)?;
+        A::decode(answer.as_slice()).map_err(text)
+    }
+
+    /// Makes a call of which only the success matters.
+    pub(crate) async fn send(&self, rpc: Rpc, request: &impl Message) -> Result {
+        self.call(rpc, request).await
+    }
+
+    pub(crate) async fn stream<Q: Message, A: Message + Default>(
+        &self,
+        rpc: Rpc,
+    ) -> Result<Stream<Q, A>> {
+        self.channel.stream(rpc.method().path).await.map_err(text)
+    }
+
+    /// Writes a value of this size, and returns its revision.
+    pub(crate) async fn put(&self, key: String, bytes: usize) -> Result<i64> {
+        let value = vec![b'v'; bytes].into();
+        let request = pb::PutRequest { key: key.into(), value, ..Default::default() };
+        let answer: pb::PutResponse = self.call(Rpc::KvPut, &request).await?;
+        Ok(answer.header.unwrap_or_default().revision)
+    }
+
+    /// Makes a linearizable read.
+    pub(crate) async fn get(&self, key: String) -> Result {
+        self.send(Rpc::KvRange, &pb::RangeRequest { key: key.into(), ..Default::default() }).await
+    }
+
+    pub(crate) async fn grant(&self, id: i64, ttl_seconds: u64) -> Result {
+        let request = pb::LeaseGrantRequest { id, ttl: ttl_seconds.cast_signed() };
+        self.send(Rpc::LeaseGrant, &request).await
+    }
+}
+
+/// Sends an encoded request as JSON on a new connection, and returns the encoded answer. With HTTP/1.0 that arrives without chunks.
+async fn post(
+    place: &str,
+    rpc: Rpc,
+    request: &[u8],
+) -> std::result::Result<Vec<u8>, Box<dyn Error>> {
+    let route = ROUTES.iter().find(|route| route.rpc == rpc).ok_or("the gateway has no path")?;
+    let mut body = String::new();
+    json::encode(route.input, request, false, &mut body)?;
+    let fields = format!("Host: {place}\r\nContent-Length: {}", body.len());
+    let request = format!("POST {} HTTP/1.0\r\n{fields}\r\n\r\n{body}", route.path);
+    let mut socket = TcpStream::connect(place).await?;
+    socket.write_all(request.as_bytes()).await?;
+    let mut answer = String::new();
+    socket.read_to_string(&mut answer).await?;
+    let (head, body) = answer.split_once("\r\n\r\n").ok_or("the gateway has not answered")?;
+    if head.split(' ').nth(1) != Some("200") {
+        return Err(body.trim().into());
+    }
+    Ok(json::decode(route.output, body.trim().as_bytes())?)
+}

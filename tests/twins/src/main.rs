@@ -1,0 +1,261 @@
+//! `cargo xtask twins`: plays the same story on etcd, on ours and on both mixtures, over long links and on slow disks.
+//!
+//! A cell names the conditions, and a seed draws a story of bursts for it (`story.rs`). Each burst is played on the four clusters
+//! (`twin.rs`, `play.rs`). Whatever etcd's cluster serves, the others must serve, in at most twice the time plus one second.
+
+#![expect(clippy::print_stdout, reason = "reports for people to read")]
+
+mod client;
+mod play;
+mod story;
+mod twin;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use harness::{Outcome, injection, our_binary, run_parallel, tools};
+use lexopt::prelude::{Long, ValueExt as _};
+
+use client::PATIENCE;
+use play::play;
+use story::{Burst, CELLS, KINDS, WAYS, Way};
+use twin::{LINEUPS, Lineup, Twin};
+
+type Result<T = ()> = std::result::Result<T, String>;
+
+const USAGE: &str = "\
+usage: cargo xtask twins [--ours PATH] [--seed N] [--cell NAME]... [--burst NAME]... [--way direct|gateway|proxy]
+                         [--cluster quorate|etcd-leads|quorate-leads]...";
+/// How often a burst that has missed its time is played again, on etcd's cluster and on the other in turn.
+const REPLAYS: usize = 3;
+/// A burst that etcd does not serve is divided by this, until it does.
+const SHRINK: usize = 4;
+
+/// An empty list of names stands for all.
+#[derive(Debug, Default)]
+struct Options {
+    ours: Option<PathBuf>,
+    seed: u32,
+    cells: Vec<&'static str>,
+    bursts: Vec<&'static str>,
+    clusters: Vec<&'static str>,
+    way: Option<Way>,
+}
+
+fn main() -> ExitCode {
+    harness::main(USAGE, parse, run)
+}
+
+fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error> {
+    let mut options = Options { seed: 1, ..Options::default() };
+    while let Some(arg) = args.next()? {
+        match arg {
+            Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("seed") => options.seed = args.value()?.parse()?,
+            Long("cell") => options.cells.push(choose(&mut args, &CELLS.map(|it| it.name))?),
+            Long("burst") => options.bursts.push(choose(&mut args, &KINDS.map(|it| it.0))?),
+            Long("cluster") => {
+                options.clusters.push(choose(&mut args, &LINEUPS.map(|it| it.name)[1..])?);
+            }
+            Long("way") => {
+                let name = choose(&mut args, &WAYS.map(Way::name))?;
+                options.way = WAYS.into_iter().find(|way| way.name() == name);
+            }
+            _ => return Err(arg.unexpected()),
+        }
+    }
+    Ok(options)
+}
+
+/// Reads the value of an option, which must be one of `names`.
+fn choose(
+    args: &mut lexopt::Parser,
+    names: &[&'static str],
+) -> std::result::Result<&'static str, lexopt::Error> {
+    let given = args.value()?.string()?;
+    let name = names.iter().copied().find(|name| *name == given);
+    Ok(name.ok_or_else(|| format!("there is no {given}; choose from {}", names.join(", ")))?)
+}
+
+fn is_chosen(chosen: &[&str], name: &str) -> bool {
+    chosen.is_empty() || chosen.contains(&name)
+}
+
+fn run(options: Options) -> Result<bool> {
+    let tools = tools::folders()?;
+    let servers = [tools.release(api::ETCD_VERSION)?, our_binary(options.ours.clone())?];
+    let work = tools.work.join("twins");
+    // Another run would remove our members' directories.
+    let _lock = harness::lock(&work)?;
+    let begun = Instant::now();
+    let mut outcome = Outcome::default();
+    for (number, cell) in CELLS.iter().enumerate() {
+        if !is_chosen(&options.cells, cell.name) {
+            continue;
+        }
+        if cell.sync_ms > 0
+            && let Some(why) = injection::missing()
+        {
+            outcome.skipped.push(format!("{}: {why}", cell.name));
+            continue;
+        }
+        let folder = work.join(cell.name);
+        let _ = fs::remove_dir_all(&folder);
+        if let Err(why) = tell(number, &options, &servers, &folder, &mut outcome) {
+            let advice = advice(&options, cell.name, "", &folder);
+            outcome.case(cell.name, Err(format!("{why}\n  {advice}")));
+        }
+    }
+    outcome.print_skipped();
+    outcome.print_total("twins", begun);
+    Ok(outcome.success())
+}
+
+/// How to repeat a failure. `more` are the options that narrow it down within its cell.
+fn advice(options: &Options, cell: &str, more: &str, logs: &Path) -> String {
+    let ours = options.ours.as_ref().map(|path| format!(" --ours {}", path.display()));
+    format!(
+        "repeat it with `cargo xtask twins{} --seed {} --cell {cell}{more}`; the logs are in {}",
+        ours.unwrap_or_default(),
+        options.seed,
+        logs.display()
+    )
+}
+
+/// Tells the story of a cell. Each burst is a case for each cluster but etcd's. An error means that the story cannot go on.
+fn tell(
+    number: usize,
+    options: &Options,
+    servers: &[PathBuf; 2],
+    folder: &Path,
+    outcome: &mut Outcome,
+) -> Result {
+    let cell = CELLS[number];
+    let mut lineups: Vec<Lineup> = LINEUPS.to_vec();
+    lineups.retain(|it| it.name == LINEUPS[0].name || is_chosen(&options.clusters, it.name));
+    let twins = side_by_side(&lineups, |_, lineup| {
+        let started = Twin::start(*lineup, cell, servers, &folder.join(lineup.name));
+        started.map_err(|why| format!("{}: {why}", lineup.name))
+    })?;
+    let mut story = story::draw(number, options.seed, options.way);
+    story.retain(|burst| is_chosen(&options.bursts, burst.name));
+    let mut wins = vec![0; twins.len()];
+    for drawn in &story {
+        let (burst, played) = play_on_all(*drawn, &twins)?;
+        let etcd = played[0].clone()?;
+        let mut line = format!("{} {burst}: etcd {etcd:.2?}", cell.name);
+        for (at, first) in played.into_iter().enumerate().skip(1) {
+            let pair = [&twins[0], &twins[at]];
+            let replay = |side: usize| {
+                pair[side].settle(burst.member)?;
+                play(burst, pair[side])
+            };
+            let verdict = judge(etcd, first, replay);
+            let name = twins[at].name;
+            if let Ok([etcd, other]) = &verdict {
+                wins[at] += usize::from(other < etcd);
+                line += &format!(", {name} {other:.2?}");
+            }
+            let more =
+                format!(" --burst {} --way {} --cluster {name}", burst.name, burst.way.name());
+            let explain = |why| format!("{why}\n  {}", advice(options, cell.name, &more, folder));
+            let case = format!("{} {burst} on {name}", cell.name);
+            outcome.case(&case, verdict.map(drop).map_err(explain));
+        }
+        println!("twins: {line}");
+    }
+    for (twin, wins) in twins.iter().zip(wins).skip(1) {
+        let share = format!("{wins} of {} bursts", story.len());
+        println!("twins: in {}, {} was faster than etcd in {share}", cell.name, twin.name);
+    }
+    Ok(())
+}
+
+/// Plays a burst on all clusters, with fewer calls if etcd does not serve it. Returns it as it was played, with their results.
+fn play_on_all(mut burst: Burst, twins: &[Twin]) -> Result<(Burst, Vec<Result<Duration>>)> {
+    loop {
+        let played = side_by_side(twins, |at, twin| {
+            // The clusters take turns with the processors, and wait side by side.
+            thread::sleep(burst.busy_time() * at as u32);
+            twin.settle(burst.member).map_err(|why| format!("{}: {why}", twin.name))?;
+            Ok(play(burst, twin))
+        })?;
+        let Some(why) = played[0].clone().err() else { return Ok((burst, played)) };
+        let why = format!("etcd does not serve {burst}: {why}");
+        if burst.count < SHRINK {
+            return Err(why);
+        }
+        println!("twins: {why}");
+        burst = burst.with_count(burst.count / SHRINK);
+    }
+}
+
+/// Calls `work` for each job and its index on a thread of its own, and returns the results in the order of the jobs.
+fn side_by_side<Job: Sync, T: Send>(
+    jobs: &[Job],
+    work: impl Fn(usize, &Job) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    let mut results = run_parallel(0..jobs.len(), jobs.len(), |at| (at, work(at, &jobs[at])));
+    results.sort_by_key(|(at, _)| *at);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// Judges a burst that etcd has served, and returns the times that count, of etcd and of the other cluster. `replay` plays it
+/// again, on etcd's cluster for 0 and on the other for 1.
+fn judge(
+    etcd: Duration,
+    first: Result<Duration>,
+    mut replay: impl FnMut(usize) -> Result<Duration>,
+) -> Result<[Duration; 2]> {
+    let is_in_time = |[etcd, other]: [Duration; 2]| other <= 2 * etcd + Duration::from_secs(1);
+    let unserved = |why: String| format!("not served: {why}");
+    let times = [etcd, first.map_err(unserved)?];
+    if is_in_time(times) {
+        return Ok(times);
+    }
+    let mut rounds: [Vec<Duration>; 2] = [Vec::new(), Vec::new()];
+    for _ in 0..REPLAYS {
+        rounds[0].push(replay(0).unwrap_or(PATIENCE));
+        rounds[1].push(replay(1).map_err(unserved)?);
+    }
+    rounds.iter_mut().for_each(|times| times.sort());
+    let medians = rounds.each_ref().map(|times| times[REPLAYS / 2]);
+    if is_in_time(medians) {
+        return Ok(medians);
+    }
+    Err(format!("too slow: {:.2?}, where etcd takes {:.2?}", rounds[1], rounds[0]))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::judge;
+
+    /// Whether a cluster passes with these milliseconds in its plays, where etcd takes a second in each. 0 stands for a refusal.
+    fn passes(times: &[u64]) -> bool {
+        let etcd = Duration::from_secs(1);
+        let mut times = times.iter();
+        let mut next = || match *times.next().expect("no further play") {
+            0 => Err("refused".to_owned()),
+            ms => Ok(Duration::from_millis(ms)),
+        };
+        let first = next();
+        judge(etcd, first, |side| if side == 0 { Ok(etcd) } else { next() }).is_ok()
+    }
+
+    #[test]
+    fn a_missed_time_is_judged_by_the_median_of_its_replays() {
+        assert!(passes(&[3000]));
+        assert!(passes(&[3001, 9000, 3000, 500]));
+        assert!(!passes(&[3001, 9000, 3001, 500]));
+    }
+
+    #[test]
+    fn a_refusal_fails_at_once() {
+        assert!(!passes(&[0]));
+        assert!(!passes(&[3001, 500, 0]));
+    }
+}

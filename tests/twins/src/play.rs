@@ -1,0 +1,227 @@
+//! Plays one burst on one cluster.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::range::prefix_end;
+use api::service::Rpc;
+use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+use futures_util::StreamExt as _;
+use futures_util::future::{join_all, try_join_all};
+use futures_util::stream::FuturesUnordered;
+use harness::grpc::{Stream, lock_request};
+use tokio::time::sleep;
+
+use crate::Result;
+use crate::client::{Client, block_on, text};
+use crate::story::{Burst, Call, GRANTS_PER_SECOND, Kind, LARGE_BYTES, LEASES_PER_STREAM, Way};
+use crate::twin::{LASTING_LEASE, LASTING_SECONDS, ROOT, Twin};
+
+const SMALL_BYTES: usize = 256;
+/// A lease is renewed this many times in its time to live, as by clientv3. So it would have ended before the last of as many renewals.
+const RENEWALS: u32 = 3;
+
+/// Returns how long the burst has taken, or what was not served.
+pub(crate) fn play(burst: Burst, twin: &Twin) -> Result<Duration> {
+    block_on(async {
+        let connections = (0..burst.connections).map(|_| twin.connect(burst.way, burst.member));
+        let play = Play {
+            burst,
+            clients: try_join_all(connections).await?,
+            first_id: twin.fresh_ids(),
+            ttl_seconds: twin.cell.ttl_seconds(),
+        };
+        play.prepare(twin).await.map_err(|why| format!("in the preparation, {why}"))?;
+        let begun = Instant::now();
+        let served = play.run().await.map(|()| begun.elapsed());
+        if burst.kind == Kind::Calls(Call::Login) {
+            twin.log_in(burst.member).await?.send(Rpc::AuthDisable, &()).await?;
+        }
+        served
+    })
+}
+
+/// The calls, streams and leases of a burst are numbered from 0.
+struct Play {
+    burst: Burst,
+    clients: Vec<Client>,
+    first_id: i64,
+    ttl_seconds: u64,
+}
+
+impl Play {
+    fn client(&self, number: usize) -> &Client {
+        &self.clients[number % self.clients.len()]
+    }
+
+    fn id(&self, number: usize) -> i64 {
+        self.first_id + number as i64
+    }
+
+    async fn prepare(&self, twin: &Twin) -> Result {
+        let client = twin.connect(Way::Direct, self.burst.member).await?;
+        match self.burst.kind {
+            Kind::Calls(Call::TimeToLive | Call::Revocation) => {
+                all(self.burst.count, |number| client.grant(self.id(number), LASTING_SECONDS)).await
+            }
+            Kind::Calls(Call::Login) => client.send(Rpc::AuthEnable, &()).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn run(&self) -> Result {
+        let Burst { kind, count, connections, .. } = self.burst;
+        match kind {
+            Kind::Calls(call) => all(count, |number| self.call(call, number)).await,
+            Kind::Watchers => all(connections, |number| self.watch(number)).await,
+            Kind::OneStream => self.keep_leases(0, 1).await,
+            Kind::ManyStreams => {
+                let streams = count.div_ceil(LEASES_PER_STREAM);
+                all(streams, |number| self.keep_leases(number, streams)).await
+            }
+        }
+    }
+
+    async fn call(&self, call: Call, number: usize) -> Result {
+        let client = self.client(number);
+        let id = self.id(number);
+        let name = format!("{id}/");
+        match call {
+            Call::Put => client.put(name, SMALL_BYTES).await.map(drop),
+            Call::LargePut => client.put(name, LARGE_BYTES).await.map(drop),
+            Call::Range => client.get(name).await,
+            Call::Transaction | Call::Lock => {
+                let mut request = lock_request(&name, LASTING_LEASE);
+                if call == Call::Transaction {
+                    // Without its read of the prefix, the request only creates a key.
+                    request.success.truncate(1);
+                    request.failure.truncate(1);
+                }
+                let answer: pb::TxnResponse = client.call(Rpc::KvTxn, &request).await?;
+                demand(answer.succeeded, "a new key exists already")
+            }
+            Call::LockService => {
+                let request = LockRequest { name: name.into(), lease: LASTING_LEASE };
+                let answer: LockResponse = client.call(Rpc::Lock, &request).await?;
+                client.send(Rpc::LockUnlock, &UnlockRequest { key: answer.key }).await
+            }
+            Call::Deletion => {
+                let range_end = prefix_end(name.as_bytes());
+                let request =
+                    pb::DeleteRangeRequest { key: name.into(), range_end, prev_kv: false };
+                client.send(Rpc::KvDeleteRange, &request).await
+            }
+            Call::Grant => client.grant(id, LASTING_SECONDS).await,
+            Call::TimeToLive => {
+                let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+                let answer: pb::LeaseTimeToLiveResponse =
+                    client.call(Rpc::LeaseTimeToLive, &request).await?;
+                demand(answer.ttl > 0, "a lease is lost")
+            }
+            Call::Revocation => client.send(Rpc::LeaseRevoke, &pb::LeaseRevokeRequest { id }).await,
+            Call::Compaction => {
+                let revision = client.put(name, SMALL_BYTES).await?;
+                let request = pb::CompactionRequest { revision, physical: false };
+                match client.send(Rpc::KvCompact, &request).await {
+                    // The compaction of another client has come first.
+                    Err(why) if why.contains("has been compacted") => Ok(()),
+                    other => other,
+                }
+            }
+            Call::Status => {
+                client.send(Rpc::MaintenanceStatus, &()).await?;
+                let request = pb::MemberListRequest { linearizable: true };
+                client.send(Rpc::ClusterMemberList, &request).await
+            }
+            Call::Login => {
+                let request =
+                    pb::AuthenticateRequest { name: ROOT.to_owned(), password: ROOT.to_owned() };
+                client.send(Rpc::Authenticate, &request).await
+            }
+        }
+    }
+
+    /// Opens the watchers of one connection, and waits until each has had an event. Their ranges differ, so a proxy cannot
+    /// serve them with one watch.
+    async fn watch(&self, number: usize) -> Result {
+        let client = self.client(number);
+        let count = self.burst.count.div_ceil(self.burst.connections);
+        let prefix = format!("{}/", self.id(number));
+        let mut stream: Stream<pb::WatchRequest, pb::WatchResponse> =
+            client.stream(Rpc::Watch).await?;
+        for watcher in 0..count {
+            let create = pb::WatchCreateRequest {
+                key: format!("{prefix}{watcher}").into(),
+                range_end: prefix_end(prefix.as_bytes()),
+                ..Default::default()
+            };
+            let request_union = Some(RequestUnion::CreateRequest(create));
+            stream.send(&pb::WatchRequest { request_union }, false).map_err(text)?;
+        }
+        for _ in 0..count {
+            let answer = stream.next().await.map_err(text)?;
+            demand(answer.created && !answer.canceled, "a watcher is refused")?;
+        }
+        client.put(format!("{prefix}last"), SMALL_BYTES).await?;
+        for _ in 0..count {
+            let answer = stream.next().await.map_err(text)?;
+            demand(answer.events.len() == 1, "a watcher has not had its event")?;
+        }
+        Ok(())
+    }
+
+    /// Grants the leases of one of `streams` streams, and renews them until they have outlived their time to live.
+    async fn keep_leases(&self, number: usize, streams: usize) -> Result {
+        let client = self.client(number);
+        let mut stream: Stream<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse> =
+            client.stream(Rpc::LeaseKeepAlive).await?;
+        let ids = (number..self.burst.count).step_by(streams).map(|lease| self.id(lease));
+        let mut left: HashMap<i64, u32> = ids.map(|id| (id, RENEWALS)).collect();
+        let mut waits: FuturesUnordered<_> =
+            left.keys().map(|id| self.until_due(client, *id, true)).collect();
+        while !left.is_empty() {
+            tokio::select! {
+                Some(due) = waits.next() => {
+                    stream.send(&pb::LeaseKeepAliveRequest { id: due? }, false).map_err(text)?;
+                }
+                answer = stream.next() => {
+                    let pb::LeaseKeepAliveResponse { id, ttl, .. } = answer.map_err(text)?;
+                    demand(ttl > 0, "a lease is lost")?;
+                    let renewals = left.remove(&id).ok_or("an answer has no renewal")? - 1;
+                    if renewals > 0 {
+                        left.insert(id, renewals);
+                        waits.push(self.until_due(client, id, false));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until a lease is to be renewed, and returns its id. A new lease is granted first, when its time has come.
+    async fn until_due(&self, client: &Client, id: i64, is_new: bool) -> Result<i64> {
+        if is_new {
+            let seconds = (id - self.first_id) as f64 / GRANTS_PER_SECOND as f64;
+            sleep(Duration::from_secs_f64(seconds)).await;
+            client.grant(id, self.ttl_seconds).await?;
+        }
+        sleep(Duration::from_secs(self.ttl_seconds) / RENEWALS).await;
+        Ok(id)
+    }
+}
+
+/// Runs `count` clients at the same time, until all have ended.
+async fn all<F: Future<Output = Result>>(count: usize, client: impl Fn(usize) -> F) -> Result {
+    let results = join_all((0..count).map(client)).await;
+    let failures: Vec<String> = results.into_iter().filter_map(Result::err).collect();
+    match failures.first() {
+        Some(first) => Err(format!("{} of {count} clients fail: {first}", failures.len())),
+        None => Ok(()),
+    }
+}
+
+fn demand(holds: bool, otherwise: &str) -> Result {
+    if holds { Ok(()) } else { Err(otherwise.to_owned()) }
+}
