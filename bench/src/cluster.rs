@@ -10,6 +10,7 @@ use client::{Client, Config, Tls};
 use harness::Cluster;
 use harness::certificates::Certificates;
 use harness::grpc::Address;
+use harness::network::UniformNetwork;
 use harness::process::KillOnDrop;
 use harness::server::{Member, Server};
 use rustix::process::{Pid, Signal, kill_process};
@@ -39,6 +40,21 @@ impl MeasuredCluster {
         Self::start(side, new_members(side, work, members), &[], None)
     }
 
+    /// Starts members without TLS that reach each other through a network, which has no delay yet.
+    pub(crate) fn behind_network(
+        side: &Side,
+        work: &Path,
+        members: usize,
+    ) -> Result<(Self, UniformNetwork)> {
+        let mut cluster = Self::new(side, new_members(side, work, members), &[], None);
+        let network = UniformNetwork::before(&mut cluster.processes)?;
+        cluster.launch()?;
+        // Until the cluster has its version, some writes take another round trip.
+        let version = format!("{}.0", api::API_VERSION);
+        cluster.processes.servers().try_for_each(|server| server.wait_version(&version))?;
+        Ok((cluster, network))
+    }
+
     /// Starts members that require certificates from their clients and from each other. `flags` override others.
     pub(crate) fn secured(
         side: &Side,
@@ -64,12 +80,16 @@ impl MeasuredCluster {
         flags: &[String],
         tls: Option<Tls>,
     ) -> Result<Self> {
+        let mut cluster = Self::new(side, members, flags, tls);
+        cluster.launch()?;
+        Ok(cluster)
+    }
+
+    fn new(side: &Side, members: Vec<Member>, flags: &[String], tls: Option<Tls>) -> Self {
         let mut processes = Cluster::new(&side.binary, members, 2 * PATIENCE);
         processes.flags = [&FLAGS.map(str::to_owned), flags].concat();
         let address = Address::from(String::new());
-        let mut cluster = Self { guards: Vec::new(), processes, tls, address };
-        cluster.launch()?;
-        Ok(cluster)
+        Self { guards: Vec::new(), processes, tls, address }
     }
 
     fn launch(&mut self) -> Result {

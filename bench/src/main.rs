@@ -4,7 +4,7 @@
 //! CPU time of the server processes per operation, their anonymous memory with many keys, and the
 //! times of a first start and of a restart after SIGKILL. `tls` adds certificates and users, and `proxy`
 //! compares the gRPC proxies. The [`SCENARIOS`] have clients of their own: the load of a Kubernetes cluster, long lists,
-//! heavy neighbours, failing leaders, overload, a large database and many leases.
+//! heavy neighbours, failing leaders, overload, a large database, many leases and long links.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -16,6 +16,7 @@ mod filled;
 mod kubernetes;
 mod large;
 mod leases;
+mod links;
 mod list;
 mod memory;
 mod neighbours;
@@ -58,7 +59,8 @@ with --only overload or large, which run only our server and take --seconds, too
   --gigabytes N  the size of the large database (30)
   --rounds N     how often large runs its load without a snapshot and with one (3)
 with --only leases, which takes --rounds (1) and --seconds (300), too:
-  --leases N   the number of leases (100000)";
+  --leases N   the number of leases (100000)
+--only links takes --rounds (3), and --seconds (15) for each load";
 /// The profile of `Cargo.toml` with which our programs are measured: that of the packages.
 const PROFILE: &str = "dist";
 const SPREAD_TITLES: [&str; 2] = ["etcd's rounds", "our rounds"];
@@ -74,7 +76,7 @@ const LONG_RUNS: [(&str, LongRun); 3] =
 type Scenario = fn(&Setup, &mut Outcome) -> rounds::Result<Vec<Row>>;
 
 /// These, too, run only if they are named.
-const SCENARIOS: [(&str, Scenario); 8] = [
+const SCENARIOS: [(&str, Scenario); 9] = [
     ("kubernetes", kubernetes::run),
     ("nodes", nodes::run),
     ("pages", pages::run),
@@ -83,6 +85,7 @@ const SCENARIOS: [(&str, Scenario); 8] = [
     ("overload", overload::run),
     ("large", large::run),
     ("leases", leases::run),
+    ("links", links::run),
 ];
 
 #[derive(Default)]
@@ -301,7 +304,11 @@ fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> 
     let quick = options.quick;
     let rounds = options.rounds.unwrap_or(if quick || name == "leases" { 1 } else { 3 }) as usize;
     let nodes = options.nodes.unwrap_or(if quick { 200 } else { 3000 });
-    let seconds = if matches!(name, "overload" | "leases") { 300 } else { 45 };
+    let seconds = match name {
+        "overload" | "leases" => 300,
+        "links" => 15,
+        _ => 45,
+    };
     let duration = Duration::from_secs(options.seconds.unwrap_or(if quick { 6 } else { seconds }));
     let large_bytes =
         options.gigabytes.map_or(if quick { 1e8 } else { 3e10 } as u64, |it| it * 1_000_000_000);

@@ -1,0 +1,174 @@
+//! `--only links`: the rates that 1,000 clients get from three members with a delay between them.
+//!
+//! The clients are spread evenly over the members, and each sends its next request when it has the answer to the last.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb as pb;
+use api::service::Rpc;
+use bytes::Bytes;
+use harness::Outcome;
+use harness::grpc::{Channel, Failure, Stream, lock_request};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::{MeasuredCluster, PATIENCE};
+use crate::pace::block_on;
+use crate::rounds::{Figure, Result, Setup, figure};
+use crate::{Row, Side, cpu_seconds};
+
+const MEMBERS: usize = 3;
+/// etcd's default heartbeat interval and election timeout suit all of them.
+const ROUND_TRIPS_MS: [u64; 3] = [2, 20, 100];
+const CLIENTS: usize = 1000;
+const CONNECTIONS: usize = 33 * MEMBERS;
+/// The time at the beginning of each load that is not measured.
+const WARM_UP: Duration = Duration::from_secs(1);
+const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
+/// The leases outlast any run.
+const TTL_SECONDS: i64 = 86_400;
+const RATE: &str = "1/s";
+
+/// What each client does again and again.
+#[derive(Clone, Copy)]
+enum Load {
+    /// It renews its lease on a stream of its own.
+    Renewals,
+    /// It takes a lock of its own as clientv3 does, and releases it.
+    Locks,
+    /// It writes this many bytes to a key of its own.
+    Puts(usize),
+}
+
+/// The large puts come last, because the members' disks are still busy after them.
+const LOADS: [(&str, Load); 4] = [
+    ("renewals", Load::Renewals),
+    ("locks", Load::Locks),
+    ("puts of 256 bytes", Load::Puts(256)),
+    ("puts of 10 kB", Load::Puts(10_000)),
+];
+
+pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for round_trip_ms in ROUND_TRIPS_MS {
+        let title = format!("round trip of {round_trip_ms} ms");
+        rows.extend(setup.alternate(&title, |side| measure(setup, side, round_trip_ms, &title))?);
+    }
+    for Row { what, etcd, ours, .. } in rows.iter().filter(|row| row.unit == RATE) {
+        let result = if ours >= etcd { Ok(()) } else { Err(format!("{:.2}", ours / etcd)) };
+        outcome.case(&format!("{what}: at least etcd's rate"), result);
+    }
+    Ok(rows)
+}
+
+fn measure(setup: &Setup, side: &Side, round_trip_ms: u64, title: &str) -> Result<Vec<Figure>> {
+    let (cluster, network) = MeasuredCluster::behind_network(side, &setup.work, MEMBERS)?;
+    network.set(round_trip_ms, None);
+    block_on(async {
+        let mut channels = Vec::new();
+        for number in 0..CONNECTIONS {
+            let channel = Channel::connect_to(&cluster.address(number % MEMBERS)).await;
+            channels.push(Rc::new(channel.map_err(|err| err.to_string())?));
+        }
+        let client = |number: usize| Client {
+            channel: Rc::clone(&channels[number % CONNECTIONS]),
+            id: number as i64 + 1,
+            renewals: None,
+        };
+        let mut grants = JoinSet::new();
+        for number in 0..CLIENTS {
+            grants.spawn_local(client(number).grant());
+        }
+        for granted in timeout(PATIENCE, grants.join_all()).await? {
+            granted.map_err(|err| format!("a grant: {err}"))?;
+        }
+        let mut figures = Vec::new();
+        let mut failed = 0.0;
+        for (name, load) in LOADS {
+            let begun = Instant::now();
+            let cpu_before = cpu_seconds(std::process::id())?;
+            let mut clients = JoinSet::new();
+            for number in 0..CLIENTS {
+                clients.spawn_local(client(number).repeat(load, setup.duration));
+            }
+            let ended = timeout(setup.duration + 2 * PATIENCE, clients.join_all()).await;
+            let results = ended.map_err(|_| format!("{name} get no answer"))?;
+            let share =
+                (cpu_seconds(std::process::id())? - cpu_before) / begun.elapsed().as_secs_f64();
+            eprintln!("bench:   {name}: the clients and the network take {share:.2} processors");
+            let rate: f64 = results.iter().map(|(rate, _)| rate).sum();
+            figures.push(figure(format!("{title}: {name}"), RATE, rate));
+            failed += results.iter().map(|(_, failed)| f64::from(*failed)).sum::<f64>();
+        }
+        figures.push(figure(format!("{title}: failed requests"), "count", failed));
+        Ok(figures)
+    })
+}
+
+struct Client {
+    channel: Rc<Channel>,
+    /// The id of its lease, which is also in its keys.
+    id: i64,
+    renewals: Option<Stream<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>>,
+}
+
+impl Client {
+    async fn grant(self) -> std::result::Result<(), Failure> {
+        let request = pb::LeaseGrantRequest { id: self.id, ttl: TTL_SECONDS };
+        self.channel.unary(Rpc::LeaseGrant.method().path, &request).await
+    }
+
+    /// Returns the client's rate, and how often it has failed. The rate counts from the end of one request to that of another,
+    /// because all clients get their answers in waves, and a fixed time would cut one of those.
+    async fn repeat(mut self, load: Load, duration: Duration) -> (f64, u32) {
+        let value = Bytes::from(vec![b'v'; if let Load::Puts(bytes) = load { bytes } else { 0 }]);
+        let mut begun = Instant::now();
+        let warm = begun + WARM_UP;
+        let mut done = 0_u32;
+        let mut failed = 0;
+        while Instant::now() < warm + duration {
+            let result = self.once(load, &value).await;
+            if result.is_err() {
+                failed += 1;
+                sleep(PAUSE_AFTER_ERROR).await;
+            }
+            if begun < warm {
+                begun = Instant::now();
+            } else if result.is_ok() {
+                done += 1;
+            }
+        }
+        (f64::from(done) / begun.elapsed().as_secs_f64(), failed)
+    }
+
+    async fn once(&mut self, load: Load, value: &Bytes) -> std::result::Result<(), Failure> {
+        let id = self.id;
+        match load {
+            Load::Renewals => {
+                // After a failure the stream is gone, and the next renewal opens another.
+                let mut stream = match self.renewals.take() {
+                    Some(stream) => stream,
+                    None => self.channel.stream(Rpc::LeaseKeepAlive.method().path).await?,
+                };
+                stream.send(&pb::LeaseKeepAliveRequest { id }, false)?;
+                let is_kept = stream.next().await?.ttl > 0;
+                self.renewals = Some(stream);
+                if is_kept { Ok(()) } else { Err(Failure::broken("the lease is lost")) }
+            }
+            Load::Locks => {
+                let lock = lock_request(&format!("/locks/{id}/"), id);
+                let _: pb::TxnResponse =
+                    self.channel.unary(Rpc::KvTxn.method().path, &lock).await?;
+                let key = lock.compare[0].key.clone();
+                let unlock = pb::DeleteRangeRequest { key, ..Default::default() };
+                self.channel.unary(Rpc::KvDeleteRange.method().path, &unlock).await
+            }
+            Load::Puts(_) => {
+                let key = format!("/keys/{id}").into();
+                let put = pb::PutRequest { key, value: value.clone(), ..Default::default() };
+                self.channel.unary(Rpc::KvPut.method().path, &put).await
+            }
+        }
+    }
+}
