@@ -96,7 +96,7 @@ pub(crate) fn user_add(
         add.hashed_password.clear();
         return ask::propose(reactor, call, OpRef::AuthUserAdd(&add.encode_to_vec()));
     }
-    hash(reactor, call, password, move |hash| {
+    hash(reactor, call, request.len(), password, move |hash| {
         add.hashed_password = hash;
         add.encode_to_vec()
     })
@@ -115,7 +115,7 @@ pub(crate) fn change_password(
         change.hashed_password = unambiguous(&change.hashed_password);
         return ask::propose(reactor, call, OpRef::AuthUserChangePassword(&change.encode_to_vec()));
     }
-    hash(reactor, call, password, move |hash| {
+    hash(reactor, call, request.len(), password, move |hash| {
         change.hashed_password = hash;
         change.encode_to_vec()
     })
@@ -134,6 +134,7 @@ fn unambiguous(hashed: &str) -> String {
 fn hash(
     reactor: &mut ReactorState,
     call: &CallInfo,
+    request_bytes: usize,
     password: Zeroizing<String>,
     finish: impl FnOnce(String) -> Vec<u8> + Send + 'static,
 ) -> Result<Next> {
@@ -146,7 +147,7 @@ fn hash(
     let cost = reactor.link.state.login.bcrypt_cost;
     let mut salt = [0; 16];
     random(&mut salt)?;
-    let next = work(reactor, call, move || {
+    let next = work(reactor, call, request_bytes, move || {
         let hash = bcrypt::hash_with_salt(password.as_bytes(), cost, salt)
             .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
         let mut text = String::new();
@@ -192,7 +193,8 @@ pub(crate) fn check_password(
         reactor.users.password_hash(ROOT).ok(),
         &reactor.link.state.login,
     );
-    work(reactor, call, move || {
+    let request_bytes = login.name.len() + login.password.len();
+    work(reactor, call, request_bytes, move || {
         if check.accepts(&login.password) {
             return Ok(CheckedPassword::Correct(login));
         }
@@ -210,6 +212,7 @@ fn refuse(user: &str, error: Error) -> Status {
 fn work(
     reactor: &ReactorState,
     call: &CallInfo,
+    request_bytes: usize,
     job: impl FnOnce() -> Result<CheckedPassword> + Send + 'static,
 ) -> Result<Next> {
     let (flag, cancellation) = CancelFlag::new();
@@ -217,9 +220,10 @@ fn work(
     let call = *call;
     reactor.link.state.login.passwords().work(
         PasswordClient::of(reactor.number, &call),
-        move || {
+        request_bytes,
+        move |place| {
             if !cancellation.is_set() {
-                let result = job();
+                let result = place.and_then(|()| job());
                 let _ = to_reactor
                     .send(TaskMessage::Password(Box::new(PasswordResult { call, result })));
             }

@@ -8,6 +8,7 @@ use api::authpb::{Permission, UserAddOptions};
 use api::etcdserverpb as pb;
 use prost::Message;
 use rpc::{Limits, LoginOptions};
+use tokio::task::JoinSet;
 
 use crate::client::{Answer, Client, PUT, RANGE, frame};
 use crate::member::Member;
@@ -242,26 +243,40 @@ async fn many_logins_at_once_hold_nobody_up() {
     let limits = Limits { drain_timeout: Duration::ZERO, ..Limits::default() };
     let member = Member::with_login(limits, &options);
     let users = Users::enabled(&member).await;
-    let request =
-        frame(&pb::AuthenticateRequest { name: "bob".to_owned(), password: "x".to_owned() });
+    let password = "x".repeat(64 << 10);
+    let request = frame(&pb::AuthenticateRequest { name: "bob".to_owned(), password });
+    let refusal = "8 too many logins of this connection wait for the check of their passwords";
     let mut flood = Vec::new();
-    for _ in 0..10 {
+    for _ in 0..3 {
         let client = Client::connect(member.address).await;
-        let mut calls = Vec::new();
-        for _ in 0..10_000 {
-            let mut call = client.open("/etcdserverpb.Auth/Authenticate", &[]).await;
-            call.send_bytes(request.clone(), true);
-            calls.push(call);
+        let mut calls = JoinSet::<String>::new();
+        // The memory of the queue is bounded, so calls beyond it are answered at once.
+        while calls.try_join_next().is_none_or(|error| error.expect("no panic") != refusal) {
+            for _ in 0..8 {
+                let mut call = client.open("/etcdserverpb.Auth/Authenticate", &[]).await;
+                call.send_bytes(request.clone(), true);
+                calls.spawn(async move { call.answer().await.error() });
+            }
+            assert_eq!(get(&client, &users.bob, "k").await, "0 ");
         }
-        // The queue is bounded, so calls beyond it are answered at once.
-        let last = calls.pop().expect("a call").answer().await;
-        assert_eq!(last.error(), "2 etcdserver: too many requests");
         flood.push((client, calls));
     }
     // Clients are served round-robin, so another client is served long before the calls that wait here.
     assert_eq!(get(&users.client, &users.bob, "k").await, "0 ");
     let token = login(&users.client, "bob").await;
     assert_eq!(get(&users.client, &token, "k").await, "0 ");
+}
+
+#[tokio::test]
+async fn a_burst_of_logins_on_one_connection_is_served() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    let mut logins = JoinSet::new();
+    for _ in 0..2000 {
+        let client = users.client.clone();
+        logins.spawn(async move { login(&client, "bob").await });
+    }
+    assert!(logins.join_all().await.iter().all(|token| !token.is_empty()));
 }
 
 #[tokio::test]

@@ -1,28 +1,32 @@
 //! The threads that hash passwords, which is expensive on purpose.
 //!
-//! A flood of logins cannot starve other requests, because these threads take at most half of the processors, or share
-//! the only one evenly. Their queue is limited, and clients are served round-robin, so that a client that logs in 100,000 times at once
-//! only delays itself. They have the usual priority: with a lower one, logins would time out on a busy machine.
+//! A flood of logins cannot starve other requests, because these threads leave a quarter of the processors free, or share
+//! fewer than four evenly. Clients are served round-robin, so that a client that logs in 100,000 times at once only delays itself.
+//! The queue is limited by its memory. One client may fill it, because a proxy has the logins of many on one connection, but
+//! then makes room for the others. The threads have the usual priority: with a lower one, logins would time out on a busy machine.
 
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::thread;
 
+use api::{Code, Status};
 use parking_lot::{Condvar, Mutex};
 use platform::Resources;
 use rustc_hash::FxHashMap;
 
 use crate::call::{CallInfo, ConnectionKey, Flow};
 
-/// While fewer passwords than this wait, they may all be one client's. A proxy has the logins of many on one connection.
-const UNSHARED_MAX: usize = 1024;
-/// Beyond that, the most passwords of one client that may wait.
-const EACH_MAX: usize = 256;
-/// The most passwords of all clients that may wait.
-const ALL_MAX: usize = 4096;
-/// The most threads, however many processors there are.
-const THREADS_MAX: usize = 32;
+/// The most memory of all jobs that wait.
+const BYTES_MAX: usize = 32 << 20;
+/// The memory of a job besides its request.
+const JOB_BYTES: usize = 512;
+
+/// The status of a job for which the queue has no room.
+const TOO_MANY_LOGINS: Status = Status::fixed(
+    Code::ResourceExhausted,
+    "too many logins of this connection wait for the check of their passwords",
+);
 
 /// Identifies the connection of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -40,7 +44,11 @@ impl Client {
     }
 }
 
-type Job = Box<dyn FnOnce() + Send>;
+struct Job {
+    /// Gets an error if the job has lost its place in the queue.
+    run: Box<dyn FnOnce(Result<(), Status>) + Send>,
+    bytes: usize,
+}
 
 /// Passes jobs to the threads. The threads end when this is dropped.
 pub(crate) struct Passwords(Arc<Shared>);
@@ -53,48 +61,80 @@ struct Shared {
 
 #[derive(Default)]
 struct Queue {
-    jobs: FxHashMap<Client, VecDeque<Job>>,
-    /// The order in which clients are served. Each client with a job is listed once.
+    lines: FxHashMap<Client, Line>,
+    /// The order in which clients are served. Each client with a line is listed once.
     order: VecDeque<Client>,
-    len: usize,
+    /// Invariant: the sum of the lines' bytes, and at most [`BYTES_MAX`].
+    bytes: usize,
     is_closed: bool,
 }
 
+/// The jobs of one client. It can be empty after it has made room for others.
+#[derive(Default)]
+struct Line {
+    jobs: VecDeque<Job>,
+    bytes: usize,
+}
+
 impl Queue {
-    /// Adds a job. Returns whether there was room for it.
-    fn push(&mut self, client: Client, job: Job) -> bool {
-        let waiting = self.jobs.get(&client).map_or(0, VecDeque::len);
-        if (waiting >= EACH_MAX && self.len >= UNSHARED_MAX) || self.len >= ALL_MAX {
-            return false;
+    /// Adds a job, and returns the jobs that have lost their places to it. `None` if there is no room, and the client has
+    /// its even share already.
+    fn push(&mut self, client: Client, job: Job) -> Option<Vec<Job>> {
+        let own = self.lines.get(&client).map(|line| line.bytes);
+        let share = BYTES_MAX / (self.lines.len() + usize::from(own.is_none()));
+        if self.bytes + job.bytes > BYTES_MAX && own.unwrap_or(0) + job.bytes > share {
+            return None;
         }
-        if waiting == 0 {
+        let mut displaced = Vec::new();
+        for line in self.lines.values_mut() {
+            if self.bytes + job.bytes <= BYTES_MAX {
+                break;
+            }
+            while self.bytes + job.bytes > BYTES_MAX
+                && line.bytes > share
+                && let Some(last) = line.jobs.pop_back()
+            {
+                line.bytes -= last.bytes;
+                self.bytes -= last.bytes;
+                displaced.push(last);
+            }
+        }
+        if own.is_none() {
             self.order.push_back(client);
         }
-        self.jobs.entry(client).or_default().push_back(job);
-        self.len += 1;
-        true
+        let line = self.lines.entry(client).or_default();
+        line.bytes += job.bytes;
+        self.bytes += job.bytes;
+        line.jobs.push_back(job);
+        Some(displaced)
     }
 
     fn pop(&mut self) -> Option<Job> {
-        let client = self.order.pop_front()?;
-        let jobs = self.jobs.get_mut(&client)?;
-        let job = jobs.pop_front()?;
-        if jobs.is_empty() {
-            self.jobs.remove(&client);
-        } else {
-            self.order.push_back(client);
+        loop {
+            let client = self.order.pop_front()?;
+            let line = self.lines.get_mut(&client)?;
+            let job = line.jobs.pop_front();
+            let bytes = job.as_ref().map_or(0, |job| job.bytes);
+            line.bytes -= bytes;
+            self.bytes -= bytes;
+            if line.jobs.is_empty() {
+                self.lines.remove(&client);
+            } else {
+                self.order.push_back(client);
+            }
+            if job.is_some() {
+                return job;
+            }
         }
-        self.len -= 1;
-        Some(job)
     }
 }
 
 impl Passwords {
-    /// Starts one thread for every two processors.
+    /// Starts three threads for every four processors.
     pub(crate) fn start() -> Self {
         let shared = Arc::new(Shared::default());
-        let processors = Resources::read().processors;
-        for number in 0..(processors / 2).clamp(1, THREADS_MAX) {
+        let processors = Resources::read().processors.max(1);
+        for number in 0..processors - processors / 4 {
             let shared = Arc::clone(&shared);
             let thread = thread::Builder::new().name(format!("passwords-{number}"));
             if let Err(error) = thread.spawn(move || run(&shared)) {
@@ -104,16 +144,18 @@ impl Passwords {
         Self(shared)
     }
 
-    /// Runs a job on one of the threads, or refuses it if too many wait.
+    /// Runs a job that holds `request_bytes` on one of the threads, or refuses it if too many wait. A job that later loses
+    /// its place to another client's is called with the error, on any thread.
     pub(crate) fn work(
         &self,
         client: Client,
-        job: impl FnOnce() + Send + 'static,
-    ) -> Result<(), api::Error> {
-        if !self.0.queue.lock().push(client, Box::new(job)) {
-            return Err(api::Error::TooManyRequests);
-        }
+        request_bytes: usize,
+        job: impl FnOnce(Result<(), Status>) + Send + 'static,
+    ) -> Result<(), Status> {
+        let job = Job { run: Box::new(job), bytes: JOB_BYTES + request_bytes };
+        let displaced = self.0.queue.lock().push(client, job).ok_or(TOO_MANY_LOGINS)?;
         self.0.is_filled.notify_one();
+        displaced.into_iter().for_each(|job| (job.run)(Err(TOO_MANY_LOGINS)));
         Ok(())
     }
 }
@@ -127,7 +169,7 @@ impl Drop for Passwords {
 
 impl fmt::Debug for Passwords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Passwords").field("waiting", &self.0.queue.lock().len).finish()
+        f.debug_struct("Passwords").field("bytes", &self.0.queue.lock().bytes).finish()
     }
 }
 
@@ -145,7 +187,7 @@ fn run(shared: &Shared) {
                 }
             }
         };
-        job();
+        (job.run)(Ok(()));
     }
 }
 
@@ -169,30 +211,47 @@ mod tests {
         Client::of(0, &CallInfo::new(key, &head, CredentialsId::NONE, flow, Instant::now()))
     }
 
+    fn job(bytes: usize) -> Job {
+        Job { run: Box::new(drop), bytes }
+    }
+
+    /// Adds jobs of this size until one is refused, and returns their number.
+    fn flood(queue: &mut Queue, number: u32, bytes: usize) -> usize {
+        std::iter::from_fn(|| queue.push(client(number), job(bytes))).count()
+    }
+
     #[test]
-    fn clients_are_served_round_robin_and_each_has_its_share() {
-        let done = Arc::new(Mutex::new(Vec::new()));
-        let job = |index: u32| -> Job {
-            let done = Arc::clone(&done);
-            Box::new(move || done.lock().push(index))
-        };
+    fn clients_are_served_round_robin() {
         let mut queue = Queue::default();
-        let taken = (0..100_000).filter(|_| queue.push(client(1), job(1))).count();
-        assert_eq!(taken, UNSHARED_MAX);
-        assert!(queue.push(client(2), job(2)) && queue.push(client(3), job(3)));
-        assert!(queue.push(client(2), job(2)));
-        for _ in 0..6 {
-            queue.pop().expect("a job")();
+        for number in [1, 1, 1, 1, 2, 3, 2] {
+            assert!(queue.push(client(number), job(number as usize)).is_some());
         }
-        assert_eq!(*done.lock(), [1, 2, 3, 1, 2, 1]);
-        assert!(queue.push(client(1), job(1)), "there is room again");
-        let taken = (0..100_000).filter(|_| queue.push(client(2), job(2))).count();
-        assert_eq!(taken, EACH_MAX);
-        while let Some(job) = queue.pop() {
-            job();
+        let served: Vec<_> = std::iter::from_fn(|| queue.pop()).map(|job| job.bytes).collect();
+        assert_eq!(served, [1, 2, 3, 1, 2, 1, 1]);
+    }
+
+    #[test]
+    fn one_client_may_fill_the_memory_until_others_need_their_shares() {
+        for bytes in [JOB_BYTES, 1 << 20] {
+            let mut queue = Queue::default();
+            for number in 1..=20 {
+                assert_eq!(flood(&mut queue, number, bytes), BYTES_MAX / number as usize / bytes);
+                assert_eq!(queue.bytes, BYTES_MAX);
+            }
+            assert_eq!(std::iter::from_fn(|| queue.pop()).count(), BYTES_MAX / bytes);
+            assert!(queue.lines.is_empty() && queue.order.is_empty() && queue.bytes == 0);
         }
-        assert!(queue.jobs.is_empty() && queue.order.is_empty() && queue.len == 0);
-        let taken = (0..100_000).filter(|index| queue.push(client(*index), job(0))).count();
-        assert_eq!(taken, ALL_MAX);
+    }
+
+    #[test]
+    fn a_job_that_loses_its_place_is_told_why() {
+        let passwords = Passwords(Arc::default());
+        let (sender, told) = std::sync::mpsc::channel();
+        let huge = move |place: Result<(), Status>| sender.send(place).expect("the test waits");
+        assert_eq!(passwords.work(client(1), BYTES_MAX - JOB_BYTES, huge), Ok(()));
+        assert_eq!(passwords.work(client(1), 0, drop), Err(TOO_MANY_LOGINS));
+        assert_eq!(passwords.work(client(2), 0, drop), Ok(()));
+        assert_eq!(told.try_recv(), Ok(Err(TOO_MANY_LOGINS)));
+        assert_eq!(passwords.0.queue.lock().pop().map(|job| job.bytes), Some(JOB_BYTES));
     }
 }
