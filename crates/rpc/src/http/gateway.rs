@@ -9,10 +9,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::json;
-use api::request::RangeRequestRef;
 use api::schema::{self, Message, Route};
 use api::service::{Kind, Rpc};
-use api::txn::decode_txn_request;
 use api::{Code, Status};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, WWW_AUTHENTICATE};
@@ -20,7 +18,7 @@ use http::{HeaderMap, Method, Response, StatusCode};
 
 use crate::Limits;
 use crate::task::claim::TOO_MANY_INCOMPLETE;
-use crate::task::internal_client::{InternalClient, Origin, Requests, Responses};
+use crate::task::internal_client::{InternalClient, Origin, Pause, Requests, Responses};
 use crate::transport::Remote;
 use body::Lines;
 pub(crate) use body::{AbortOnDrop, Body, error_line};
@@ -97,11 +95,8 @@ impl Gateway {
     ) -> Result<Response<Body>, Status> {
         let (request, body) = body.only().await?;
         let response = match (route.rpc, body.permits()) {
-            (Rpc::KvRange, Some(permits)) => {
-                self.range_with_permit(origin, request, &body, permits).await?
-            }
-            (Rpc::KvTxn, Some(permits)) => {
-                self.txn_with_permit(origin, request, &body, permits).await?
+            (rpc @ (Rpc::KvRange | Rpc::KvTxn), Some(permits)) => {
+                self.call_with_permits(rpc, origin, request, &body, permits).await?
             }
             (rpc, _) => {
                 // The request is complete, and must not count as incomplete while a lock is waited for.
@@ -126,49 +121,38 @@ impl Gateway {
         Ok(answer)
     }
 
-    /// Makes a `Range` when it has a permit.
-    async fn range_with_permit(
+    /// Makes a `Range` or a `Txn`, which has a permit except while it waits for consensus.
+    async fn call_with_permits(
         &self,
+        rpc: Rpc,
         origin: Origin,
         request: Bytes,
         body: &impl Source,
         permits: &Permits,
     ) -> Result<VecDeque<Bytes>, Status> {
-        let lanes =
-            permits.lanes(RangeRequestRef::decode(&request).is_ok_and(|it| it.serializable));
-        let mut permit = lanes.try_large();
-        let response = if permit.is_some() {
-            body.claim().update(|_| 0);
-            self.client.range(origin, request).await
-        } else {
-            permit = Some(wait_queued(body, lanes.ordinary()).await?);
-            let request_bytes = request.len();
-            let room = async {
-                permit = None;
-                body.claim().add(request_bytes);
-                permit = Some(wait_queued(body, lanes.large()).await?);
-                Ok(())
+        let request_bytes = request.len();
+        let (first, is_trial) = wait_queued(body, permits.take(rpc, false)).await?;
+        let mut permit = Some(first);
+        let mut call = self.client.pausing(origin, request, is_trial);
+        while let Some(pause) = call.next_pause().await {
+            permit = None;
+            if pause == Pause::Consensus {
+                continue;
+            }
+            body.claim().add(request_bytes);
+            let (next, is_trial) = tokio::select! {
+                biased;
+                taken = wait_queued(body, permits.take(rpc, pause == Pause::Large)) => taken?,
+                // The call has ended, for example at its deadline.
+                _ = call.next_pause() => break,
             };
-            self.client.try_range(origin, request, room).await
-        };
-        if let Some(permit) = permit {
+            permit = Some(next);
+            call.resume(is_trial);
+        }
+        if let Some(permit) = permit.or_else(|| permits.try_ordinary()) {
             body.hand_over(permit);
         }
-        response
-    }
-
-    /// Makes a `Txn` when it has a permit.
-    async fn txn_with_permit(
-        &self,
-        origin: Origin,
-        request: Bytes,
-        body: &impl Source,
-        permits: &Permits,
-    ) -> Result<VecDeque<Bytes>, Status> {
-        let is_serializable = decode_txn_request(&request, self.limits.max_txn_ops)
-            .is_ok_and(|txn| apply::is_serializable(&txn));
-        body.hand_over(wait_queued(body, permits.lanes(is_serializable).ordinary()).await?);
-        Ok([self.client.unary(origin, request).await?].into())
+        call.pieces().await
     }
 
     /// The length in bytes that a JSON value may have.

@@ -15,9 +15,9 @@ use crate::call::{CANCELED, CallInfo, CallKey};
 use crate::message::Frame;
 use crate::observe::{EndedCall, Kept, Source, Stage};
 use crate::reactor_state::{PendingRead, ReactorState};
-use crate::service::{self, CallState, CallStream, watch};
+use crate::service::{self, CallState, CallStream, Next, watch};
 use crate::task::Job;
-use crate::task::internal_client::{InternalCallCommand, Origin};
+use crate::task::internal_client::{InternalCallCommand, Origin, Pause};
 use crate::transport::Remote;
 
 /// While a task has more response bytes than this to take, its call produces no new responses.
@@ -46,19 +46,27 @@ struct InternalCall {
     untaken: usize,
     /// Tells the task that there is room for another request.
     room: Option<oneshot::Sender<()>>,
-    trial: Option<Trial>,
+    /// Reports to a task that must make room for the response before the store is read.
+    pauses: Option<mpsc::UnboundedSender<Pause>>,
+    paused: Option<Paused>,
 }
 
-/// The state of a range whose connection had room only for a small response.
+/// What a call continues with when its task has room for the response.
 #[derive(Debug)]
-enum Trial {
-    /// Its size is not known. The sender tells the task that it has proved large.
-    Running(oneshot::Sender<()>),
-    /// It has proved large, and the job waits for room.
-    PutOff(Job),
+enum Paused {
+    /// A linearizable read that may be served, and its request.
+    Read(Box<PendingRead>, Vec<u8>),
+    /// A range that has proved large.
+    Job(Job),
 }
 
 impl InternalCall {
+    fn report(&self, pause: Pause) {
+        if let Some(pauses) = &self.pauses {
+            let _ = pauses.send(pause);
+        }
+    }
+
     /// Gives the message in the frame to the task.
     fn pass_response(&mut self, frame: &mut Frame) {
         self.untaken += frame.message_len();
@@ -119,18 +127,13 @@ impl InternalCalls {
                     self.on_request(call, &request, reactor);
                 }
             }
-            InternalCallCommand::Try { call: key, request, is_large } => {
+            InternalCallCommand::Begin { call: key, request, is_trial, pauses } => {
                 let Some(call) = self.calls.get_mut(&key) else { return };
-                call.info.is_congested = true;
-                call.trial = Some(Trial::Running(is_large));
+                call.info.is_congested = is_trial;
+                call.pauses = Some(pauses);
                 self.on_request(key, &request, reactor);
             }
-            InternalCallCommand::Resume { call } => {
-                let trial = self.calls.get_mut(&call).and_then(|call| call.trial.take());
-                if let Some(Trial::PutOff(job)) = trial {
-                    job.start();
-                }
-            }
+            InternalCallCommand::Resume { call, is_trial } => self.resume(call, is_trial, reactor),
             InternalCallCommand::Request { call: key, request, room } => {
                 let Some(call) = self.calls.get_mut(&key) else { return };
                 call.room = Some(room);
@@ -183,7 +186,8 @@ impl InternalCalls {
             kept: None,
             untaken: 0,
             room: None,
-            trial: None,
+            pauses: None,
+            paused: None,
         };
         self.calls.insert(key, call);
         if let Err(error) = admitted {
@@ -216,8 +220,35 @@ impl InternalCalls {
             CallState::Waiting | CallState::Task(_) | CallState::Work(_) => None,
         };
         if let Some(result) = result {
-            self.on_result(key, result, reactor);
+            self.on_handled(key, result, reactor);
         }
+    }
+
+    fn resume(&mut self, key: CallKey, is_trial: bool, reactor: &mut ReactorState) {
+        let Some(call) = self.calls.get_mut(&key) else { return };
+        call.info.is_congested = is_trial;
+        match call.paused.take() {
+            Some(Paused::Read(mut read, request)) => {
+                read.call.is_congested = is_trial;
+                let result = service::read_ready(reactor, *read, &request);
+                self.on_handled(key, result, reactor);
+            }
+            Some(Paused::Job(job)) => job.start(),
+            None => {}
+        }
+    }
+
+    /// Continues a call as its handler has decided, and tells the task if it waits for consensus.
+    fn on_handled(
+        &mut self,
+        key: CallKey,
+        result: service::Result<Next>,
+        reactor: &mut ReactorState,
+    ) {
+        if let (Ok(Next::Wait), Some(call)) = (&result, self.calls.get(&key)) {
+            call.report(Pause::Consensus);
+        }
+        self.on_result(key, result, reactor);
     }
 
     fn on_half_close(&mut self, key: CallKey, reactor: &mut ReactorState) {
@@ -369,20 +400,25 @@ impl CallOwner for InternalCalls {
         arena: &[u8],
         reactor: &mut ReactorState,
     ) {
-        if self.calls.contains_key(&key) {
-            let result = service::read_ready(reactor, read, arena);
-            self.on_result(key, result, reactor);
+        let Some(call) = self.calls.get_mut(&key) else { return };
+        if call.pauses.is_some() {
+            let (read, request) = read.detach(arena);
+            call.paused = Some(Paused::Read(Box::new(read), request));
+            return call.report(Pause::ReadReady);
         }
+        let result = service::read_ready(reactor, read, arena);
+        self.on_result(key, result, reactor);
     }
 
     fn start_job(&mut self, key: CallKey, job: Job, _: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&key) else { return };
-        if call.trial.is_none() {
+        if !call.info.is_congested {
             job.start();
         } else if job.proven_bytes.is_none() {
             job.start_trial();
-        } else if let Some(Trial::Running(is_large)) = call.trial.replace(Trial::PutOff(job)) {
-            let _ = is_large.send(());
+        } else {
+            call.paused = Some(Paused::Job(job));
+            call.report(Pause::Large);
         }
     }
 

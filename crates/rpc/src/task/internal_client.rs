@@ -71,11 +71,10 @@ pub(crate) enum InternalCallCommand {
         request: Option<Bytes>,
         responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
     },
-    /// Send the request of a `Range` whose connection has room only for a small response. If the range proves large,
-    /// `is_large` is signalled, and the range waits for [`InternalCallCommand::Resume`].
-    Try { call: CallKey, request: Bytes, is_large: oneshot::Sender<()> },
-    /// There is room for a range that has proved large.
-    Resume { call: CallKey },
+    /// Send the request of a call that reports each [`Pause`]. A trial has room only for a small response.
+    Begin { call: CallKey, request: Bytes, is_trial: bool, pauses: mpsc::UnboundedSender<Pause> },
+    /// There is room for the response of a call that has paused.
+    Resume { call: CallKey, is_trial: bool },
     /// Send a further request. `room` is signalled when there is room for another.
     Request { call: CallKey, request: Bytes, room: oneshot::Sender<()> },
     /// There will be no more requests.
@@ -86,6 +85,17 @@ pub(crate) enum InternalCallCommand {
     Taken { call: CallKey, bytes: usize },
     /// The task waits for no more responses.
     Close { call: CallKey },
+}
+
+/// Why a [`PausingCall`] needs no room for its response for now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pause {
+    /// It waits for consensus. A change is answered without a further pause.
+    Consensus,
+    /// It has its read index, and waits to be resumed.
+    ReadReady,
+    /// Its trial has proved it large. It waits to be resumed, and is read again.
+    Large,
 }
 
 /// Makes internal calls. Every task has its own clone.
@@ -131,28 +141,12 @@ impl InternalClient {
         self.open(origin, Some(request)).pieces().await
     }
 
-    /// As [`InternalClient::range`], but a range that proves large waits for `room` and is read again.
-    pub(crate) async fn try_range(
-        &self,
-        origin: Origin,
-        request: Bytes,
-        room: impl Future<Output = Result<(), Status>>,
-    ) -> Result<VecDeque<Bytes>, Status> {
+    /// Makes a unary call that reads the store only when the task has room for the response, as it must have now.
+    pub(crate) fn pausing(&self, origin: Origin, request: Bytes, is_trial: bool) -> PausingCall {
         let responses = self.open(origin, None);
-        let call = responses.call;
-        let (is_large, has_proved_large) = oneshot::channel();
-        self.send(InternalCallCommand::Try { call, request, is_large });
-        let resuming = async {
-            if has_proved_large.await.is_ok() {
-                room.await?;
-                self.send(InternalCallCommand::Resume { call });
-            }
-            Ok(())
-        };
-        tokio::select! {
-            pieces = responses.pieces() => pieces,
-            Err(status) = resuming => Err(status),
-        }
+        let (pauses, reported) = mpsc::unbounded_channel();
+        self.send(InternalCallCommand::Begin { call: responses.call, request, is_trial, pauses });
+        PausingCall { responses, pauses: reported }
     }
 
     /// Makes a call with one request and many responses.
@@ -188,6 +182,31 @@ impl InternalClient {
     /// waits is closed.
     fn send(&self, command: InternalCallCommand) {
         let _ = self.to_reactor.send(TaskMessage::InternalCall(command));
+    }
+}
+
+/// A call of [`InternalClient::pausing`]. Dropping this cancels it.
+#[derive(Debug)]
+pub(crate) struct PausingCall {
+    responses: Responses,
+    pauses: mpsc::UnboundedReceiver<Pause>,
+}
+
+impl PausingCall {
+    /// Waits until the call pauses; `None` when it has ended.
+    pub(crate) async fn next_pause(&mut self) -> Option<Pause> {
+        self.pauses.recv().await
+    }
+
+    /// Lets the call read the store.
+    pub(crate) fn resume(&self, is_trial: bool) {
+        let Responses { call, client, .. } = &self.responses;
+        client.send(InternalCallCommand::Resume { call: *call, is_trial });
+    }
+
+    /// The response, in pieces as for [`InternalClient::range`].
+    pub(crate) async fn pieces(self) -> Result<VecDeque<Bytes>, Status> {
+        self.responses.pieces().await
     }
 }
 
@@ -233,7 +252,7 @@ impl Responses {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// All pieces of the response to a client's `Range`.
+    /// All pieces of the response to a unary call. Only a client's `Range` has several.
     async fn pieces(mut self) -> Result<VecDeque<Bytes>, Status> {
         let mut pieces = VecDeque::new();
         while let Some(piece) = self.next().await {

@@ -240,7 +240,13 @@ async fn a_client_may_wait_for_all_heads_before_it_reads_a_body() {
 #[tokio::test]
 async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
     // The reactor reads a list of few rows itself, and leaves one of many to a worker thread.
-    for (rows, row_bytes) in [(1, 200_000), (200, 1000)] {
+    let linearizable = LIST.replace("true", "false");
+    for (rows, row_bytes, list) in [
+        (1, 200_000, LIST),
+        (200, 1000, LIST),
+        (1, 200_000, linearizable.as_str()),
+        (200, 1000, linearizable.as_str()),
+    ] {
         let member = start(Limits {
             unwritten_bytes_max: 512 << 10,
             stall_timeout: Duration::from_secs(3600),
@@ -256,9 +262,9 @@ async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
         let mut lists = Vec::new();
         // More than the permits of both kinds.
         for _ in 0..80 {
-            lists.push(send_http2(&client, "/v3/kv/range", LIST.into(), true).await.0);
+            lists.push(send_http2(&client, "/v3/kv/range", list.into(), true).await.0);
         }
-        let keys = LIST.replace('}', r#","keys_only":true}"#);
+        let keys = list.replace('}', r#","keys_only":true}"#);
         let txn = format!(r#"{{"success":[{{"request_range":{keys}}}]}}"#);
         for (path, body) in [("/v3/kv/range", keys), ("/v3/kv/txn", txn)] {
             let (response, _) = send_http2(&client, path, body, true).await;
@@ -296,6 +302,33 @@ async fn serializable_reads_do_not_wait_behind_requests_that_need_a_quorum() {
         let (response, _) = send_http2(&client, path, body.into(), true).await;
         assert_eq!(response.await.expect("an answer").status(), 200);
     }
+}
+
+#[tokio::test]
+async fn a_burst_on_one_connection_of_http2_waits_for_consensus_together() {
+    let member = start(Limits { disk_timeout: Duration::from_secs(3600), ..Limits::default() });
+    member.machine.pause();
+    // With a smaller window, `h2` takes many small unread responses for a flood.
+    let mut builder = h2::client::Builder::new();
+    builder.initial_connection_window_size(16 << 20);
+    let socket = member.connect_with_tls().await;
+    let (client, connection) = builder.handshake::<_, Bytes>(socket).await.expect("HTTP/2");
+    tokio::spawn(connection);
+    let get = r#"{"key":"YQ=="}"#;
+    let read = format!(r#"{{"success":[{{"request_range":{get}}}]}}"#);
+    let write = format!(r#"{{"success":[{{"request_put":{get}}}]}}"#);
+    let kinds = [("/v3/kv/range", get), ("/v3/kv/txn", &read), ("/v3/kv/txn", &write)];
+    let mut responses = Vec::new();
+    for (path, body) in kinds.repeat(200) {
+        responses.push(send_http2(&client, path, body.into(), true).await.0);
+    }
+    // A range without a key reaches its handler after all the others, although consensus has answered none of them.
+    let (last, _) = send_http2(&client, "/v3/kv/range", "{}".into(), true).await;
+    assert_eq!(last.await.expect("an answer").status(), 400);
+    member.machine.resume();
+    let readers: JoinSet<_> = responses.into_iter().map(body_bytes).collect();
+    assert!(readers.join_all().await.iter().all(|bytes| *bytes > 0));
+    assert_eq!(member.machine.asked().0, 200);
 }
 
 /// Reads until `text` has arrived.

@@ -1,53 +1,49 @@
 //! Limits the ranges and transactions of an HTTP/2 connection, so that a client that does not read cannot exhaust memory.
 //!
-//! Each of them holds a *permit* until the connection has room for its response. Large ranges have permits of their own, and so
-//! hold up nothing else. A range that finds none of those free gets a trial on an ordinary permit, like the ranges of gRPC.
+//! Each of them holds a *permit* while it reads the store, and then until the connection has room for its response. It holds none
+//! while it waits for consensus. Large ranges have permits of their own, and so hold up nothing else. A range that finds none of
+//! those free gets a trial on an ordinary permit, like the ranges of gRPC.
 
 use std::sync::Arc;
 
+use api::service::Rpc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The permits of each kind.
 const PERMITS_MAX: usize = 32;
 
 /// The permits of one connection.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Permits {
-    /// Serializable reads have their own, because the other requests may all be waiting for a quorum.
-    serializable: Lanes,
-    other: Lanes,
-}
-
-/// The permits for large ranges, and the ordinary ones.
 #[derive(Clone, Debug)]
-pub(super) struct Lanes {
+pub(crate) struct Permits {
     large: Arc<Semaphore>,
     ordinary: Arc<Semaphore>,
 }
 
-impl Permits {
-    pub(super) fn lanes(&self, is_serializable: bool) -> &Lanes {
-        if is_serializable { &self.serializable } else { &self.other }
-    }
-}
-
-impl Default for Lanes {
+impl Default for Permits {
     fn default() -> Self {
         let [large, ordinary] = [PERMITS_MAX; 2].map(Semaphore::new).map(Arc::new);
         Self { large, ordinary }
     }
 }
 
-impl Lanes {
-    pub(super) fn try_large(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.large).try_acquire_owned().ok()
+impl Permits {
+    /// Waits for the permit of a call, and returns whether it is only good for a trial.
+    pub(super) async fn take(
+        &self,
+        rpc: Rpc,
+        has_proved_large: bool,
+    ) -> (OwnedSemaphorePermit, bool) {
+        let is_range = rpc == Rpc::KvRange;
+        if is_range && let Ok(permit) = Arc::clone(&self.large).try_acquire_owned() {
+            return (permit, false);
+        }
+        let kind = if has_proved_large { &self.large } else { &self.ordinary };
+        let permit = Arc::clone(kind).acquire_owned().await.expect("it is never closed");
+        (permit, is_range && !has_proved_large)
     }
 
-    pub(super) async fn large(&self) -> OwnedSemaphorePermit {
-        Arc::clone(&self.large).acquire_owned().await.expect("it is never closed")
-    }
-
-    pub(super) async fn ordinary(&self) -> OwnedSemaphorePermit {
-        Arc::clone(&self.ordinary).acquire_owned().await.expect("it is never closed")
+    /// A permit for a response that consensus has brought. If none is free, further requests wait already.
+    pub(super) fn try_ordinary(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.ordinary).try_acquire_owned().ok()
     }
 }
