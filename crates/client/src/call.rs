@@ -172,6 +172,7 @@ impl Caller {
             keep_alive_while_idle: config.keep_alive_while_idle,
             send_bytes_max: config.send_bytes_max,
             receive_bytes_max: config.receive_bytes_max,
+            paces_responses: config.paces_responses,
         };
         let balancer = Balancer::new(endpoints, options, security.clone(), config.reconnect_wait)?;
         Ok(Self { balancer, config, identity, security, last_connect_error })

@@ -46,6 +46,7 @@ pub(crate) struct ConnectionOptions {
     pub(crate) keep_alive_while_idle: bool,
     pub(crate) send_bytes_max: usize,
     pub(crate) receive_bytes_max: usize,
+    pub(crate) paces_responses: bool,
 }
 
 /// How a call failed.

@@ -67,6 +67,7 @@ pub struct Config {
     pub(crate) tls: Option<Tls>,
     pub(crate) send_bytes_max: usize,
     pub(crate) receive_bytes_max: usize,
+    pub(crate) paces_responses: bool,
     pub(crate) auto_sync_interval: Option<Duration>,
     pub(crate) reject_old_cluster: bool,
     pub(crate) attempts_max: u32,
@@ -91,6 +92,7 @@ impl Config {
             tls: None,
             send_bytes_max: SEND_BYTES_MAX,
             receive_bytes_max: RECEIVE_BYTES_MAX,
+            paces_responses: false,
             auto_sync_interval: None,
             reject_old_cluster: false,
             attempts_max: ATTEMPTS_MAX,
@@ -192,6 +194,14 @@ impl Config {
     #[must_use]
     pub fn receive_bytes_max(mut self, bytes: usize) -> Self {
         self.receive_bytes_max = bytes;
+        self
+    }
+
+    /// Lets only a few large responses arrive at a time, so that many concurrent calls need little memory. This is for
+    /// proxies: a response of more than 64 KiB takes one more round trip, and a stream begins with only 64 KiB in each.
+    #[must_use]
+    pub fn pace_responses(mut self) -> Self {
+        self.paces_responses = true;
         self
     }
 

@@ -52,6 +52,11 @@ impl Assembly {
         Ok(Some(std::mem::take(&mut self.message).into()))
     }
 
+    /// The length of the message that is arriving, once its prefix is complete.
+    pub(crate) fn length(&self) -> Option<usize> {
+        (self.prefix_len == PREFIX_BYTES).then_some(self.length)
+    }
+
     /// Whether the last message is complete and no further one has begun.
     pub(crate) fn is_between_messages(&self) -> bool {
         self.prefix_len == 0

@@ -133,6 +133,11 @@ impl Call {
         self.untaken
     }
 
+    /// The length of a unary call's response while it is arriving.
+    pub(crate) fn arriving_length(&self) -> Option<usize> {
+        self.assembly.length().filter(|_| self.kind == Kind::Unary)
+    }
+
     pub(crate) fn is_streaming(&self) -> bool {
         self.kind == Kind::Streaming
     }

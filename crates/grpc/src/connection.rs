@@ -9,6 +9,7 @@ use http2::{Client, Config, ErrorCode, Event, Field, Output, Request, StreamId, 
 use rustc_hash::FxHashMap;
 
 use crate::call::{Call, End, Kind, Next};
+use crate::pacer::{self, Pacer};
 use crate::status;
 
 /// How many bytes of complete messages may wait to be taken from a call. Above that, its flow-control window is no
@@ -45,6 +46,7 @@ pub struct Connection {
     authority: Box<str>,
     calls: FxHashMap<CallId, Call>,
     is_going_away: bool,
+    pacer: Option<Pacer>,
     /// The buffer in which a message is framed.
     framed: Vec<u8>,
 }
@@ -63,8 +65,18 @@ impl fmt::Debug for Connection {
 impl Connection {
     /// Makes a connection that sends this `:authority`. The HTTP/2 preface is already in the output.
     pub fn new(authority: &str) -> Self {
+        Self::with(authority, FIRST_WINDOW_BYTES, None)
+    }
+
+    /// As [`Self::new`], but only a few large responses of unary calls arrive at a time, and 64 KiB of each other one. That
+    /// costs a larger response one more round trip, and a stream begins with only 64 KiB in each.
+    pub fn paced(authority: &str) -> Self {
+        Self::with(authority, pacer::WINDOW_BYTES, Some(Pacer::default()))
+    }
+
+    fn with(authority: &str, initial_window: u32, pacer: Option<Pacer>) -> Self {
         let config = Config {
-            initial_window: FIRST_WINDOW_BYTES,
+            initial_window,
             connection_window: CONNECTION_WINDOW_BYTES,
             max_header_list: HEADER_LIST_MAX,
             ..Config::default()
@@ -74,6 +86,7 @@ impl Connection {
             authority: authority.into(),
             calls: FxHashMap::default(),
             is_going_away: false,
+            pacer,
             framed: Vec::new(),
         }
     }
@@ -104,6 +117,8 @@ impl Connection {
         let stream = self.http2.open(&request, false)?;
         if kind == Kind::Streaming {
             self.http2.hold_window(stream);
+        } else if self.pacer.is_some() {
+            self.http2.fix_window(stream);
         }
         self.calls.insert(CallId(stream), Call::new(kind, length_max));
         Ok(CallId(stream))
@@ -145,6 +160,7 @@ impl Connection {
     pub fn cancel(&mut self, call: CallId) {
         if self.calls.remove(&call).is_some() {
             self.http2.reset(call.0, ErrorCode::CANCEL);
+            self.pace(call);
         }
     }
 
@@ -251,7 +267,18 @@ impl Connection {
             if let Some(status) = failure {
                 self.fail(CallId(stream), status);
             }
+            self.pace(CallId(stream));
             return Ok(Some(CallId(stream)));
+        }
+    }
+
+    /// Tells the pacer how far a call has come.
+    fn pace(&mut self, call: CallId) {
+        let Some(pacer) = &mut self.pacer else { return };
+        match self.calls.get(&call).filter(|known| known.end.is_none()).map(Call::arriving_length) {
+            Some(Some(length)) => pacer.on_part(&mut self.http2, call.0, length),
+            Some(None) => {}
+            None => pacer.on_end(&mut self.http2, call.0),
         }
     }
 

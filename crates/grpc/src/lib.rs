@@ -24,6 +24,7 @@
 mod assembly;
 mod call;
 mod connection;
+mod pacer;
 pub mod server;
 mod status;
 

@@ -380,3 +380,42 @@ fn a_large_response_takes_few_round_trips() {
         assert_eq!(taken, count, "{kind:?}");
     }
 }
+
+#[test]
+fn a_paced_connection_receives_few_large_responses_at_a_time_and_small_ones_at_once() {
+    const LARGE: usize = 1 << 30;
+    let server = Server::new(&Config::default());
+    let mut pair = Pair { client: Connection::paced("name"), server, cut: 1 << 20 };
+    pair.settle();
+    // Begins a response of this length with 100 kB of it.
+    let begin = |pair: &mut Pair, length: usize| {
+        let call = pair.client.start("/a.B/C", &REQUIRED_FIELDS, Kind::Unary, LARGE).expect("room");
+        pair.client.send(call, &request(), true);
+        let id = pair.settle().first().and_then(|line| line.split(' ').next()?.parse().ok());
+        let stream = StreamId(id.expect("a stream"));
+        pair.server.send_headers(stream, 200, &HEAD, false);
+        pair.server.send_data(stream, &frame::prefix(length).expect("a valid length"), false);
+        pair.server.send_data(stream, &vec![0; 100_000], false);
+        pair.settle();
+        (call, stream)
+    };
+    let large: Vec<_> = (0..20).map(|_| begin(&mut pair, LARGE)).collect();
+    let arriving = |pair: &Pair| {
+        let is_arriving = |stream| pair.server.is_open(stream) && pair.server.unsent(stream) == 0;
+        Vec::from_iter((0..large.len()).filter(|index| is_arriving(large[*index].1)))
+    };
+    assert_eq!(arriving(&pair), [0, 1, 2, 3]);
+
+    let (small, stream) = begin(&mut pair, 100_000);
+    pair.server.send_trailers(stream, &[OK]);
+    pair.settle();
+    assert_eq!(pair.client.next(small), Next::Message(vec![0; 100_000].into()));
+
+    // However a call ends, it gives its place to the oldest that still waits.
+    pair.client.cancel(large[4].0);
+    pair.client.cancel(large[0].0);
+    pair.server.reset(large[1].1, ErrorCode::CANCEL);
+    pair.server.send_trailers(large[2].1, &[OK]);
+    pair.settle();
+    assert_eq!(arriving(&pair), [3, 5, 6, 7]);
+}

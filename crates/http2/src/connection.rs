@@ -191,6 +191,14 @@ impl<H: Half> Connection<H> {
         self.release_connection(bytes);
     }
 
+    /// Lets the peer send no more on this stream than its initial window, and what [`Connection::widen_window`] adds. Unlike a
+    /// held window, this holds up no other stream.
+    pub fn fix_window(&mut self, stream: StreamId) {
+        if let Some(stream) = self.streams.get_mut(stream.0) {
+            stream.is_window_fixed = true;
+        }
+    }
+
     /// Raises this stream's receive window to `size` bytes, so that more can be on its way over a long link. The window
     /// never shrinks.
     pub fn widen_window(&mut self, stream: StreamId, size: u32) {
@@ -363,11 +371,11 @@ impl<H: Half> Connection<H> {
         self.streams.get(id).is_some_and(|stream| stream.lingers)
     }
 
-    /// Returns `bytes` of a stream's window, unless the peer has ended its side.
+    /// Returns `bytes` of a stream's window, unless the peer has ended its side or the window is fixed.
     fn release_stream(&mut self, id: u32, bytes: u32) {
         let size = self.config.initial_window;
         let Some(stream) = self.streams.get_mut(id) else { return };
-        if !stream.receiving {
+        if !stream.receiving || stream.is_window_fixed {
             return;
         }
         if let Some(update) = stream.grant.release(bytes, size) {

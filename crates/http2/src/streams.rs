@@ -31,6 +31,8 @@ pub(crate) struct Stream {
     pub(crate) lingers: bool,
     /// Received data is returned to the peer's window only by [`crate::Connection::release`].
     pub(crate) held: bool,
+    /// Received data is returned only to the connection's window, and not to this stream's.
+    pub(crate) is_window_fixed: bool,
     /// Bytes handed out but not returned to the peer's window yet.
     pub(crate) held_bytes: u32,
     /// Bytes of `content-length` that have not arrived yet.
@@ -58,6 +60,7 @@ impl Stream {
             head_sent: false,
             lingers: false,
             held: false,
+            is_window_fixed: false,
             held_bytes: 0,
             length_left: None,
             opened_at: 0,

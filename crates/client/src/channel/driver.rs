@@ -38,7 +38,8 @@ pub(super) async fn open(
     options: ConnectionOptions,
 ) -> Result<Channel, ConnectFailure> {
     let mut socket = Socket::connect(target, tls, options.connect_timeout).await?;
-    let mut connection = Connection::new(target.authority());
+    let new = if options.paces_responses { Connection::paced } else { Connection::new };
+    let mut connection = new(target.authority());
     shake_hands(&mut socket, &mut connection).await?;
     let state = State {
         connection,

@@ -1,0 +1,60 @@
+//! Lets only a few large responses arrive at a time.
+//!
+//! A server sends all responses interleaved, so a client with many calls would hold most of each before the first is complete.
+//! With a pacer, a unary call has a small flow-control window, which is opened when the response's length is known and
+//! there is room. A response waits only for others that the server has begun to send, never for the client.
+
+use std::collections::BTreeMap;
+
+use http2::{Account, Client, StreamId};
+
+/// The bytes of a response that arrive without waiting.
+pub(crate) const WINDOW_BYTES: u32 = 65_535;
+
+/// No further large response begins while so many bytes are arriving. This keeps the connection's window filled.
+const ARRIVING_BYTES_MAX: usize = 64 << 20;
+
+/// The most that one response counts, so that a huge one does not hold up all others.
+const COUNTED_BYTES_MAX: usize = ARRIVING_BYTES_MAX / 4;
+
+/// The large responses of a connection, each with its counted bytes.
+#[derive(Debug, Default)]
+pub(crate) struct Pacer {
+    waiting: BTreeMap<StreamId, usize>,
+    arriving: BTreeMap<StreamId, usize>,
+    /// Invariant: the sum over `arriving`.
+    arriving_bytes: usize,
+}
+
+impl Pacer {
+    /// Notes that a part of a response of this length has arrived.
+    pub(crate) fn on_part(&mut self, http2: &mut Client, stream: StreamId, length: usize) {
+        if length <= Account::SMALL_BYTES_MAX {
+            // Padding uses the window, too.
+            if length > WINDOW_BYTES as usize / 2 {
+                http2.widen_window(stream, u32::MAX);
+            }
+        } else if !self.arriving.contains_key(&stream) {
+            self.waiting.insert(stream, length.min(COUNTED_BYTES_MAX));
+            self.open_windows(http2);
+        }
+    }
+
+    /// Notes that a call has ended.
+    pub(crate) fn on_end(&mut self, http2: &mut Client, stream: StreamId) {
+        self.waiting.remove(&stream);
+        self.arriving_bytes -= self.arriving.remove(&stream).unwrap_or(0);
+        self.open_windows(http2);
+    }
+
+    /// Lets the responses of the oldest calls arrive.
+    fn open_windows(&mut self, http2: &mut Client) {
+        while self.arriving_bytes < ARRIVING_BYTES_MAX
+            && let Some((stream, bytes)) = self.waiting.pop_first()
+        {
+            self.arriving.insert(stream, bytes);
+            self.arriving_bytes += bytes;
+            http2.widen_window(stream, u32::MAX);
+        }
+    }
+}
