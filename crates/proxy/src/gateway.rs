@@ -1,7 +1,10 @@
 //! `etcd gateway start`: connects each client to a member, and copies bytes in both directions.
 
 use std::cell::Cell;
+use std::io;
 use std::net::SocketAddr;
+use std::ops::Deref;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,14 +12,17 @@ use cobra::Input;
 use daemon::log::List;
 use dial::srv;
 use tokio::net::TcpStream;
-use tokio::task::spawn_local;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
 use crate::listen::{self, Listener};
 use crate::{discover, flags};
 
-/// How long a member may take to accept a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a client waits for a member to accept its connection before the next member is tried, too.
+const HEAD_START: Duration = Duration::from_secs(2);
+/// The limit of an attempt to connect. The system gives up earlier.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long the lookup of an endpoint may take at the start.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// What `--retry-delay=0` stands for.
@@ -33,6 +39,7 @@ pub(crate) async fn start(input: &Input) -> Result<SocketAddr, String> {
     }
     let endpoints = List::new(remotes.iter().map(|remote| &remote.address));
     info!(?endpoints, "ready to proxy client requests");
+    let remotes = remotes.into_iter().map(Rc::new).collect();
     let gateway = Rc::new(Gateway { remotes, number: Cell::new(0) });
     let delay = flags::duration(input, "retry-delay").unwrap_or(RETRY_DELAY_FOR_ZERO);
     spawn_local(Rc::clone(&gateway).retry_inactive(delay));
@@ -82,11 +89,13 @@ struct Remote {
     weight: u16,
     /// Whether the last attempt to connect succeeded.
     is_active: Cell<bool>,
+    /// Whether an attempt has outlasted [`HEAD_START`], and none has ended since.
+    is_slow: Cell<bool>,
 }
 
 impl Remote {
     fn new(address: String, priority: u16, weight: u16) -> Self {
-        Self { address, priority, weight, is_active: Cell::new(true) }
+        Self { address, priority, weight, is_active: Cell::new(true), is_slow: Cell::new(false) }
     }
 
     /// Reads `host:port` or a URL. The scheme has no meaning, because TLS passes through.
@@ -99,66 +108,100 @@ impl Remote {
         }
     }
 
-    async fn connect(&self) -> Option<TcpStream> {
+    async fn connect(self: Rc<Self>) -> Option<TcpStream> {
+        self.attempt(dial::connect(&self.address, CONNECT_TIMEOUT)).await.map(listen::tuned)
+    }
+
+    async fn retry(self: Rc<Self>) {
+        if Rc::clone(&self).connect().await.is_none() {
+            warn!(
+                address = self.address,
+                "failed to activate endpoint (stay inactive for another interval)"
+            );
+        }
+    }
+
+    /// Waits for an attempt to connect, and notes how the member has done.
+    async fn attempt<T>(&self, connecting: impl Future<Output = io::Result<T>>) -> Option<T> {
         let address = self.address.as_str();
-        let result = dial::connect(address, CONNECT_TIMEOUT).await;
+        let mut connecting = pin!(connecting);
+        let result = match timeout(HEAD_START, &mut connecting).await {
+            Ok(result) => result,
+            Err(_) => {
+                self.is_slow.set(true);
+                connecting.await
+            }
+        };
+        self.is_slow.set(false);
         match (self.is_active.replace(result.is_ok()), &result) {
             (true, Err(error)) => warn!(address, %error, "deactivated endpoint"),
             (false, Ok(_)) => info!(address, "activated"),
             _ => {}
         }
-        result.ok().map(listen::tuned)
+        result.ok()
     }
 }
 
 struct Gateway {
-    remotes: Vec<Remote>,
+    remotes: Vec<Rc<Remote>>,
     /// Counts the choices, for round robin.
     number: Cell<usize>,
 }
 
 impl Gateway {
-    /// Tries each endpoint at most once. If none answers, the client's connection is closed.
+    /// If no endpoint answers, the client's connection is closed.
     async fn forward(self: Rc<Self>, mut client: TcpStream) {
-        let mut untried: Vec<&Remote> = self.remotes.iter().collect();
-        while let Some(remote) =
-            pick(&untried, self.number.replace(self.number.get().wrapping_add(1)))
-        {
-            if let Some(mut member) = remote.connect().await {
-                let result = tokio::io::copy_bidirectional(&mut client, &mut member).await;
-                return debug!(address = remote.address, ?result, "connection ended");
+        if let Some(mut member) = self.connect().await {
+            let address = member.peer_addr().ok();
+            let result = tokio::io::copy_bidirectional(&mut client, &mut member).await;
+            debug!(?address, ?result, "connection ended");
+        }
+    }
+
+    /// Tries each endpoint at most once, and returns the first connection.
+    async fn connect(&self) -> Option<TcpStream> {
+        let mut untried = self.remotes.clone();
+        let mut attempts = JoinSet::new();
+        loop {
+            if let Some(remote) = pick(&untried, self.number.get()).cloned() {
+                self.number.set(self.number.get().wrapping_add(1));
+                untried.retain(|other| other.address != remote.address);
+                attempts.spawn_local(remote.connect());
             }
-            untried.retain(|other| other.address != remote.address);
+            if let Ok(ended) = timeout(HEAD_START, attempts.join_next()).await
+                && let Ok(Some(member)) = ended?
+            {
+                // The slower attempts go on, and show whether their members work.
+                attempts.detach_all();
+                return Some(member);
+            }
         }
     }
 
     async fn retry_inactive(self: Rc<Self>, delay: Duration) {
         loop {
             tokio::time::sleep(delay).await;
-            for remote in self.remotes.iter().filter(|remote| !remote.is_active.get()) {
-                if remote.connect().await.is_none() {
-                    warn!(
-                        address = remote.address,
-                        "failed to activate endpoint (stay inactive for another interval)"
-                    );
-                }
+            // An attempt is still under way at a slow one.
+            let is_due = |remote: &&Rc<Remote>| !remote.is_active.get() && !remote.is_slow.get();
+            for remote in self.remotes.iter().filter(is_due) {
+                spawn_local(Rc::clone(remote).retry());
             }
         }
     }
 }
 
-/// Chooses among the active endpoints of the best priority: by weight, or in turn if they have none.
+/// Chooses among the active endpoints of the best priority: by weight, or in turn if they have none. Slow ones come
+/// after the others.
 ///
 /// DIFF(etcd): if none is active, the inactive ones are tried. etcd turns clients away until `--retry-delay` is over.
-fn pick<'a>(remotes: &[&'a Remote], number: usize) -> Option<&'a Remote> {
-    let rank = |remote: &&Remote| (!remote.is_active.get(), remote.priority);
+fn pick<R: Deref<Target = Remote>>(remotes: &[R], number: usize) -> Option<&R> {
+    let rank = |remote: &R| (!remote.is_active.get(), remote.is_slow.get(), remote.priority);
     let best = remotes.iter().map(rank).min()?;
-    let best: Vec<&Remote> =
-        remotes.iter().copied().filter(|remote| rank(remote) == best).collect();
+    let best: Vec<&R> = remotes.iter().filter(|&remote| rank(remote) == best).collect();
     if best.iter().all(|remote| remote.weight == 0) {
         return Some(best[number % best.len()]);
     }
-    let share = |remote: &&Remote| (u64::from(remote.weight) * WEIGHT_SCALE).max(1);
+    let share = |remote: &&R| (u64::from(remote.weight) * WEIGHT_SCALE).max(1);
     let drawn = fastrand::u64(..best.iter().map(share).sum::<u64>());
     let mut sum = 0;
     best.into_iter().find(|remote| {
@@ -184,6 +227,19 @@ mod tests {
             failed.is_active.set(false);
             assert_eq!(picks(&[&a, &b, &c], 2), expected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_endpoint_is_passed_over_only_until_it_answers() {
+        let [a, b] = ["a", "b"].map(|name| Remote::new(name.into(), 0, 0));
+        let connecting = async {
+            tokio::time::sleep(10 * HEAD_START).await;
+            assert!(a.is_active.get());
+            assert_eq!(picks(&[&a, &b], 2), "bb");
+            Ok(())
+        };
+        assert_eq!(a.attempt(connecting).await, Some(()));
+        assert_eq!(picks(&[&a, &b], 2), "ab");
     }
 
     #[test]
