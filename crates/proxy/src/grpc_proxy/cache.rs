@@ -13,8 +13,11 @@ use bytes::Bytes;
 
 use super::key_range::KeyRange;
 
-/// How long a change of keys or permissions that bypasses this proxy can go unnoticed.
+/// How long a response is used after it has arrived. So long, a change of keys or permissions that bypasses this proxy can go
+/// unnoticed.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(1);
+/// How long an entry waits for a response, whose read may have been cancelled.
+const RESERVATION_MAX: Duration = Duration::from_secs(10);
 /// etcd's value.
 const ENTRIES_MAX: usize = 2048;
 const BYTES_MAX: usize = 64 << 20;
@@ -40,23 +43,24 @@ impl Query {
     }
 }
 
-/// Says when a read was sent to a member.
-#[derive(Clone, Copy)]
-pub(super) struct Ticket {
-    number: u64,
-    issued: Instant,
-}
+/// Numbers the reads in the order in which they were sent to a member.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Ticket(u64);
 
 struct Entry {
     /// The read that made the entry or filled it last. Responses to earlier reads are not stored, because a write may
     /// have overtaken them.
     ticket: Ticket,
     response: Option<Bytes>,
+    /// When the response has arrived.
+    filled: Instant,
+    /// When the entry is removed.
+    expires: Instant,
 }
 
 impl Entry {
     fn is_fresh(&self, now: Instant) -> bool {
-        now - self.ticket.issued < AGE_MAX
+        now - self.filled < AGE_MAX
     }
 
     fn size(&self) -> usize {
@@ -87,21 +91,32 @@ impl Cache {
     /// Announces a read, so that a write before its response can invalidate it.
     pub(super) fn reserve(&mut self, query: &Query, now: Instant) -> Ticket {
         self.tickets += 1;
-        let ticket = Ticket { number: self.tickets, issued: now };
+        let ticket = Ticket(self.tickets);
+        let expires = now + RESERVATION_MAX;
         let has_room = self.len() < ENTRIES_MAX && self.bytes + query.size() <= BYTES_MAX;
-        if has_room && !self.table(query).contains_key(query) {
-            self.table(query).insert(query.clone(), Entry { ticket, response: None });
+        if let Some(entry) = self.table(query).get_mut(query) {
+            entry.expires = expires;
+        } else if has_room {
+            let entry = Entry { ticket, response: None, filled: now, expires };
+            self.table(query).insert(query.clone(), entry);
             self.bytes += query.size();
         }
         ticket
     }
 
     /// Stores the outcome of a read. A failure (`None`) removes the earlier response, since it may be a denial.
-    pub(super) fn fill(&mut self, query: &Query, ticket: Ticket, response: Option<&Bytes>) {
+    pub(super) fn fill(
+        &mut self,
+        query: &Query,
+        ticket: Ticket,
+        response: Option<&Bytes>,
+        now: Instant,
+    ) {
         let response = response.filter(|response| self.bytes + response.len() <= BYTES_MAX);
-        let new = Entry { ticket, response: response.cloned() };
+        let new =
+            Entry { ticket, response: response.cloned(), filled: now, expires: now + AGE_MAX };
         if let Some(entry) = self.table(query).get_mut(query)
-            && entry.ticket.number <= ticket.number
+            && entry.ticket <= ticket
         {
             let added = new.size();
             let removed = std::mem::replace(entry, new).size();
@@ -124,7 +139,7 @@ impl Cache {
 
     pub(super) fn expire(&mut self, now: Instant) {
         for table in [&mut self.keys, &mut self.ranges] {
-            self.bytes -= remove(table, |_, entry| !entry.is_fresh(now));
+            self.bytes -= remove(table, |_, entry| entry.expires <= now);
         }
     }
 
@@ -160,7 +175,7 @@ mod tests {
         let mut cache = Cache::default();
         for query in queries {
             let ticket = cache.reserve(query, now);
-            cache.fill(query, ticket, Some(&"response".into()));
+            cache.fill(query, ticket, Some(&"response".into()), now);
         }
         cache
     }
@@ -189,8 +204,24 @@ mod tests {
         let early = cache.reserve(&read, now);
         cache.invalidate(&read.range);
         cache.reserve(&read, now);
-        cache.fill(&read, early, Some(&"old".into()));
+        cache.fill(&read, early, Some(&"old".into()), now);
         assert_eq!(cache.get(&read, now), None);
+    }
+
+    #[test]
+    fn the_response_of_a_distant_member_is_used_as_long_as_any_other() {
+        let mut cache = Cache::default();
+        let [read, cancelled] = [query("a", ""), query("b", "")];
+        let sent = Instant::now();
+        let ticket = cache.reserve(&read, sent);
+        cache.reserve(&cancelled, sent);
+        let arrived = sent + 3 * AGE_MAX;
+        cache.expire(arrived);
+        cache.fill(&read, ticket, Some(&"response".into()), arrived);
+        assert!(cache.get(&read, arrived + AGE_MAX / 2).is_some());
+        assert_eq!(cache.get(&read, arrived + AGE_MAX), None);
+        cache.expire(sent + RESERVATION_MAX);
+        assert_eq!((cache.len(), cache.bytes), (0, 0));
     }
 
     #[test]

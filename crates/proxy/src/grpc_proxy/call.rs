@@ -42,8 +42,6 @@ pub(super) struct Call {
     code: Code,
     /// Whether the last batch of requests was as large as one may be.
     was_batch_full: Cell<bool>,
-    /// Held by a range or a transaction from its admission to its end, but not while a range is put off.
-    read_permit: Cell<Option<OwnedSemaphorePermit>>,
 }
 
 impl Call {
@@ -63,46 +61,23 @@ impl Call {
             logged_peer,
             code: Code::Canceled,
             was_batch_full: Cell::new(false),
-            read_permit: Cell::new(None),
         }
     }
 
-    /// Waits until the connection can take the call's response, unless that is a large range.
+    /// Waits until the connection can take the call's response, unless that is large.
     pub(super) async fn admit(&self) {
-        match self.head.rpc {
-            Rpc::KvRange | Rpc::KvTxn => {
-                self.read_permit.set(Some(self.exchange.read_permit().await))
-            }
-            Rpc::Watch => self.exchange.set_account(Account::Events),
-            _ => {}
+        if self.head.rpc == Rpc::Watch {
+            self.exchange.set_account(Account::Events);
         }
         self.room().await;
     }
 
-    /// See [`Exchange::is_congested`].
-    pub(super) fn is_congested(&self) -> bool {
-        self.exchange.is_congested()
-    }
-
-    /// Waits until a range over many keys may be tried. The permit must be held until the member has answered.
-    pub(super) async fn admit_trial(&self) -> OwnedSemaphorePermit {
-        self.read_permit.set(None);
-        let permit = self.exchange.trial_permit().await;
-        self.admit().await;
-        permit
-    }
-
-    /// Waits until the connection can take a large range. The call holds no permit meanwhile, so that small ones pass.
-    pub(super) async fn admit_large(&self) {
-        self.read_permit.set(None);
-        self.exchange.set_account(Account::Bulk);
-        loop {
-            self.room().await;
-            let permit = self.exchange.read_permit().await;
-            if !self.is_congested() {
-                return self.read_permit.set(Some(permit));
-            }
-        }
+    /// See [`Exchange::read`].
+    pub(super) async fn read(
+        &self,
+        ask: impl AsyncFn() -> Result<Bytes, Status>,
+    ) -> Result<Bytes, Status> {
+        self.exchange.read(ask).await
     }
 
     /// See [`Exchange::charge`].
@@ -167,9 +142,6 @@ impl Call {
     pub(super) fn send(&self, response: &[u8]) -> Result<(), Status> {
         if self.exchange.is_overfull() {
             return Err(NOT_READING);
-        }
-        if response.len() > Account::SMALL_BYTES_MAX && self.head.rpc == Rpc::KvRange {
-            self.exchange.set_account(Account::Bulk);
         }
         let mut frames = Vec::new();
         frame::encode_bytes(&mut frames, response).map_err(too_large)?;

@@ -18,7 +18,7 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, Interval};
 
 use super::call::Call;
-use super::exchanges::{Exchange, Exchanges};
+use super::exchanges::{Ending, Exchange, Exchanges};
 use super::members::Caller;
 use super::pings;
 use super::{Proxy, pages, service};
@@ -126,8 +126,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         while let Ok(Some(event)) = exchanges.http2.receive(now_ms, &mut input) {
             match event {
                 Event::Headers { stream, head, end } => {
-                    let task = self.spawn(stream, head);
-                    exchanges.open(stream, task, end);
+                    let is_call = self.serves_grpc && !is_for_page(head);
+                    let task = self.spawn(stream, head, is_call);
+                    let ending = if is_call { Ending::Head } else { Ending::Reset };
+                    exchanges.open(stream, task, ending, end);
                 }
                 Event::Data { stream, data, end } => exchanges.on_data(stream, data, end),
                 Event::Trailers { stream, .. } => exchanges.on_data(stream, &[], true),
@@ -149,10 +151,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     }
 
     /// Starts the task that answers a request.
-    fn spawn(&self, stream: StreamId, headers: &HeaderList) -> AbortHandle {
+    fn spawn(&self, stream: StreamId, headers: &HeaderList, is_call: bool) -> AbortHandle {
         let proxy = Rc::clone(self.proxy);
         let exchange = Exchange::new(&self.exchanges, stream);
-        if !self.serves_grpc || is_for_page(headers) {
+        if !is_call {
             let method = http::Method::from_bytes(headers.method()).unwrap_or(http::Method::POST);
             let uri = http::Uri::try_from(headers.path()).unwrap_or_default();
             let task = spawn_local(async move {

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker, ready};
 
-use api::Status;
 use api::service::Kind;
+use api::{Code, Status};
 use bytes::{Bytes, BytesMut};
 use grpc::server::{
     Head, ReceivedFrame, Refusal, StatusFields, check_end, content_type, head_fields,
@@ -23,13 +23,9 @@ use super::memory::Memory;
 const MESSAGE_MAX: usize = 4 << 20;
 /// The most open requests of a connection.
 const OPEN_MAX: usize = 1 << 15;
-/// The most reads that a connection may have at the members. Their responses arrive whether the client reads or not.
-const READS_MAX: usize = 128;
-/// The most ranges over many keys that a congested connection may have at the members to find out whether they are small.
-const TRIALS_MAX: usize = 4;
 /// The most bytes of request headers. A token must not be long enough to break a connection to a member.
 const HEADERS_MAX: u32 = 16 << 10;
-/// The most bytes that a connection's requests may hold. A request that exceeds it is reset.
+/// The most bytes that a connection's requests may hold. A request that exceeds it is ended.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
 /// The most bytes for the decoded and copied forms of a connection's reads and writes. Further ones wait.
 const COPY_BYTES_MAX: usize = 64 << 20;
@@ -39,8 +35,13 @@ const COPY_BYTES_FREE: usize = 16 << 10;
 const STREAM_UNSENT_MAX: usize = 64 << 10;
 /// While an [`Account`] and those before it have this many unsent bytes, its streams get no more and its new calls wait.
 const UNSENT_PAUSE: usize = 32 << 20;
-/// While a connection has this many unsent bytes, responses that arrive for it are dropped.
+/// While they have this many, the responses to reads are dropped, and are asked for again later.
+const UNSENT_KEPT: usize = 128 << 20;
+/// While a connection has this many unsent bytes besides those of large reads, its other calls fail when their responses arrive.
 const UNSENT_MAX: usize = 256 << 20;
+
+/// Why a request that exceeds [`REQUEST_BYTES_MAX`] is refused.
+const TOO_MUCH_MEMORY: &str = "grpc-proxy: the requests of this connection hold too much memory";
 
 /// The open requests of a connection.
 pub(super) struct Exchanges {
@@ -53,15 +54,26 @@ pub(super) struct Exchanges {
     /// The connection's task; `None` if it is awake.
     writer: Option<Waker>,
     has_responded: bool,
-    reads: Arc<Semaphore>,
-    trials: Arc<Semaphore>,
+    /// For small reads and for large ones that are repeated. Each has a permit for each byte that is expected.
+    repeats: [Arc<Semaphore>; 2],
     /// Has a permit for each byte.
     copies: Arc<Semaphore>,
     memory: Rc<Memory>,
 }
 
+/// How a request can be told that it is ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// It is not a gRPC call.
+    Reset,
+    /// The response has not begun.
+    Head,
+    Trailers,
+}
+
 struct Request {
     task: AbortHandle,
+    ending: Ending,
     /// The part of the body that the task has not taken yet.
     received: BytesMut,
     /// The bytes that the task has taken since `received` was allocated. Their memory lasts as long as the rest.
@@ -124,16 +136,22 @@ impl Exchanges {
             blocked: FxHashMap::default(),
             writer: None,
             has_responded: false,
-            reads: Arc::new(Semaphore::new(READS_MAX)),
-            trials: Arc::new(Semaphore::new(TRIALS_MAX)),
+            repeats: [UNSENT_PAUSE; 2].map(Semaphore::new).map(Arc::new),
             copies: Arc::new(Semaphore::new(COPY_BYTES_MAX)),
             memory: Rc::clone(memory),
         }
     }
 
-    pub(super) fn open(&mut self, stream: StreamId, task: AbortHandle, is_complete: bool) {
+    pub(super) fn open(
+        &mut self,
+        stream: StreamId,
+        task: AbortHandle,
+        ending: Ending,
+        is_complete: bool,
+    ) {
         let request = Request {
             task,
+            ending,
             received: BytesMut::new(),
             taken: 0,
             in_use: 0,
@@ -148,7 +166,7 @@ impl Exchanges {
 
     pub(super) fn on_data(&mut self, stream: StreamId, data: &[u8], end: bool) {
         if !self.has_room_for(data.len()) {
-            self.end(stream);
+            self.end(stream, TOO_MUCH_MEMORY);
             return;
         }
         self.update(stream, |request| {
@@ -187,12 +205,17 @@ impl Exchanges {
         all.filter(|(_, _, bytes)| *bytes > 0)
     }
 
-    /// Resets a request because requests hold too much memory, and returns its aborted task. Clients report
-    /// ENHANCE_YOUR_CALM as `ResourceExhausted`, so it is only for a request that cannot have taken effect.
-    pub(super) fn end(&mut self, stream: StreamId) -> Option<AbortHandle> {
+    /// Ends a request because requests hold too much memory, and returns its aborted task. `ResourceExhausted` is only
+    /// for a request that cannot have taken effect.
+    pub(super) fn end(&mut self, stream: StreamId, cause: &'static str) -> Option<AbortHandle> {
         let request = self.remove(stream)?;
-        let code = if request.has_begun { ErrorCode::CANCEL } else { ErrorCode::ENHANCE_YOUR_CALM };
-        self.http2.reset(stream, code);
+        if request.ending == Ending::Reset {
+            self.http2.reset(stream, ErrorCode::ENHANCE_YOUR_CALM);
+        } else {
+            let code = if request.has_begun { Code::Canceled } else { Code::ResourceExhausted };
+            let content_type = (request.ending == Ending::Head).then(|| content_type(false));
+            send_status(&mut self.http2, stream, content_type, &Status::fixed(code, cause));
+        }
         self.wake_writer();
         request.task.abort();
         Some(request.task)
@@ -242,6 +265,22 @@ fn has_room(http2: &Server, stream: StreamId) -> bool {
     http2.unsent(stream) < STREAM_UNSENT_MAX
         && !http2.is_congested()
         && (is_below(Account::Bulk) || is_below(http2.account(stream)))
+}
+
+/// Ends the response to a call. One that has not begun needs a `content_type`.
+fn send_status(
+    http2: &mut Server,
+    stream: StreamId,
+    content_type: Option<Field<'static>>,
+    status: &Status,
+) {
+    let has_begun = content_type.is_none();
+    let status = StatusFields::new(status);
+    let fields: Vec<Field<'_>> = content_type.into_iter().chain(status.fields()).collect();
+    match has_begun {
+        true => http2.send_trailers(stream, &fields),
+        false => http2.send_headers(stream, 200, &fields, true),
+    }
 }
 
 /// Memory that a call holds besides its messages. It counts as part of the request until this is dropped.
@@ -308,7 +347,7 @@ impl Exchange {
     fn grow(&self, bytes: usize, part: fn(&mut Request) -> &mut usize) -> Result<(), Status> {
         let mut all = self.all.borrow_mut();
         if !all.has_room_for(bytes) {
-            return Err(api::Error::TooManyRequests.into());
+            return Err(Status::fixed(Code::ResourceExhausted, TOO_MUCH_MEMORY));
         }
         all.update(self.stream, |request| *part(request) += bytes);
         let memory = Rc::clone(&all.memory);
@@ -351,32 +390,56 @@ impl Exchange {
         .await;
     }
 
-    /// Waits until the connection may ask a member for another response that can be large.
-    pub(super) async fn read_permit(&self) -> OwnedSemaphorePermit {
-        let reads = Arc::clone(&self.all.borrow().reads);
-        reads.acquire_owned().await.expect("the semaphore is never closed")
+    /// Gets the response to a request that changes nothing. Only the response shows its size, so the request waits for no
+    /// other. If the connection has no room for the response, it is dropped, and `ask` is called again when there is room.
+    pub(super) async fn read(
+        &self,
+        ask: impl AsyncFn() -> Result<Bytes, Status>,
+    ) -> Result<Bytes, Status> {
+        // A large read that comes to a congested connection must not pass those that wait.
+        let is_congested = self.unwritten(Account::Bulk) >= UNSENT_PAUSE;
+        let mut large_max = if is_congested { UNSENT_PAUSE } else { UNSENT_KEPT };
+        let mut permits = None;
+        loop {
+            let response = ask().await?;
+            drop(permits);
+            let is_large = response.len() > Account::SMALL_BYTES_MAX;
+            let (account, max) =
+                if is_large { (Account::Bulk, large_max) } else { (Account::Calls, UNSENT_KEPT) };
+            self.set_account(account);
+            if self.unwritten(account) < max {
+                return Ok(response);
+            }
+            let bytes = response.len().min(UNSENT_PAUSE);
+            drop(response);
+            let bytes = u32::try_from(bytes).expect("the limit is below 4 GiB");
+            let repeats = Arc::clone(&self.all.borrow().repeats[usize::from(is_large)]);
+            // The semaphore is never closed.
+            permits = repeats.acquire_many_owned(bytes).await.ok();
+            self.room().await;
+            large_max = UNSENT_KEPT;
+        }
     }
 
-    /// Waits until the connection may try another range over many keys.
-    pub(super) async fn trial_permit(&self) -> OwnedSemaphorePermit {
-        let trials = Arc::clone(&self.all.borrow().trials);
-        trials.acquire_owned().await.expect("the semaphore is never closed")
-    }
-
-    /// Whether the connection has no room for a large range.
-    pub(super) fn is_congested(&self) -> bool {
-        self.all.borrow().http2.unsent_total() >= UNSENT_PAUSE
+    /// The bytes that the connection has not written, without the bodies of later accounts.
+    fn unwritten(&self, account: Account) -> usize {
+        let http2 = &self.all.borrow().http2;
+        http2.unwritten() - http2.unsent_total() + http2.unsent_up_to(account)
     }
 
     /// Whether the connection may hold no further response.
     pub(super) fn is_overfull(&self) -> bool {
-        self.all.borrow().http2.unwritten() >= UNSENT_MAX
+        self.unwritten(Account::Calls) >= UNSENT_MAX
     }
 
     /// Queues gRPC frames for the call with this head.
     pub(super) fn send_frames(&self, head: &Head, frames: Vec<u8>) {
+        let is_first = !self.has_sent_headers.replace(true);
+        if is_first && let Some(request) = self.all.borrow_mut().requests.get_mut(&self.stream) {
+            request.ending = Ending::Trailers;
+        }
         self.send(|http2| {
-            if !self.has_sent_headers.replace(true) {
+            if is_first {
                 let fields = head_fields(head.proto_subtype, head.allows_gzip);
                 http2.send_headers(self.stream, 200, fields, false);
             }
@@ -391,14 +454,8 @@ impl Exchange {
 
     /// Ends the response to the call with this head.
     pub(super) fn send_status(&self, head: &Head, status: &Status) {
-        let status = StatusFields::new(status);
-        let has_sent_headers = self.has_sent_headers.get();
-        let content_type = (!has_sent_headers).then(|| content_type(head.proto_subtype));
-        let fields: Vec<Field<'_>> = content_type.into_iter().chain(status.fields()).collect();
-        self.send(|http2| match has_sent_headers {
-            true => http2.send_trailers(self.stream, &fields),
-            false => http2.send_headers(self.stream, 200, &fields, true),
-        });
+        let content_type = (!self.has_sent_headers.get()).then(|| content_type(head.proto_subtype));
+        self.send(|http2| send_status(http2, self.stream, content_type, status));
     }
 
     pub(super) fn send_refusal(&self, refusal: &Refusal) {
@@ -430,5 +487,58 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.all.borrow_mut().remove(self.stream);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Buf as _;
+    use http2::{Client, Config, Event, Name, Output};
+
+    use super::*;
+
+    fn take(output: &mut Output) -> Bytes {
+        output.copy_to_bytes(output.remaining())
+    }
+
+    #[tokio::test]
+    async fn a_call_that_is_ended_for_its_memory_is_told_why() {
+        for has_responded in [false, true] {
+            let all = Rc::new(RefCell::new(Exchanges::new(u32::MAX, &Rc::default())));
+            let mut client = Client::new(&Config::default());
+            let head = http2::Request {
+                method: "POST",
+                scheme: "http",
+                authority: "a",
+                path: "/",
+                fields: &[],
+            };
+            let stream = client.open(&head, false).expect("a stream");
+            let sent = take(client.output());
+            let mut input = &sent[..];
+            while all.borrow_mut().http2.receive(0, &mut input).expect("valid").is_some() {}
+            let task = tokio::spawn(std::future::pending::<()>()).abort_handle();
+            all.borrow_mut().open(stream, task, Ending::Head, false);
+            let exchange = Exchange::new(&all, stream);
+            let head = Head::new(api::service::Rpc::Watch);
+            if has_responded {
+                exchange.send_frames(&head, vec![0; 5]);
+            }
+            all.borrow_mut().end(stream, "the cause");
+            // The task may still run until its next wait.
+            exchange.send_status(&head, &Status::OK);
+
+            let answered = take(all.borrow_mut().http2.output());
+            let mut input = &answered[..];
+            let mut causes = Vec::new();
+            while let Some(event) = client.receive(0, &mut input).expect("valid") {
+                if let Event::Headers { head: fields, .. }
+                | Event::Trailers { trailers: fields, .. } = event
+                {
+                    causes.extend(fields.get(Name::GrpcMessage).map(<[u8]>::to_vec));
+                }
+            }
+            assert_eq!(causes, [b"the cause"]);
+        }
     }
 }

@@ -14,7 +14,6 @@ use bytes::Bytes;
 use client::relay::{self, Relay, Retry};
 use client::{Client, Kv as _, OpResponse};
 use cobra::Input;
-use http2::Account;
 
 use super::cache::{AGE_MAX, Cache, Query};
 use super::call::{Call, decode, encode};
@@ -76,26 +75,7 @@ impl Kv {
     }
 
     pub(super) async fn range(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
-        if call.is_congested() {
-            return Box::pin(self.try_range(call, request)).await;
-        }
-        self.read(call, request).await
-    }
-
-    /// Serves a range on a connection that has room only for a small one. Only the response shows the size, so a range
-    /// that proves large is dropped, and is read again when there is room.
-    async fn try_range(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
-        // A response with at most one row has a limited size, and need not wait for the trials of long lists.
-        let may_be_long = RangeRequestRef::decode(&request)
-            .is_ok_and(|it| !it.range_end.is_empty() && !it.count_only && it.limit != 1);
-        let trial = if may_be_long { Some(call.admit_trial().await) } else { None };
-        let response = self.read(call, request.clone()).await?;
-        if response.len() <= Account::SMALL_BYTES_MAX || !call.is_congested() {
-            return Ok(response);
-        }
-        drop((response, trial));
-        call.admit_large().await;
-        self.read(call, request).await
+        call.read(async || self.read(call, request.clone()).await).await
     }
 
     async fn read(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
@@ -116,21 +96,29 @@ impl Kv {
         }
         let ticket = self.cache.borrow_mut().reserve(&query, now);
         let result = self.forward(Rpc::KvRange, Retry::IfUnavailable, caller, request).await;
-        self.cache.borrow_mut().fill(&query, ticket, result.as_ref().ok());
+        self.cache.borrow_mut().fill(&query, ticket, result.as_ref().ok(), Instant::now());
         result
     }
 
     /// Serves a put, a deletion or a transaction.
     pub(super) async fn change(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
-        let rpc = call.head.rpc;
-        let caller = &call.caller;
-        let outline = Outline::read(rpc, &request)?;
+        let outline = Outline::read(call.head.rpc, &request)?;
         if !self.passes_bytes && (outline.ops > TXN_OPS_MAX || outline.depths > TXN_DEPTHS_MAX) {
             return Err(Error::TooManyOps.into());
         }
-        let _permits = call.copy_permits(self.copy_bytes(&request, outline.ops)).await;
+        let ask = async || self.send_change(call, &request, &outline).await;
+        if outline.writes { ask().await } else { call.read(ask).await }
+    }
+
+    async fn send_change(
+        &self,
+        call: &Call,
+        request: &Bytes,
+        outline: &Outline<'_>,
+    ) -> Result<Bytes, Status> {
+        let _permits = call.copy_permits(self.copy_bytes(request, outline.ops)).await;
         let retry = if outline.writes { Retry::IfUnsent } else { Retry::IfUnavailable };
-        let result = self.forward(rpc, retry, caller, request.clone()).await;
+        let result = self.forward(call.head.rpc, retry, &call.caller, request.clone()).await;
         // A write that failed may still have taken effect.
         let mut cache = self.cache.borrow_mut();
         match &outline.ranges {

@@ -1,14 +1,18 @@
 //! The connections to the members.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::etcdserverpb::ResponseHeader;
+use api::wire::{Field, Reader, Value};
 use api::{Code, Status};
 use bytes::Bytes;
 use client::relay::{self, Relay};
 use client::{Client, Config};
 use cobra::Input;
 use daemon::log::List;
+use prost::Message as _;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -42,6 +46,8 @@ pub(super) struct Members {
     calls: Client,
     streams: Client,
     pub(super) namespace: Bytes,
+    /// The highest revision of which a client may have heard through this proxy.
+    pub(super) revision: Cell<i64>,
 }
 
 impl Members {
@@ -57,15 +63,30 @@ impl Members {
             config = config.tls(tls.into());
         }
         let connect =
-            async || Client::connect(config.clone()).await.map_err(|error| error.to_string());
+            async |config: Config| Client::connect(config).await.map_err(|error| error.to_string());
         let namespace = Bytes::copy_from_slice(input.bytes("namespace"));
-        let calls = connect().await?.with_namespace(&namespace);
-        let streams = connect().await?;
+        // Any number of reads may be at the members, so their responses must not all arrive at once.
+        let calls = connect(config.clone().pace_responses()).await?.with_namespace(&namespace);
+        let streams = connect(config).await?;
         if let Some(interval) = flags::duration(input, "endpoints-auto-sync-interval") {
             spawn_local(sync_endpoints(calls.clone(), streams.clone(), interval));
         }
         spawn_local(report_outages(calls.clone()));
-        Ok(Self { calls, streams, namespace })
+        Ok(Self { calls, streams, namespace, revision: Cell::new(0) })
+    }
+
+    pub(super) fn on_header(&self, header: &ResponseHeader) {
+        self.revision.set(self.revision.get().max(header.revision));
+    }
+
+    /// Notes the revision of a response to any unary call, whose first field is its header.
+    pub(super) fn on_response(&self, response: &[u8]) {
+        if let Ok(Some(Field { number: 1, value: Value::Bytes(header) })) =
+            Reader::new(response).next_field()
+            && let Ok(header) = ResponseHeader::decode(header)
+        {
+            self.on_header(&header);
+        }
     }
 
     /// The client for unary calls. It has the namespace, and no token.

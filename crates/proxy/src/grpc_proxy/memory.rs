@@ -107,7 +107,8 @@ impl Memory {
             if self.bytes.get() <= self.bytes_max - self.bytes_max / 8 {
                 return;
             }
-            self.last_ended.replace(connection.borrow_mut().end(stream));
+            let cause = "grpc-proxy: the requests of all connections hold too much memory";
+            self.last_ended.replace(connection.borrow_mut().end(stream, cause));
         }
     }
 }
@@ -117,6 +118,7 @@ mod tests {
     use http2::StreamId;
 
     use super::*;
+    use crate::grpc_proxy::exchanges::Ending;
 
     /// Opens a connection whose requests have received these numbers of bytes.
     fn connect(memory: &Rc<Memory>, requests: &[usize]) -> Rc<RefCell<Exchanges>> {
@@ -124,7 +126,7 @@ mod tests {
         memory.join(&connection);
         for (stream, bytes) in (1..).step_by(2).map(StreamId).zip(requests) {
             let task = tokio::spawn(std::future::pending::<()>()).abort_handle();
-            connection.borrow_mut().open(stream, task, false);
+            connection.borrow_mut().open(stream, task, Ending::Head, false);
             connection.borrow_mut().on_data(stream, &vec![0; *bytes], false);
             memory.enforce();
         }

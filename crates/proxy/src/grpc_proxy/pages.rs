@@ -9,6 +9,7 @@ use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use api::page::ProxyPage;
 use api::service::Rpc;
 use bytes::Bytes;
+use client::Client;
 use http::header::{ALLOW, CONTENT_TYPE};
 use http::{HeaderValue, Method, Response, StatusCode};
 use tokio::time::timeout;
@@ -27,7 +28,7 @@ const PROBE_KEY: &str = "a";
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The time limit for the metrics of a member.
+/// The time after which the next member is asked for its metrics. The last one has no limit.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn get(proxy: &Proxy, method: &Method, path: &str) -> Response<Bytes> {
@@ -90,8 +91,11 @@ async fn check_read_and_watch(members: &Members) -> Result<(), String> {
 
 /// The metrics of the first member that answers.
 async fn member_metrics(members: &Members) -> Response<Bytes> {
-    for endpoint in members.client().endpoints() {
-        match scrape(members, &endpoint).await {
+    let endpoints = members.client().endpoints();
+    let hurried = members.client().with_timeout(SCRAPE_TIMEOUT);
+    for (index, endpoint) in endpoints.iter().map(String::as_str).enumerate() {
+        let client = if index + 1 < endpoints.len() { &hurried } else { members.client() };
+        match scrape(client, endpoint).await {
             Ok(text) => return page(StatusCode::OK, METRICS, text),
             Err(error) => warn!(endpoint, error, "failed to read the metrics of a member"),
         }
@@ -99,8 +103,7 @@ async fn member_metrics(members: &Members) -> Response<Bytes> {
     page(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "Internal server error\n")
 }
 
-async fn scrape(members: &Members, endpoint: &str) -> Result<Bytes, String> {
-    let client = members.client().with_timeout(SCRAPE_TIMEOUT);
+async fn scrape(client: &Client, endpoint: &str) -> Result<Bytes, String> {
     let response =
         client.http(endpoint, "/metrics", None).await.map_err(|error| error.to_string())?;
     match StatusCode::from_u16(response.status).map_err(|error| error.to_string())? {

@@ -51,11 +51,13 @@ async fn dispatch(proxy: &Proxy, call: &Call) -> Result<(), Status> {
         _ => {
             // DIFF(etcd): without members, the client is told why shortly before its deadline.
             let outage_wait = call.head.timeout.map_or(OUTAGE_WAIT, |timeout| timeout * 4 / 5);
-            tokio::select! {
+            let response = tokio::select! {
                 biased;
-                response = unary(proxy, call) => call.send(&response?),
-                status = members.outage(outage_wait) => Err(status),
-            }
+                response = unary(proxy, call) => response?,
+                status = members.outage(outage_wait) => return Err(status),
+            };
+            members.on_response(&response);
+            call.send(&response)
         }
     }
 }

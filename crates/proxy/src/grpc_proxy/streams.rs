@@ -2,6 +2,7 @@
 //!
 //! DIFF(etcd): an observer is served with its token. etcd's proxy ends its stream whenever authentication is on.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
@@ -16,9 +17,14 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::call::{Call, NOT_READING, decode, encode};
+use super::exchanges::Charge;
 use super::members::{Members, RETRY_PAUSE};
 
-/// The most snapshots that are sent at a time. Each has its own connection to a member.
+/// The memory of a renewal until it is answered. It counts as part of its stream's request.
+const RENEWAL_BYTES: usize = 128;
+/// While the unanswered renewals of a stream have this much memory, its further ones wait.
+const RENEWALS_BYTES_MAX: usize = 8 << 20;
+/// The most snapshots that are sent at a time. Each has its own connection to a member, with megabytes of buffers.
 const SNAPSHOTS_MAX: usize = 16;
 /// How long the client of a snapshot may read nothing.
 const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
@@ -51,53 +57,71 @@ pub(super) async fn next_response(stream: &mut Stream) -> Result<Bytes, Status> 
     stream.next().await?.ok_or(Error::Stopped.into())
 }
 
-/// Forwards keep-alives. Those that a member has left unanswered are sent to the next.
+/// Forwards keep-alives as they come. Those that a member has left unanswered are sent to the next.
+///
+/// Responses do not wait for the client, because unread ones would hold up the other streams to that member. Requests do.
 pub(super) async fn keep_alive(members: &Members, call: &Call) -> Result<(), Status> {
+    let relay = members.for_streams(&call.caller);
     let mut failover = Failover { members, refusals: 0 };
-    let mut stream = None;
-    loop {
-        call.room().await;
-        let requests = call.requests().await?;
-        if requests.is_empty() {
-            return Ok(());
-        }
-        let ids = requests.iter().map(|request| decode_lease_keep_alive(request));
-        let mut unanswered = ids.collect::<Result<Vec<i64>, _>>()?;
-        stream = loop {
-            match renew(members, call, stream.take(), &mut unanswered).await {
-                Ok(stream) => break Some(stream),
+    let mut stream: Option<Stream> = None;
+    let mut unanswered: VecDeque<(i64, Charge<'_>)> = VecDeque::new();
+    let mut has_requests = true;
+    while has_requests || !unanswered.is_empty() {
+        if stream.is_none() && !unanswered.is_empty() {
+            let requests: Vec<Bytes> = unanswered.iter().map(|(id, _)| renewal(*id)).collect();
+            match relay.stream(Rpc::LeaseKeepAlive, requests).await {
+                Ok(opened) => stream = Some(opened),
                 Err(status) => failover.after(status).await?,
             }
-        };
-        failover.refusals = 0;
+            continue;
+        }
+        let takes_requests = has_requests && unanswered.len() * RENEWAL_BYTES < RENEWALS_BYTES_MAX;
+        tokio::select! {
+            biased;
+            Some(response) = next_if_open(stream.as_mut()), if !unanswered.is_empty() => match response {
+                Ok(response) => {
+                    failover.refusals = 0;
+                    call.send(&response)?;
+                    let LeaseKeepAliveResponse { id, .. } = decode(response)?;
+                    if let Some(index) = unanswered.iter().position(|(asked, _)| *asked == id) {
+                        unanswered.remove(index);
+                    }
+                }
+                Err(status) => {
+                    stream = None;
+                    failover.after(status).await?;
+                }
+            },
+            requests = requests_with_room(call), if takes_requests => {
+                let requests = requests?;
+                has_requests = !requests.is_empty();
+                for request in requests {
+                    let id = decode_lease_keep_alive(&request)?;
+                    unanswered.push_back((id, call.charge(RENEWAL_BYTES)?));
+                    if let Some(stream) = &stream {
+                        stream.send(renewal(id));
+                    }
+                }
+            }
+        }
+        if unanswered.is_empty() {
+            unanswered.shrink_to(1);
+        }
     }
+    Ok(())
 }
 
-/// Renews leases on `stream`, or on a new one, and returns it.
-async fn renew(
-    members: &Members,
-    call: &Call,
-    stream: Option<Stream>,
-    unanswered: &mut Vec<i64>,
-) -> Result<Stream, Status> {
-    let requests = unanswered.iter().map(|&id| encode(&LeaseKeepAliveRequest { id }));
-    let mut stream = match stream {
-        Some(stream) => {
-            requests.for_each(|request| stream.send(request));
-            stream
-        }
-        None => members.for_streams(&call.caller).stream(Rpc::LeaseKeepAlive, requests).await?,
-    };
-    while !unanswered.is_empty() {
-        call.room().await;
-        let response = next_response(&mut stream).await?;
-        call.send(&response)?;
-        let LeaseKeepAliveResponse { id, .. } = decode(response)?;
-        if let Some(index) = unanswered.iter().position(|asked| *asked == id) {
-            unanswered.remove(index);
-        }
-    }
-    Ok(stream)
+fn renewal(id: i64) -> Bytes {
+    encode(&LeaseKeepAliveRequest { id })
+}
+
+async fn next_if_open(stream: Option<&mut Stream>) -> Option<Result<Bytes, Status>> {
+    Some(next_response(stream?).await)
+}
+
+async fn requests_with_room(call: &Call) -> Result<Vec<Bytes>, Status> {
+    call.room().await;
+    call.requests().await
 }
 
 /// Forwards the proclamations of an election. It does not wait for the client, because unread responses would hold up
@@ -113,7 +137,7 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
     let mut last: Option<KeyValue> = None;
     let mut was_ended = false;
     loop {
-        let begun = Instant::now();
+        let mut begun = Instant::now();
         let mut has_answered = false;
         let mut has_news = false;
         let end = match relay.stream(Rpc::ElectionObserve, [request.clone()]).await {
@@ -123,7 +147,10 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
                     end => break end.map(drop),
                 };
                 failover.refusals = 0;
-                has_answered = true;
+                if !std::mem::replace(&mut has_answered, true) {
+                    // The round trip to the member is not part of the time for which the stream has worked.
+                    begun = Instant::now();
+                }
                 // A new stream begins with the current leader, which the client may know already.
                 let LeaderResponse { kv, .. } = decode(response.clone())?;
                 if kv != last {
@@ -163,7 +190,8 @@ impl Snapshots {
         let relay = members.for_streams(&call.caller);
         let request = call.request().await?;
         let _copy = call.charge(request.len())?;
-        let _permit = self.0.try_acquire().map_err(|_| Error::TooManyRequests)?;
+        // The semaphore is never closed.
+        let _permit = self.0.acquire().await;
         let mut stream = relay.download(Rpc::MaintenanceSnapshot, request).await?;
         while let Some(response) = stream.next().await? {
             dial::timeout_awake(SNAPSHOT_STALL_MAX, call.room()).await.map_err(|_| NOT_READING)?;

@@ -11,6 +11,7 @@
 //!
 //! Feeds are shared between users. Before a watcher is created, a member confirms that its own token may read the range.
 
+mod check;
 mod feed;
 mod hub;
 mod log;
@@ -25,18 +26,17 @@ use std::time::Duration;
 use api::error::{WATCH_DUPLICATE_ID, WATCH_EMPTY_RANGE};
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{
-    RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
-};
-use api::service::Rpc;
+use api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use api::{Error, Status};
-use client::relay::Retry;
+use bytes::Bytes;
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 
 use super::call::{Call, decode, encode};
 use super::exchanges::Charge;
 use super::key_range::KeyRange;
 use super::members::{Members, is_temporary};
+use check::{Checks, check, check_together};
 use feed::Inbox;
 use watcher::Watcher;
 
@@ -52,15 +52,12 @@ const KEY_BYTES_FREE: usize = 256;
 const KEY_COPIES: usize = 3;
 /// How many bytes of responses are collected before they go to the connection.
 const CHUNK_BYTES: usize = 32 << 10;
-/// How long a linearizable read may take before a serializable one is made, so that watching needs no quorum.
-const QUORUM_WAIT: Duration = Duration::from_secs(2);
-/// How long a progress request waits for watchers that are behind. Then it is dropped, as members do.
-const PROGRESS_WAIT: Duration = Duration::from_secs(1);
+/// How long a progress request first holds events back for watchers that are behind, besides two round trips.
+const HOLD_MIN: Duration = Duration::from_secs(1);
+/// The most progress requests that wait for their responses, which are all sent at once. Further ones share these.
+const PROGRESS_REQUESTS_MAX: usize = 4096;
 
-/// The results of permission checks. They serve all requests that had arrived before the first of them began.
-type Checks = HashMap<KeyRange, Result<ResponseHeader, Status>>;
-
-pub(super) async fn serve(hub: &Rc<Hub>, members: &Members, call: &Call) -> Result<(), Status> {
+pub(super) async fn serve(hub: &Rc<Hub>, members: &Rc<Members>, call: &Call) -> Result<(), Status> {
     let stream = Stream {
         hub,
         members,
@@ -71,14 +68,16 @@ pub(super) async fn serve(hub: &Rc<Hub>, members: &Members, call: &Call) -> Resu
         next_id: Cell::new(0),
         revision_max: Cell::new(i64::MAX),
         idle: Notify::new(),
+        progress_requests: Cell::new(0),
+        progress_requested: Notify::new(),
     };
-    tokio::try_join!(stream.handle_requests(), stream.deliver()).map(drop)
+    tokio::try_join!(stream.handle_requests(), stream.deliver(), stream.report_progress()).map(drop)
 }
 
 /// The watch stream of a client.
 struct Stream<'a> {
     hub: &'a Rc<Hub>,
-    members: &'a Members,
+    members: &'a Rc<Members>,
     call: &'a Call,
     inbox: Rc<Inbox>,
     watchers: RefCell<BTreeMap<i64, Watcher>>,
@@ -87,8 +86,10 @@ struct Stream<'a> {
     next_id: Cell<i64>,
     /// Later events are held back while a progress request is answered.
     revision_max: Cell<i64>,
-    /// Notified when all watchers have sent what they can.
+    /// Notified when all watchers have sent what they can, or one is cancelled.
     idle: Notify,
+    progress_requests: Cell<usize>,
+    progress_requested: Notify,
 }
 
 impl Stream<'_> {
@@ -117,32 +118,38 @@ impl Stream<'_> {
         }
     }
 
-    /// Answers requests in their order. Watchers continue after the last.
+    /// Creates and cancels watchers in the order of the requests. Watchers continue after the last.
     async fn handle_requests(&self) -> Result<(), Status> {
         loop {
             let requests = self.call.requests().await?;
             if requests.is_empty() {
                 return Ok(());
             }
-            let mut checks = Checks::new();
-            let mut is_behind = false;
-            for request in requests {
+            let requests: Vec<_> =
+                requests.into_iter().map(decode_request).collect::<Result<_, _>>()?;
+            let ranges = requests.iter().filter_map(|request| match request {
+                Some(RequestUnion::CreateRequest(create)) => Some(self.range_of(create)),
+                _ => None,
+            });
+            let ranges = ranges.collect();
+            let mut checks = check_together(self.members, self.call, ranges).await;
+            for request in requests.into_iter().flatten() {
                 self.call.room().await;
-                let response = match decode::<WatchRequest>(request)?.request_union {
-                    Some(RequestUnion::CreateRequest(mut create)) => {
-                        create.filters = known_filters(&create.filters);
+                let response = match request {
+                    RequestUnion::CreateRequest(create) => {
                         Some(self.create(&create, &mut checks).await?)
                     }
-                    Some(RequestUnion::CancelRequest(cancel)) => {
+                    RequestUnion::CancelRequest(cancel) => {
+                        self.idle.notify_waiters();
                         self.charges.borrow_mut().remove(&cancel.watch_id);
                         self.watchers.borrow_mut().remove(&cancel.watch_id).map(|it| it.canceled())
                     }
-                    Some(RequestUnion::ProgressRequest(_)) if !is_behind => {
-                        let progress = self.progress().await;
-                        is_behind = progress.is_err();
-                        progress.ok().flatten()
+                    RequestUnion::ProgressRequest(_) => {
+                        self.progress_requests
+                            .set(PROGRESS_REQUESTS_MAX.min(self.progress_requests.get() + 1));
+                        self.progress_requested.notify_one();
+                        None
                     }
-                    _ => None,
                 };
                 if let Some(response) = response {
                     self.call.send(&encode(&response))?;
@@ -166,10 +173,9 @@ impl Stream<'_> {
                 "grpc-proxy: the watchers of this connection have too many long keys",
             ));
         };
-        let key: &[u8] = if request.key.is_empty() { b"\0" } else { &request.key };
-        let range = KeyRange::new(key, &request.range_end).in_namespace(&self.members.namespace);
+        let range = self.range_of(request);
         if !checks.contains_key(&range) {
-            checks.insert(range.clone(), self.check(&range).await);
+            checks.insert(range.clone(), check(self.members, &self.call.caller, &range).await);
         }
         let header = match &checks[&range] {
             Ok(header) => *header,
@@ -195,6 +201,11 @@ impl Stream<'_> {
         Ok(WatchResponse { header: Some(header), watch_id, created: true, ..Default::default() })
     }
 
+    fn range_of(&self, request: &WatchCreateRequest) -> KeyRange {
+        let key: &[u8] = if request.key.is_empty() { b"\0" } else { &request.key };
+        KeyRange::new(key, &request.range_end).in_namespace(&self.members.namespace)
+    }
+
     fn choose_id(&self, wanted: i64) -> Result<i64, &'static str> {
         let watchers = self.watchers.borrow();
         match wanted {
@@ -210,61 +221,82 @@ impl Stream<'_> {
         }
     }
 
-    /// Counts the keys with the client's token. That checks its permission, and gives the current revision.
-    async fn check(&self, range: &KeyRange) -> Result<ResponseHeader, Status> {
-        let relay = self.members.for_calls(&self.call.caller);
-        let count = |serializable| {
-            let KeyRange { key, end: range_end } = range.clone();
-            let request = RangeRequest {
-                key,
-                range_end,
-                serializable,
-                count_only: true,
-                ..Default::default()
-            };
-            Box::pin(relay.unary(Rpc::KvRange, Retry::IfUnavailable, encode(&request)))
-        };
-        let response = match dial::timeout_awake(QUORUM_WAIT, count(false)).await {
-            Ok(result) => result?,
-            Err(_) => count(true).await?,
-        };
-        Ok(decode::<RangeResponse>(response)?.header.unwrap_or_default())
-    }
-
-    /// Brings all watchers to one revision, and returns the response that names it. No watcher may be ahead of that
-    /// revision, since clients resume from there and would get events twice.
+    /// Answers progress requests. Those that wait together share a revision, and hold up no other request.
     ///
     /// DIFF(etcd): etcd's proxy ignores progress requests, ids that clients choose, and `fragment`.
-    async fn progress(&self) -> Result<Option<WatchResponse>, tokio::time::error::Elapsed> {
-        let Some(header) = self.progress_header().await else { return Ok(None) };
-        let revision = header.revision;
-        self.revision_max.set(revision);
-        self.watchers.borrow().values().for_each(|watcher| watcher.feed().hurry_to(revision));
-        let caught_up = dial::timeout_awake(PROGRESS_WAIT, async {
-            while self.watchers.borrow().values().any(|it| it.cursor().next.get() <= revision) {
-                self.idle.notified().await;
+    async fn report_progress(&self) -> Result<(), Status> {
+        loop {
+            self.progress_requested.notified().await;
+            self.call.room().await;
+            let count = self.progress_requests.take();
+            if count > 0
+                && let header @ Some(_) = self.align().await
+            {
+                let response =
+                    encode(&WatchResponse { header, watch_id: NO_WATCHER, ..Default::default() });
+                (0..count).try_for_each(|_| self.call.send(&response))?;
             }
-        });
-        let result = caught_up.await;
-        self.revision_max.set(i64::MAX);
-        self.watchers.borrow().values().for_each(|watcher| watcher.cursor().wake());
-        result?;
-        Ok(Some(WatchResponse { header: Some(header), watch_id: NO_WATCHER, ..Default::default() }))
+        }
+    }
+
+    /// Brings all watchers to one revision, and returns the header that names it. No watcher may be ahead of that revision,
+    /// since clients resume from there and would get events twice. So later events are held back, but only for a while, because
+    /// a member may be frozen. If a watcher has gone ahead after that, the next attempt holds them back for longer.
+    async fn align(&self) -> Option<ResponseHeader> {
+        let mut hold = HOLD_MIN;
+        loop {
+            let asked = Instant::now();
+            let header = self.progress_header().await?;
+            self.revision_max.set(header.revision);
+            let held = timeout(hold + 2 * asked.elapsed(), self.reach(header.revision)).await;
+            self.revision_max.set(i64::MAX);
+            self.watchers.borrow().values().for_each(|watcher| watcher.cursor().wake());
+            if held.is_err() {
+                hold *= 2;
+                self.reach(header.revision).await;
+            }
+            if self.last_sent()? == header.revision {
+                return Some(header);
+            }
+        }
+    }
+
+    /// Waits until all watchers have sent their events up to this revision.
+    async fn reach(&self, revision: i64) {
+        let is_behind = |watcher: &&Watcher| watcher.cursor().next.get() <= revision;
+        let hurry = |watcher: &Watcher| watcher.feed().hurry_to(revision);
+        self.watchers.borrow().values().for_each(hurry);
+        // A watcher that is created meanwhile may be behind, too.
+        while self.watchers.borrow().values().find(is_behind).map(hurry).is_some() {
+            self.idle.notified().await;
+        }
+    }
+
+    /// The highest revision up to which a watcher has sent its events.
+    fn last_sent(&self) -> Option<i64> {
+        self.watchers.borrow().values().map(|watcher| watcher.cursor().next.get() - 1).max()
     }
 
     /// The header for a progress response. As at a member, there is none without watchers or if one starts later.
     async fn progress_header(&self) -> Option<ResponseHeader> {
         let feed = Rc::clone(self.watchers.borrow().values().next()?.feed());
         // If the token has expired, the last revision that the feed has heard of must do.
-        let current = self.check(&KeyRange::new(&feed.range.key, &[])).await;
+        let current =
+            check(self.members, &self.call.caller, &KeyRange::new(&feed.range.key, &[])).await;
         let header = current.unwrap_or_else(|_| feed.header.get());
-        let watchers = self.watchers.borrow();
-        if watchers.values().any(|watcher| watcher.start_revision > header.revision) {
+        if self.watchers.borrow().values().any(|watcher| watcher.start_revision > header.revision) {
             return None;
         }
-        let sent = watchers.values().map(|watcher| watcher.cursor().next.get() - 1).max()?;
-        Some(ResponseHeader { revision: header.revision.max(sent), ..header })
+        Some(ResponseHeader { revision: header.revision.max(self.last_sent()?), ..header })
     }
+}
+
+fn decode_request(request: Bytes) -> Result<Option<RequestUnion>, Status> {
+    let mut request = decode::<WatchRequest>(request)?.request_union;
+    if let Some(RequestUnion::CreateRequest(create)) = &mut request {
+        create.filters = known_filters(&create.filters);
+    }
+    Ok(request)
 }
 
 /// Names each filter once. A request can have millions of them, which take four times their encoded size.

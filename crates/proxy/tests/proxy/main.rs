@@ -1,6 +1,7 @@
 //! The proxies between real clients and a real member, all in this process.
 
 mod calls;
+mod distance;
 mod gateway;
 mod limits;
 mod protocol;

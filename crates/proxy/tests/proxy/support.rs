@@ -132,6 +132,8 @@ impl Setup {
 pub(crate) struct Link {
     pub(crate) address: String,
     is_up: watch::Sender<bool>,
+    /// The number of the round trip, while the member's bytes wait for the next one.
+    round: watch::Sender<Option<u32>>,
 }
 
 impl Link {
@@ -140,24 +142,58 @@ impl Link {
         let member = member.to_owned();
         let address = listener.local_addr()?.to_string();
         let (is_up, state) = watch::channel(is_up);
+        let (round, rounds) = watch::channel(None);
         tokio::task::spawn_local(async move {
             while let Ok((mut near, _)) = listener.accept().await {
                 let mut far = TcpStream::connect(&member).await.expect("the member runs");
                 let mut state = state.clone();
+                let rounds = rounds.clone();
                 tokio::task::spawn_local(async move {
                     tokio::select! {
                         biased;
                         _ = state.wait_for(|is_up| !is_up) => {}
-                        _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
+                        _ = carry(&mut near, &mut far, rounds) => {}
                     }
                 });
             }
         });
-        Ok(Self { address, is_up })
+        Ok(Self { address, is_up, round })
     }
 
     pub(crate) fn set_up(&self, is_up: bool) {
         self.is_up.send_replace(is_up);
+    }
+
+    /// Delivers what the member has sent, and holds back what it sends from now on.
+    pub(crate) fn hold(&self) {
+        self.round.send_modify(|round| *round = Some(round.map_or(0, |number| number + 1)));
+    }
+
+    pub(crate) fn release(&self) {
+        self.round.send_replace(None);
+    }
+}
+
+/// Copies bytes in both directions until one side closes its connection.
+async fn carry(
+    near: &mut TcpStream,
+    far: &mut TcpStream,
+    mut rounds: watch::Receiver<Option<u32>>,
+) -> Result {
+    let (mut from_near, mut to_near) = near.split();
+    let (mut from_far, mut to_far) = far.split();
+    let back = async {
+        let mut buffer = vec![0; 64 << 10];
+        while let count @ 1.. = from_far.read(&mut buffer).await? {
+            let sent = *rounds.borrow();
+            rounds.wait_for(|round| round.is_none() || *round != sent).await?;
+            to_near.write_all(&buffer[..count]).await?;
+        }
+        Result::Ok(())
+    };
+    tokio::select! {
+        _ = tokio::io::copy(&mut from_near, &mut to_far) => Ok(()),
+        result = back => result,
     }
 }
 

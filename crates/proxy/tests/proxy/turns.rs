@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{LeaseKeepAliveRequest, PutRequest, RangeRequest, WatchRequest};
+use api::etcdserverpb::{
+    LeaseKeepAliveRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchRequest,
+};
 use api::service::{Kind, Rpc};
 use http2::{Account, Event, Field, StreamId};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -192,7 +195,6 @@ async fn expect_small_first(
 /// Asks a clogged connection for large ranges and then for small ones. Returns the number of all its ranges.
 async fn small_ranges_overtake_large_ones(setup: &Setup, metrics: (&str, &str)) -> Result<u64> {
     let mut connection = clogged_connection(setup, metrics).await?;
-    // These are more than a proxy has at the members at a time.
     let mut large = vec![list("many"); 65];
     large.extend([list("large"), RangeRequest { key: "huge/0".into(), ..Default::default() }]);
     let large = connection.ask(Rpc::KvRange, &large).await?;
@@ -231,6 +233,27 @@ fn small_ranges_overtake_the_large_ones_of_a_proxy() {
     run(async |setup| {
         let address = start("grpc-proxy", &setup.member, &[]).await?;
         small_ranges_overtake_large_ones(setup, (&address, "/proxy/metrics")).await.map(drop)
+    });
+}
+
+#[test]
+fn a_proxy_puts_off_large_transactions_that_only_read() {
+    run(async |setup| {
+        let address = start("grpc-proxy", &setup.member, &[]).await?;
+        let metrics = (address.as_str(), "/proxy/metrics");
+        let mut connection = clogged_connection(setup, metrics).await?;
+        let reading = |name| {
+            let op = RequestOp { request: Some(Request::RequestRange(list(name))) };
+            TxnRequest { success: vec![op], ..Default::default() }
+        };
+        let member = (setup.member.as_str(), "/metrics");
+        let before = responses(member, "Txn").await?;
+        let large = connection.call(Rpc::KvTxn, &reading("many")).await?;
+        wait_for_responses(member, "Txn", before + 1).await?;
+        let small = connection.call(Rpc::KvTxn, &reading("few")).await?;
+        wait_for_responses(metrics, "Txn", 1).await?;
+        assert_eq!(responses(metrics, "Txn").await?, 1, "no large response is kept");
+        expect_small_first(&mut connection, &[small], &[large]).await
     });
 }
 

@@ -29,6 +29,8 @@ const PROGRESS_WANTED: Duration = Duration::from_millis(10);
 const PROGRESS_CATCHING_UP: Duration = Duration::from_millis(100);
 /// How often it asks otherwise, so that the revision from which it would resume is not compacted.
 const PROGRESS_IDLE: Duration = Duration::from_secs(5);
+/// Each request without a response doubles these intervals up to this one, because the member may only be far away.
+const PROGRESS_REPEATED: Duration = Duration::from_secs(1);
 /// The pause between attempts while no member has a leader.
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(500);
 
@@ -80,9 +82,11 @@ impl Upstream {
         let relay = self.members.for_streams(caller);
         let mut stream = relay.stream(Rpc::Watch, [self.create_request()]).await?;
         let mut asked = Instant::now();
+        let mut unanswered = 0;
         loop {
             tokio::select! {
                 response = next_response(&mut stream) => {
+                    unanswered = 0;
                     if let Some(end) = self.on_response(decode(response?)?) {
                         return Ok(end);
                     }
@@ -91,8 +95,9 @@ impl Upstream {
                     }
                     tokio::task::consume_budget().await;
                 }
-                () = sleep_until(asked + self.progress_interval()) => {
+                () = sleep_until(asked + self.progress_interval(unanswered)) => {
                     asked = Instant::now();
+                    unanswered += 1;
                     stream.send(request(RequestUnion::ProgressRequest(WatchProgressRequest {})));
                 }
                 () = self.feed.demand.notified() => {}
@@ -122,6 +127,7 @@ impl Upstream {
         let feed = &self.feed;
         let header = response.header.unwrap_or_default();
         feed.header.set(header);
+        self.members.on_header(&header);
         if response.created {
             self.leaderless = 0;
         } else if response.events.is_empty() {
@@ -197,12 +203,13 @@ impl Upstream {
         }
     }
 
-    fn progress_interval(&self) -> Duration {
-        match self.feed.phase.get() {
+    fn progress_interval(&self, unanswered: u32) -> Duration {
+        let first = match self.feed.phase.get() {
             _ if self.feed.wanted.get() >= self.next() => PROGRESS_WANTED,
-            Phase::Current => PROGRESS_IDLE,
+            Phase::Current => return PROGRESS_IDLE,
             _ => PROGRESS_CATCHING_UP,
-        }
+        };
+        (first * 2_u32.saturating_pow(unanswered)).min(PROGRESS_REPEATED)
     }
 
     fn announce(&self, phase: Phase) {
