@@ -115,6 +115,13 @@ impl Primary {
         self.timers.insert(id, timer);
     }
 
+    /// Whether there is no lease.
+    #[inline]
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.timers.is_empty()
+    }
+
     /// The lease with this id, as of the last entry about it that was followed.
     #[must_use]
     pub fn get(&self, id: i64) -> Option<Lease> {

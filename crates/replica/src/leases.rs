@@ -1,13 +1,15 @@
 //! The leader's care of leases: it renews them, says how long they have left, and ends those that expire.
 //!
-//! A renewal counts from its arrival. It is acknowledged when a quorum has confirmed that this member still leads, so that any
-//! successor begins its own count later. It waits for apply only if the log has an entry about that very lease.
+//! A renewal counts from its arrival. It is acknowledged at once if a quorum has confirmed the leader recently, and otherwise when
+//! the next confirmation has come. It waits for apply only if the log has an entry about that very lease. The same holds for a
+//! time to live. That a lease does not exist, or has expired, is said only after a new confirmation.
 //!
 //! Revocations and checkpoints go in rounds, one at a time. So they are as fast as the log and apply, and never pile up there.
 
+mod confirmations;
 mod unapplied;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use api::etcdserverpb::LeaseCheckpoint;
@@ -17,19 +19,25 @@ use known_bugs::known_bug;
 use lease::Primary;
 use raft::Entry;
 
+use self::confirmations::Confirmations;
 use self::unapplied::Unapplied;
 use crate::Options;
 use crate::message::{LeaseAnswer, LeaseQuestion};
 
-/// The contexts of read indexes for leases begin with this. Those of reads are shorter.
-const CONTEXT_PREFIX: &[u8] = b"leases of the leader";
+/// What a question wants to know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Renewal,
+    TimeToLive,
+    BeforeKeys,
+}
 
 /// A question about one lease that has no answer yet.
 #[derive(Clone, Copy, Debug)]
 struct Question {
     token: u64,
     id: i64,
-    is_renewal: bool,
+    kind: Kind,
     arrived_at: Duration,
     /// The index that must be applied first; known once the leadership is confirmed.
     awaited_index: u64,
@@ -57,14 +65,17 @@ pub(crate) struct Leases {
     followed: u64,
     /// Questions that have arrived since the last [`Leases::advance`], which has the time.
     arrived: Vec<Question>,
-    /// Those that wait for the next confirmation of the leadership, and those that wait for the current one.
-    unconfirmed: Vec<Question>,
-    confirming: Vec<Question>,
-    /// Those whose confirmation has just come, and those that wait for apply.
+    /// Those that wait for a confirmation, with its number.
+    unconfirmed: VecDeque<(u64, Question)>,
+    /// Those that need no further confirmation, until the next [`Leases::take_answers`].
     confirmed: Vec<Question>,
-    waiting: Vec<Question>,
-    /// The number of confirmations that were asked for.
-    confirmations: u64,
+    /// Those that wait for apply, or for the end of a round.
+    waiting: VecDeque<Question>,
+    /// The highest index that one of them has awaited.
+    awaited_index: u64,
+    /// Whether something has happened that they may wait for.
+    has_progress: bool,
+    confirmations: Confirmations,
     /// The time after which clients give up.
     timeout: Duration,
     round: Round,
@@ -78,21 +89,28 @@ pub(crate) struct Leases {
     extended_until: Duration,
     /// Whether the first extension is not over yet.
     is_new: bool,
+    tick: Duration,
+    /// The ticks that the first extension still lasts at least, whatever the clock says. A former leader relies on them.
+    extension_ticks: u32,
+    /// Whether one of these ticks has passed since the last [`Leases::advance`].
+    has_ticked: bool,
     /// See [`Leases::next_due`]. It is kept, because consensus asks for it at every turn.
     due: Option<Duration>,
 }
 
 impl Leases {
-    /// Begins to count. `unapplied` are the entries after the index `applied`.
+    /// Begins to count. `unapplied` are the entries after the index `applied`. `gets_ticks` says whether ticks come without a pause.
     pub(crate) fn new(
         options: &Options,
         term: u64,
         applied: u64,
         unapplied: &[Entry],
+        gets_ticks: bool,
         now: Duration,
     ) -> Self {
-        // Clients could not renew their leases while there was no leader.
-        let extended_until = now + options.tick * options.election_ticks;
+        let election_timeout = options.tick * options.election_ticks;
+        // Clients could not renew their leases while there was no leader, and the former one may still acknowledge renewals.
+        let extended_until = now + election_timeout;
         let mut primary = Primary::new(&options.leases.table(), options.lease_checkpoint, now);
         primary.extend(extended_until);
         let mut leases = Self {
@@ -102,11 +120,12 @@ impl Leases {
             unapplied: Unapplied::default(),
             followed: applied,
             arrived: Vec::new(),
-            unconfirmed: Vec::new(),
-            confirming: Vec::new(),
+            unconfirmed: VecDeque::new(),
             confirmed: Vec::new(),
-            waiting: Vec::new(),
-            confirmations: 0,
+            waiting: VecDeque::new(),
+            awaited_index: 0,
+            has_progress: false,
+            confirmations: Confirmations::new(term, election_timeout),
             timeout: options.tick * options.change_ticks,
             round: Round::Over,
             in_round: BTreeSet::new(),
@@ -114,6 +133,9 @@ impl Leases {
             inherited_index: applied + unapplied.len() as u64,
             extended_until,
             is_new: true,
+            tick: options.tick,
+            extension_ticks: if gets_ticks { options.election_ticks } else { 0 },
+            has_ticked: false,
             due: Some(now),
         };
         leases.handle_appended(unapplied);
@@ -126,10 +148,20 @@ impl Leases {
         self.unapplied.append(entries);
     }
 
+    #[inline]
+    pub(crate) fn tick(&mut self) {
+        if self.extension_ticks > 0 {
+            self.extension_ticks -= 1;
+            self.has_ticked = true;
+        }
+    }
+
     /// Whether the applied index matters to a lease.
     #[inline]
     pub(crate) fn awaits_applied(&self) -> bool {
-        !self.unapplied.is_empty() || matches!(self.round, Round::Proposed(_))
+        !self.unapplied.is_empty()
+            || matches!(self.round, Round::Proposed(_))
+            || self.followed < self.awaited_index
     }
 
     /// When [`Leases::advance`] is due although nothing has happened.
@@ -149,29 +181,40 @@ impl Leases {
     pub(crate) fn is_due(&self, applied: u64, now: Duration) -> bool {
         (applied > self.followed && self.awaits_applied())
             || !self.arrived.is_empty()
-            || !self.confirmed.is_empty()
+            || self.has_ticked
+            || self.unconfirmed.front().is_some_and(|it| self.confirmations.has_come(it.0))
+            || self.needs_confirmation(now)
             || matches!(self.round, Round::Encoded(_))
             || self.due.is_some_and(|due| due <= now)
     }
 
     /// Takes a question. Returns the answer if that needs no confirmation.
     pub(crate) fn ask(&mut self, token: u64, question: LeaseQuestion) -> Option<LeaseAnswer> {
-        let (id, is_renewal) = match question {
-            LeaseQuestion::Renew(id) => (id, true),
-            LeaseQuestion::TimeToLive(id) => (id, false),
+        let (id, kind) = match question {
+            LeaseQuestion::Renew(id) => (id, Kind::Renewal),
+            LeaseQuestion::TimeToLive(id) => (id, Kind::TimeToLive),
+            LeaseQuestion::TimeToLiveBeforeKeys(id) => (id, Kind::BeforeKeys),
             LeaseQuestion::Sort(mut ids) => {
                 self.primary.sort(&mut ids);
                 return Some(LeaseAnswer::Sorted(ids));
             }
         };
         let arrived_at = Duration::ZERO;
-        self.arrived.push(Question { token, id, is_renewal, arrived_at, awaited_index: 0 });
+        self.arrived.push(Question { token, id, kind, arrived_at, awaited_index: 0 });
         None
     }
 
-    /// Follows the entries that are applied now, and counts the renewals that have arrived.
+    /// Follows the entries that are applied now, and counts the renewals that have arrived. `is_handing_over` says that a
+    /// successor may be elected at any moment.
     // DIFF(etcd): there a lease cannot be renewed once its time is over.
-    pub(crate) fn advance(&mut self, applied: u64, now: Duration) {
+    pub(crate) fn advance(&mut self, applied: u64, is_handing_over: bool, now: Duration) {
+        if std::mem::take(&mut self.has_ticked) {
+            let end = now + self.tick * self.extension_ticks;
+            if end > self.extended_until {
+                self.extend(end);
+            }
+        }
+        self.has_progress |= applied > self.followed;
         self.followed = applied;
         while let Some((index, id)) = self.unapplied.take_applied(applied) {
             let from = if index <= self.inherited_index { self.extended_until } else { now };
@@ -180,15 +223,35 @@ impl Leases {
         if matches!(self.round, Round::Proposed(index) if index <= applied) {
             self.end_round();
         }
+        // DIFF(etcd): a leader of etcd answers without a confirmation.
+        let is_confirmed = self.confirmations.is_recent(now) && !is_handing_over;
         for question in self.arrived.drain(..) {
-            if question.is_renewal && !known_bug!("renewal-behind-apply") {
-                self.primary.renew(question.id, now);
+            let Question { id, kind, .. } = question;
+            if kind == Kind::Renewal && !known_bug!("renewal-behind-apply") {
+                self.primary.renew(id, now);
             }
-            self.unconfirmed.push(Question { arrived_at: now, ..question });
+            let question = Question { arrived_at: now, ..question };
+            let lasts = self.primary.get(id).is_some()
+                && !self.primary.is_expired(id, now)
+                && self.unapplied.awaited_index(id, true) == 0;
+            if is_confirmed && lasts {
+                self.confirmed.push(question);
+            } else {
+                self.unconfirmed.push_back((self.confirmations.next_number(), question));
+            }
         }
-        for questions in [&mut self.unconfirmed, &mut self.waiting] {
-            let old = questions.partition_point(|it| it.arrived_at + self.timeout < now);
-            questions.drain(..old);
+        let timeout = self.timeout;
+        let is_old = |question: &Question| question.arrived_at + timeout < now;
+        while let Some(&(number, question)) = self.unconfirmed.front() {
+            if self.confirmations.has_come(number) {
+                self.confirmed.push(question);
+            } else if !is_old(&question) {
+                break;
+            }
+            self.unconfirmed.pop_front();
+        }
+        while self.waiting.front().is_some_and(is_old) {
+            self.waiting.pop_front();
         }
     }
 
@@ -203,28 +266,26 @@ impl Leases {
         self.primary.extend(from);
     }
 
-    /// The context of the next read index, if one is needed. Only one is under way, so the questions of a burst share a few.
-    /// A leader repeats it with each heartbeat, and so it is never lost within a term.
-    // DIFF(etcd): a leader of etcd answers without a confirmation.
-    pub(crate) fn next_confirmation(&mut self) -> Option<Bytes> {
-        if self.unconfirmed.is_empty() || !self.confirming.is_empty() {
-            return None;
-        }
-        std::mem::swap(&mut self.unconfirmed, &mut self.confirming);
-        self.confirmations += 1;
-        Some(self.context().into())
+    /// Whether questions wait for a confirmation that was not asked for yet, or the last one is getting old. The refresh needs no
+    /// timer, because a leader with followers has a turn at each tick.
+    #[inline]
+    fn needs_confirmation(&self, now: Duration) -> bool {
+        let confirmations = &self.confirmations;
+        let is_awaited =
+            self.unconfirmed.back().is_some_and(|it| it.0 == confirmations.next_number());
+        let is_old = !self.primary.is_empty() && confirmations.needs_refresh(now);
+        (is_awaited || is_old) && confirmations.has_room()
     }
 
-    fn context(&self) -> Vec<u8> {
-        [CONTEXT_PREFIX, &self.term.to_be_bytes(), &self.confirmations.to_be_bytes()].concat()
+    /// The context of the next read index, if one is needed. All questions of a turn share it.
+    pub(crate) fn next_confirmation(&mut self, now: Duration) -> Option<Bytes> {
+        self.needs_confirmation(now).then(|| self.confirmations.ask(now))
     }
 
     /// Handles a read index that a quorum has confirmed, which may be that of a read.
     #[inline]
     pub(crate) fn handle_confirmation(&mut self, context: &[u8]) {
-        if !self.confirming.is_empty() && context == self.context() {
-            self.confirmed.append(&mut self.confirming);
-        }
+        self.confirmations.handle(context);
     }
 
     /// The answers that can be given now. `committed` is the commit index.
@@ -233,27 +294,31 @@ impl Leases {
         committed: u64,
         now: Duration,
     ) -> Vec<(u64, LeaseAnswer)> {
-        let mut questions = std::mem::take(&mut self.waiting);
+        let mut questions = VecDeque::new();
+        if std::mem::take(&mut self.has_progress) {
+            std::mem::swap(&mut questions, &mut self.waiting);
+        }
         for question in self.confirmed.drain(..) {
             let exists = self.primary.get(question.id).is_some();
             let mut awaited_index = self.unapplied.awaited_index(question.id, exists);
-            if known_bug!("renewal-behind-apply") {
+            if question.kind == Kind::BeforeKeys || known_bug!("renewal-behind-apply") {
                 awaited_index = awaited_index.max(committed);
             }
-            questions.push(Question { awaited_index, ..question });
+            self.awaited_index = self.awaited_index.max(awaited_index);
+            questions.push_back(Question { awaited_index, ..question });
         }
         let mut answers = Vec::new();
         for question in questions {
             match self.answer(question, now) {
                 Some(answer) => answers.push((question.token, answer)),
-                None => self.waiting.push(question),
+                None => self.waiting.push_back(question),
             }
         }
         answers
     }
 
     fn answer(&mut self, question: Question, now: Duration) -> Option<LeaseAnswer> {
-        let Question { id, is_renewal, awaited_index, .. } = question;
+        let Question { id, kind, awaited_index, .. } = question;
         if awaited_index > self.followed {
             return None;
         }
@@ -261,7 +326,7 @@ impl Leases {
             let revived = LeaseAnswer::Alive { remaining: 1, granted: 1 };
             return Some(if known_bug!("20615") { revived } else { LeaseAnswer::NotFound });
         };
-        if !is_renewal {
+        if kind != Kind::Renewal {
             let remaining = self.primary.remaining(id, now)?;
             return Some(LeaseAnswer::Alive { remaining, granted: lease.ttl });
         }
@@ -325,11 +390,13 @@ impl Leases {
     pub(crate) fn end_round(&mut self) {
         self.round = Round::Over;
         self.in_round.clear();
+        self.has_progress = true;
     }
 
     /// The tokens of all questions without an answer.
     pub(crate) fn into_tokens(self) -> impl Iterator<Item = u64> {
-        let lists = [self.waiting, self.confirmed, self.confirming, self.unconfirmed, self.arrived];
-        lists.into_iter().flatten().map(|question| question.token)
+        let unconfirmed = self.unconfirmed.into_iter().map(|(_, question)| question);
+        let all = self.waiting.into_iter().chain(unconfirmed).chain(self.arrived);
+        all.map(|question| question.token)
     }
 }

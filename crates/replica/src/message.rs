@@ -182,6 +182,8 @@ pub enum LeaseQuestion {
     Renew(i64),
     /// Asks how long a lease has left. Answered by [`LeaseAnswer::Alive`].
     TimeToLive(i64),
+    /// The same, but answered only when everything that was committed is applied, so that the lease's keys can be read then.
+    TimeToLiveBeforeKeys(i64),
     /// Sorts leases. Any member answers at once, with [`LeaseAnswer::Sorted`].
     Sort(Vec<i64>),
 }

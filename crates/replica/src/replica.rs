@@ -255,6 +255,9 @@ impl Replica {
         self.writes.tick();
         self.applying.tick();
         self.forwarded.tick();
+        if let Some(leases) = &mut self.leases {
+            leases.tick();
+        }
         if let Some(backlog) = &mut self.backlog {
             backlog.tick();
         }

@@ -40,7 +40,9 @@ impl Replica {
         }
         let unapplied = self.entries_from(first);
         let term = self.leadership.term;
-        let leases = Leases::new(&self.options, term, self.applied, &unapplied, now);
+        let mut has_peers = false;
+        self.node.with_progress(|id, _| has_peers |= id != self.options.id);
+        let leases = Leases::new(&self.options, term, self.applied, &unapplied, has_peers, now);
         self.leases = Some(Box::new(leases));
     }
 
@@ -56,7 +58,7 @@ impl Replica {
     #[inline(never)]
     fn advance_leases(&mut self, now: Duration, out: &mut Vec<Effect>) {
         let Some(mut leases) = self.leases.take() else { return };
-        leases.advance(self.applied, now);
+        leases.advance(self.applied, self.node.basic_status().lead_transferee != raft::NONE, now);
         // A leader of etcd that is cut off acknowledges renewals for up to two election timeouts, and any voter may be one.
         // DIFF(etcd): there leases are extended once, and the election itself is expected to take the other timeout.
         if leases.take_extension_end(now) && self.has_silent_voter() {
@@ -70,7 +72,7 @@ impl Replica {
             leases.end_round();
         }
         out.extend(leases.begin_round(now).map(Effect::LeasesDue));
-        if let Some(context) = leases.next_confirmation() {
+        if let Some(context) = leases.next_confirmation(now) {
             self.node.read_index(context);
         }
         leases.schedule();

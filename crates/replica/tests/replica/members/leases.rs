@@ -293,14 +293,77 @@ fn an_answer_waits_for_the_entries_about_its_lease() {
 fn a_renewal_counts_without_a_quorum_but_is_not_acknowledged() {
     let mut leader = Leader::new();
     leader.propose([grant(1, 2)]);
-    leader.wait(1.7);
+    leader.wait(1.1);
     leader.followers.clear();
+    leader.wait(0.8);
     assert_eq!(leader.renew(1), None);
-    leader.wait(0.7);
+    leader.wait(0.5);
     assert_eq!(leader.rounds, [0; 0]);
     leader.wait(2.0);
     assert_eq!(leader.last_answer(), Some(LeaseAnswer::NotPrimary));
     assert_eq!(leader.renew(1), Some(LeaseAnswer::NotPrimary));
+}
+
+#[test]
+fn only_a_lease_that_lasts_is_vouched_for_without_a_round_trip() {
+    let mut leader = Leader::new();
+    leader.propose([grant(1, 60), grant(2, 60), grant(3, 2)]);
+    leader.is_apply_stalled = true;
+    leader.propose([revoke(2)]);
+    leader.wait(10.0);
+    leader.followers.clear();
+    assert_eq!(leader.renew(1), renewed(60));
+    assert_eq!(leader.remaining(1), 59);
+    for question in [LeaseQuestion::Renew(2), LeaseQuestion::TimeToLive(3), LeaseQuestion::Renew(4)]
+    {
+        assert_eq!(leader.ask(question), None);
+    }
+}
+
+/// The successor is elected just after the last confirmation, and its clock may leap before the former leader's last answer.
+#[test]
+fn a_successor_honours_what_a_leader_that_is_cut_off_acknowledges() {
+    for leap in [Duration::ZERO, Duration::from_secs(60)] {
+        let mut former = Leader::new();
+        former.propose([grant(1, 3)]);
+        former.followers.clear();
+        let mut successor = Leader::elected(vec![grant(1, 3)], Vec::new(), &[2, 3]);
+        successor.resume_apply();
+        successor.now += leap;
+        let mut answers = 0;
+        while former.renew(1).is_some() {
+            answers += 1;
+            former.wait(0.1);
+            successor.wait(0.1);
+        }
+        assert_eq!(answers, 8);
+        assert!(successor.ticks_until_end(1) >= 30);
+    }
+}
+
+#[test]
+fn a_leader_that_hands_over_answers_only_after_a_new_confirmation() {
+    let mut leader = Leader::new();
+    leader.propose([grant(1, 5)]);
+    leader.followers.clear();
+    leader.run(Event::TransferLeader(2));
+    assert_eq!(leader.renew(1), None);
+    leader.followers.push(3);
+    leader.wait(0.1);
+    assert_eq!(leader.last_answer(), renewed(5));
+}
+
+#[test]
+fn keys_are_read_when_all_that_was_committed_is_applied() {
+    let mut leader = Leader::new();
+    leader.propose([grant(1, 5)]);
+    leader.is_apply_stalled = true;
+    leader.propose([put(0, 1)]);
+    leader.followers.clear();
+    assert_eq!(leader.ask(LeaseQuestion::TimeToLiveBeforeKeys(1)), None);
+    assert!(leader.replica.awaits_applied());
+    leader.resume_apply();
+    assert_eq!(leader.last_answer(), Some(LeaseAnswer::Alive { remaining: 4, granted: 5 }));
 }
 
 #[test]

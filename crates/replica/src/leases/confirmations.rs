@@ -1,0 +1,98 @@
+//! The read indexes with which a quorum confirms the leader for its answers about leases.
+//!
+//! A confirmation shows that no successor had been elected when the leader asked for it. Each successor, also one of etcd, adds an
+//! election timeout to all leases. So a renewal that the leader acknowledges within that time of asking lasts for its TTL, whichever
+//! member leads by then. The leader renews its confirmation while there are leases, and so such a renewal costs no round trip.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+/// The contexts of read indexes for leases begin with this. Those of reads are shorter.
+const CONTEXT_PREFIX: &[u8] = b"leases of the leader";
+/// The most confirmations that are under way, so that those of a leader without a quorum do not pile up in raft.
+const UNDER_WAY_MAX: usize = 16;
+/// How many confirmations keep the last one recent for an election timeout.
+const PER_ELECTION_TIMEOUT: u32 = 5;
+
+/// The confirmations of one term. They are numbered from 1, and each also stands for the earlier ones.
+#[derive(Debug)]
+pub(super) struct Confirmations {
+    term: u64,
+    election_timeout: Duration,
+    /// The number of the last one that has come.
+    last: u64,
+    /// When those after it were asked for.
+    asked_at: VecDeque<Duration>,
+    recent_until: Duration,
+    refresh_at: Duration,
+}
+
+impl Confirmations {
+    pub(super) fn new(term: u64, election_timeout: Duration) -> Self {
+        Self {
+            term,
+            election_timeout,
+            last: 0,
+            asked_at: VecDeque::new(),
+            recent_until: Duration::ZERO,
+            refresh_at: Duration::ZERO,
+        }
+    }
+
+    /// The number of the next one that is asked for.
+    #[inline]
+    pub(super) fn next_number(&self) -> u64 {
+        self.last + self.asked_at.len() as u64 + 1
+    }
+
+    #[inline]
+    pub(super) fn has_come(&self, number: u64) -> bool {
+        number <= self.last
+    }
+
+    /// Whether any successor would still honour a renewal that is acknowledged now.
+    pub(super) fn is_recent(&self, now: Duration) -> bool {
+        now < self.recent_until
+    }
+
+    /// Whether another one is needed to keep the last one recent.
+    #[inline]
+    pub(super) fn needs_refresh(&self, now: Duration) -> bool {
+        self.refresh_at <= now
+    }
+
+    #[inline]
+    pub(super) fn has_room(&self) -> bool {
+        self.asked_at.len() < UNDER_WAY_MAX
+    }
+
+    /// The context of the next read index. A leader repeats it with each heartbeat, and so it is never lost within a term.
+    pub(super) fn ask(&mut self, now: Duration) -> Bytes {
+        let number = self.next_number();
+        self.asked_at.push_back(now);
+        self.refresh_at = now + self.election_timeout / PER_ELECTION_TIMEOUT;
+        [CONTEXT_PREFIX, &self.term.to_be_bytes(), &number.to_be_bytes()].concat().into()
+    }
+
+    /// Handles a read index that a quorum has confirmed, which may be that of a read.
+    #[inline]
+    pub(super) fn handle(&mut self, context: &[u8]) {
+        let Some(number) = self.number_in(context) else { return };
+        while self.last < number
+            && let Some(asked_at) = self.asked_at.pop_front()
+        {
+            self.last += 1;
+            // The last quarter is left for clocks that differ in speed.
+            self.recent_until = asked_at + self.election_timeout * 3 / 4;
+        }
+    }
+
+    #[inline]
+    fn number_in(&self, context: &[u8]) -> Option<u64> {
+        let (term, number) = context.strip_prefix(CONTEXT_PREFIX)?.split_first_chunk::<8>()?;
+        let number = u64::from_be_bytes(number.try_into().ok()?);
+        (u64::from_be_bytes(*term) == self.term).then_some(number)
+    }
+}
