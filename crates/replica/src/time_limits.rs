@@ -58,6 +58,20 @@ impl TimeLimits {
         Self::GRACE + 2 * self.election_timeout
     }
 
+    /// How long a leader lets a question about a lease wait for a quorum or for apply: a round trip, and at least etcd's second.
+    /// The question is then repeated.
+    #[must_use]
+    pub fn lease_answer(self) -> Duration {
+        self.round_trip().max(Duration::from_secs(1))
+    }
+
+    /// The limit for one request to the leader about leases, with the handshakes of TCP and TLS. It ends early enough for a lease
+    /// to be renewed at the leader's next URL.
+    #[must_use]
+    pub fn lease_attempt(self) -> Duration {
+        3 * self.lease_answer()
+    }
+
     /// The limit for opening a connection to a peer, without the handshake of TLS, as in etcd.
     #[must_use]
     pub fn dial(self) -> Duration {

@@ -242,7 +242,9 @@ impl Member {
         let restored = restore(&shared, &security.peers, loaded, settings, start, hold)?;
 
         let (ready, became_ready) = mpsc::channel();
-        let parts = Parts { restored, disks, events, inputs, tracer, reporters, standby };
+        let descriptors = ports.descriptors();
+        let parts =
+            Parts { restored, disks, events, inputs, tracer, reporters, standby, descriptors };
         let threads = launch.start_threads(&shared, parts, start, &ready)?;
         let client_addresses = ports.client_addresses();
         let acceptors = ports.start(&shared, security, &threads.transport, ready, became_ready)?;

@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use transport::Transport;
 
 use self::client_ports::ClientPorts;
-use self::connection_limit::ConnectionLimits;
+use self::connection_limit::{ConnectionLimits, Descriptors};
 use self::listener::Stopper;
 use self::peer_port::PeerPort;
 use crate::config::security::Security;
@@ -35,6 +35,11 @@ impl Ports {
             clients: ClientPorts::bind(config)?,
             limits: ConnectionLimits::by_descriptors(config)?,
         })
+    }
+
+    /// The descriptors that the ports share with the connections to the leader.
+    pub(crate) fn descriptors(&self) -> Arc<Descriptors> {
+        Arc::clone(&self.limits.peers.descriptors)
     }
 
     /// See [`crate::Member::client_addresses`].

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use replica::relay::{ATTEMPT_TIMEOUT, Attempt, End, Question, Relay, Request};
-use replica::{Event, LeaseAnswer, LeaseQuestion};
+use replica::relay::{Attempt, End, Question, Relay, Request};
+use replica::{Event, LeaseAnswer, LeaseQuestion, TimeLimits};
 
 use crate::world::{Action, World};
 
 /// The most renewals in one request. It is low, so that a few clients fill a batch.
 const BATCH_MAX: usize = 3;
+/// The attempts for which a member has descriptors beyond the reserved ones.
+const EXTRA_ATTEMPTS_MAX: usize = 1024;
 /// One site in this many renews only one lease for each request when it leads, as etcd does.
 const SINGLE_EVERY: usize = 3;
 
@@ -60,7 +62,8 @@ impl World {
     /// Gives a client's renewal to the relay of a member.
     pub(crate) fn relay_renewal(&mut self, site: usize, call: u64, lease: i64) {
         let deadline = self.clock(site) + self.plan.settings.time_limits().request();
-        let question = Question { token: call, deadline, request: Request::Renew(lease) };
+        let question =
+            Question { token: call, client: 0, deadline, request: Request::Renew(lease) };
         self.relay(site).add(question);
         self.advance_relay(site);
     }
@@ -100,7 +103,7 @@ impl World {
         for call in self.relay(site).expire(now) {
             self.handle_timeout(call);
         }
-        while let Some(attempt) = self.relay(site).begin(now) {
+        while let Some(attempt) = self.relay(site).begin(EXTRA_ATTEMPTS_MAX, now) {
             self.send_attempt(site, attempt);
         }
         let Some(due) = self.relay(site).next_due(now) else { return };
@@ -117,7 +120,11 @@ impl World {
     fn send_attempt(&mut self, site: usize, attempt: Attempt) {
         let origin = Origin { site, life: self.sites[site].life, attempt: attempt.id };
         let failure = Box::new(Step::End(attempt.id, End::Failed));
-        self.after(ATTEMPT_TIMEOUT.as_nanos() as u64, Action::Relay(site, origin.life, failure));
+        let limits = TimeLimits::new(self.plan.settings.tick * self.plan.settings.election_ticks);
+        self.after(
+            attempt.timeout(limits).as_nanos() as u64,
+            Action::Relay(site, origin.life, failure),
+        );
         let Some(leader) = self.site_of(site, attempt.leader) else { return };
         if let Some(delay) = self.net.call(site, leader) {
             let request = Box::new(Step::Request(origin, attempt.requests));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,14 +17,12 @@ use crate::config::DEFAULT_IO_TIMEOUT;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
-/// The most requests that are under way to one URL. Further ones wait.
+/// The most requests that are under way to one URL, unless the owner limits them. Further ones wait.
 const REQUESTS_MAX: usize = 32;
 /// The most connections to one URL that are open in addition, because a kept one is silent.
 const SPARES_MAX: usize = 4;
-/// How long a kept connection may be silent before the request is also sent over a new one.
-const SILENCE_MAX: Duration = Duration::from_millis(1500);
-/// While a connection is being opened, the request looks at this interval whether another has become free.
-const SLOW_OPENING: Duration = Duration::from_millis(500);
+/// The longest round trip, unless the owner allows more: etcd's default election timeout.
+const ROUND_TRIP: Duration = Duration::from_secs(1);
 /// How often the connections are replaced. Both sides check certificates and revocation lists only in the handshake, and a name
 /// is resolved only for a new connection. DIFF(etcd): etcd uses a connection for as long as it works.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(10);
@@ -36,15 +35,24 @@ type Pools = Mutex<BTreeMap<PeerUrl, Arc<Pool>>>;
 /// not asked any more are closed then, and all are closed when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Connections {
-    tls: Option<Tls>,
+    options: Options,
     pools: Arc<Pools>,
+}
+
+#[derive(Clone, Debug)]
+struct Options {
+    tls: Option<Tls>,
+    round_trip: Duration,
+    requests_max: usize,
+    /// The number of connections that are open, or being opened.
+    open: Arc<AtomicUsize>,
 }
 
 /// The connections to one URL.
 #[derive(Debug)]
 struct Pool {
     url: PeerUrl,
-    tls: Option<Tls>,
+    options: Options,
     state: Mutex<PoolState>,
     requests: Arc<Semaphore>,
     spares: Semaphore,
@@ -64,6 +72,17 @@ struct PoolState {
 struct Kept {
     connection: ClientConnection,
     opened_at: Instant,
+    _counted: Counted,
+}
+
+/// Counts a connection in [`Options::open`] until it is dropped.
+#[derive(Debug)]
+struct Counted(Arc<AtomicUsize>);
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// A connection, and the head of the answer that arrives on it.
@@ -81,7 +100,29 @@ impl Connections {
     /// Has no connections yet. `tls` is for the URLs that need it.
     #[must_use]
     pub fn new(tls: Option<&Tls>) -> Self {
-        Self { tls: tls.cloned(), pools: Arc::default() }
+        let options = Options {
+            tls: tls.cloned(),
+            round_trip: ROUND_TRIP,
+            requests_max: REQUESTS_MAX,
+            open: Arc::default(),
+        };
+        Self { options, pools: Arc::default() }
+    }
+
+    /// Returns other connections, for a network in which a round trip may take this long if that is more than a second. A kept
+    /// connection counts as silent after one and a half round trips.
+    #[must_use]
+    pub fn with_round_trip(self, round_trip: Duration) -> Self {
+        let options = Options { round_trip: round_trip.max(ROUND_TRIP), ..self.options };
+        Self { options, pools: Arc::default() }
+    }
+
+    /// Returns other connections, whose number is added to `open`. No request waits for a free one: the caller limits the requests
+    /// that are under way, by the descriptors that it can spare.
+    #[must_use]
+    pub fn counted_in(self, open: Arc<AtomicUsize>) -> Self {
+        let options = Options { requests_max: Semaphore::MAX_PERMITS, open, ..self.options };
+        Self { options, pools: Arc::default() }
     }
 
     /// Like [`Call::send`], but over a kept connection if there is one, and with the TLS of these connections.
@@ -117,9 +158,9 @@ impl Connections {
         let now = Instant::now();
         let pool = Arc::new(Pool {
             url: url.clone(),
-            tls: self.tls.clone(),
+            options: self.options.clone(),
             state: Mutex::new(PoolState { idle: Vec::new(), replaced_at: now, used_at: now }),
-            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            requests: Arc::new(Semaphore::new(self.options.requests_max)),
             spares: Semaphore::new(SPARES_MAX),
         });
         pools.insert(url.clone(), Arc::clone(&pool));
@@ -154,11 +195,17 @@ impl Pool {
                 kept = self.wait_for_idle() => kept,
             },
         };
+        let opened_at = kept.opened_at;
         tokio::select! {
             biased;
-            result = self.ask_kept(kept, call) => result,
-            result = self.ask_after_silence(call) => result,
+            result = self.ask_kept(kept, call) => return result,
+            result = self.ask_after_silence(opened_at, call) => {
+                if let Some(asked) = result? {
+                    return Ok(asked);
+                }
+            }
         }
+        self.open(call.timeout).await?.ask(call).await
     }
 
     /// Asks over a kept connection. The peer may have closed it just now, so a failure is no reason to give up.
@@ -169,23 +216,33 @@ impl Pool {
         }
     }
 
-    /// Asks over a new connection after [`SILENCE_MAX`]. A connection that a firewall has forgotten looks like a slow peer, so
-    /// the first request stays open, and the earlier answer counts.
-    async fn ask_after_silence(&self, call: &Call) -> io::Result<Asked> {
-        sleep(SILENCE_MAX).await;
+    /// Asks over a new connection if the one from `opened_at` stays silent. A connection that a firewall has forgotten looks like a
+    /// slow peer, so the first request stays open, and the earlier answer counts. Returns `None` if the silent connection has been
+    /// retired, so that a new one can take its place without being a spare.
+    async fn ask_after_silence(
+        &self,
+        opened_at: Instant,
+        call: &Call,
+    ) -> io::Result<Option<Asked>> {
+        sleep(self.options.round_trip * 3 / 2).await;
         let _spare = self.spares.acquire().await.map_err(io::Error::other)?;
+        if opened_at < self.state.lock().replaced_at {
+            return Ok(None);
+        }
         let asked = self.open(call.timeout).await?.ask(call).await?;
         // The older ones are probably broken in the same way.
         self.retire_before(asked.0.opened_at);
-        Ok(asked)
+        Ok(Some(asked))
     }
 
     async fn open(&self, timeout: Duration) -> io::Result<Kept> {
         let opened_at = Instant::now();
+        let Options { tls, open, .. } = &self.options;
+        open.fetch_add(1, Ordering::Relaxed);
+        let counted = Counted(Arc::clone(open));
         // The state of a handshake is large, and most requests need none.
-        let opening =
-            Box::pin(ClientConnection::open(&self.url, self.tls.as_ref(), timeout, timeout));
-        Ok(Kept { connection: opening.await?, opened_at })
+        let opening = Box::pin(ClientConnection::open(&self.url, tls.as_ref(), timeout, timeout));
+        Ok(Kept { connection: opening.await?, opened_at, _counted: counted })
     }
 
     fn take_idle(&self) -> Option<Kept> {
@@ -193,9 +250,10 @@ impl Pool {
         std::iter::from_fn(|| state.idle.pop()).find(|kept| kept.connection.is_usable())
     }
 
+    /// Looks at intervals whether a connection has become free, in case the opening of a new one hangs.
     async fn wait_for_idle(&self) -> Kept {
         loop {
-            sleep(SLOW_OPENING).await;
+            sleep(self.options.round_trip / 2).await;
             if let Some(kept) = self.take_idle() {
                 return kept;
             }
@@ -204,7 +262,7 @@ impl Pool {
 
     /// Whether nothing was asked for as long as a peer keeps an idle connection.
     fn is_unused(&self) -> bool {
-        self.requests.available_permits() == REQUESTS_MAX
+        self.requests.available_permits() == self.options.requests_max
             && self.state.lock().used_at.elapsed() >= DEFAULT_IO_TIMEOUT
     }
 
@@ -212,7 +270,7 @@ impl Pool {
     /// does not end leases; unless TLS has refused it.
     async fn replace_connections(&self) {
         let begun = Instant::now();
-        match self.open(DEFAULT_IO_TIMEOUT).await {
+        match self.open(DEFAULT_IO_TIMEOUT.max(self.options.round_trip * 2)).await {
             Ok(kept) => self.state.lock().idle.push(kept),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
             Err(_) => return,

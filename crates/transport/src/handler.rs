@@ -24,20 +24,25 @@ use crate::io::{Connection, Timed};
 use crate::response::{Page, TEXT, content, error, redirect, with_cluster_id, wrong_method};
 use crate::shared::Shared;
 use crate::stream_writer::Requested;
-use crate::{donation, pages, probe, raft_pages, renewals, snapshot};
+use crate::{donation, pages, probe, raft_pages, renewals, snapshot, times_to_live};
 
-/// How long a connection may be idle, or take to send a request's head, unless the read timeout is longer. Members probe each
-/// other a second before the read timeout, over connections that they keep.
+/// How long a connection may be idle, or take to send a request's head, unless the time for reading or for dialling is longer.
+/// Members probe each other a second before the read timeout, over connections that they keep.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves one connection until it ends or the transport stops. While it carries a database, it is served on the thread
 /// `snapshots`. It returns with the next other request, because etcd uses the same connection for raft's messages.
 ///
-/// A request for a stream takes the connection out of hyper for good.
-pub(crate) async fn serve(shared: Arc<Shared>, connection: Box<dyn Connection>, caller: Caller) {
+/// A request for a stream takes the connection out of hyper for good. Unless `is_kept` is set, the connection ends after one request.
+pub(crate) async fn serve(
+    shared: Arc<Shared>,
+    connection: Box<dyn Connection>,
+    caller: Caller,
+    is_kept: bool,
+) {
     let (has_snapshot, mut changes) = watch::channel(false);
     let mut serving =
-        Box::pin(serve_requests(Arc::clone(&shared), connection, caller, has_snapshot));
+        Box::pin(serve_requests(Arc::clone(&shared), connection, caller, is_kept, has_snapshot));
     let stream = loop {
         if let Some(stream) = run_until(&mut serving, &mut changes, true).await {
             break stream;
@@ -76,6 +81,7 @@ async fn serve_requests(
     shared: Arc<Shared>,
     connection: Box<dyn Connection>,
     caller: Caller,
+    is_kept: bool,
     has_snapshot: watch::Sender<bool>,
 ) -> Option<(Requested, Timed)> {
     let io = TokioIo::new(Timed::new(connection, shared.config.write_timeout));
@@ -97,7 +103,10 @@ async fn serve_requests(
     let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())
         .half_close(true)
-        .header_read_timeout(HEADER_TIMEOUT.max(shared.config.read_timeout))
+        .keep_alive(is_kept)
+        .header_read_timeout(
+            HEADER_TIMEOUT.max(shared.config.read_timeout).max(shared.config.dial_timeout),
+        )
         .serve_connection(io, service);
     let mut stop = pin!(until_stopped(&mut stopped));
     let mut is_stopped = false;
@@ -185,6 +194,9 @@ async fn answer(
             pages::lease_renew_many(shared, method, &mut body).await
         }
         PeerPage::LeaseRenew => pages::lease_renew(shared, method, &mut body).await,
+        PeerPage::LeaseTimeToLive if head.headers.contains_key(times_to_live::MANY) => {
+            pages::lease_time_to_live_many(shared, method, &mut body).await
+        }
         PeerPage::LeaseTimeToLive => pages::lease_time_to_live(shared, method, &mut body).await,
     }
 }

@@ -19,7 +19,7 @@
 //! two members. A member that accepts no connections can still receive on the streams that it opens, and send through
 //! the pipeline.
 //!
-//! Other requests to members are [`Call`]s. [`Connections`] keeps connections for them, and renews leases in batches.
+//! Other requests to members are [`Call`]s. [`Connections`] keeps connections for them, and asks about leases in batches.
 //!
 //! Snapshots travel on a second thread, `snapshots`. [`codec`] does no I/O.
 
@@ -53,6 +53,7 @@ mod snapshot;
 mod status;
 mod stream_reader;
 mod stream_writer;
+mod times_to_live;
 mod transport;
 mod url;
 

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::event::{
-    AWAITS_REDUNDANCY_HEADER, Caller, HashKv, LeaseRefusal, MAX_LEARNERS_HEADER, Request,
+    AWAITS_REDUNDANCY_HEADER, Caller, HashKv, LeaseRefusal, LeaseTtl, MAX_LEARNERS_HEADER, Request,
     STANDBY_HEADER,
 };
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
@@ -26,6 +26,7 @@ use crate::response::{
     Early, Page, TEXT, content, early, error, json, with_cluster_id, wrong_method,
 };
 use crate::shared::Shared;
+use crate::times_to_live::{self, Questions};
 
 /// The longest body to read. Requests about leases and hashes have a few kilobytes at most.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -329,19 +330,36 @@ pub(crate) async fn lease_time_to_live(
     let id = request.id;
     let keys = request.keys;
     match ask(shared, |reply| Request::LeaseTimeToLive { id, keys, reply }).await {
-        Ok(Ok(found)) => {
-            let answer = LeaseInternalResponse {
-                lease_time_to_live_response: Some(LeaseTimeToLiveResponse {
-                    header: Some(ResponseHeader::default()),
-                    id,
-                    ttl: found.ttl,
-                    granted_ttl: found.granted_ttl,
-                    keys: found.keys.into_iter().map(Into::into).collect(),
-                }),
-            };
-            content(PROTOBUF, Bytes::from(answer.encode_to_vec()))
-        }
+        Ok(Ok(found)) => content(PROTOBUF, time_to_live_response(id, found)),
         Ok(Err(refusal)) => lease_refused(refusal, StatusCode::INTERNAL_SERVER_ERROR),
+        Err(page) => *page,
+    }
+}
+
+/// etcd's answer about the time to live of a lease that exists.
+pub(crate) fn time_to_live_response(id: i64, found: LeaseTtl) -> Bytes {
+    let answer = LeaseInternalResponse {
+        lease_time_to_live_response: Some(LeaseTimeToLiveResponse {
+            header: Some(ResponseHeader::default()),
+            id,
+            ttl: found.ttl,
+            granted_ttl: found.granted_ttl,
+            keys: found.keys.into_iter().map(Into::into).collect(),
+        }),
+    };
+    answer.encode_to_vec().into()
+}
+
+pub(crate) async fn lease_time_to_live_many(
+    shared: &Shared,
+    method: &Method,
+    body: &mut Incoming,
+) -> Page {
+    match lease_request(shared, method, body).await {
+        Ok(Questions { all }) if all.len() > RENEWALS_PER_REQUEST_MAX => {
+            error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
+        }
+        Ok(Questions { all }) => times_to_live::serve(&shared.owner, all),
         Err(page) => *page,
     }
 }

@@ -31,7 +31,7 @@ pub const RENEWALS_PER_REQUEST_MAX: usize = 1024;
 
 /// The header of a request for many leases, and of its answer.
 pub(crate) const MANY: HeaderName = HeaderName::from_static("x-quorate-renewals");
-const MANY_VALUE: HeaderValue = HeaderValue::from_static("1");
+pub(crate) const MANY_VALUE: HeaderValue = HeaderValue::from_static("1");
 
 /// A record has the position of the lease in the request in two bytes, and the new time to live in eight, both big-endian.
 const RECORD_BYTES: usize = 10;

@@ -150,22 +150,34 @@ impl Transport {
 
     /// Serves a connection that was accepted on the peer port. `guard` is dropped when the connection ends.
     pub fn serve(&self, socket: Socket, guard: impl Send + 'static) {
-        self.open_and_serve(socket, false, guard);
+        self.open_and_serve(socket, false, true, guard);
     }
 
     /// Like [`Transport::serve`], for any kind of connection on which the other side speaks TLS.
     pub fn serve_secure(&self, socket: Socket, guard: impl Send + 'static) {
-        self.open_and_serve(socket, true, guard);
+        self.open_and_serve(socket, true, true, guard);
     }
 
-    fn open_and_serve(&self, socket: Socket, is_secure: bool, guard: impl Send + 'static) {
+    /// Like [`Transport::serve`], or with `is_secure` like [`Transport::serve_secure`], but closes the connection after one
+    /// request or stream. It is for a port that is short of descriptors, because other members keep their idle connections open.
+    pub fn serve_once(&self, socket: Socket, is_secure: bool, guard: impl Send + 'static) {
+        self.open_and_serve(socket, is_secure, false, guard);
+    }
+
+    fn open_and_serve(
+        &self,
+        socket: Socket,
+        is_secure: bool,
+        is_kept: bool,
+        guard: impl Send + 'static,
+    ) {
         let served = self.served.clone();
         let shared = Arc::clone(&self.shared);
         self.shared.handle.spawn(async move {
             if let Some((connection, caller)) =
                 open_socket(shared.config.tls.as_ref(), socket, is_secure).await
             {
-                handler::serve(shared, connection, caller).await;
+                handler::serve(shared, connection, caller, is_kept).await;
             }
             drop((served, guard));
         });
@@ -174,7 +186,7 @@ impl Transport {
     /// Like [`Transport::serve`], for a connection that the caller has already prepared, for example with TLS.
     pub fn serve_connection(&self, connection: Box<dyn Connection>) {
         let served = self.served.clone();
-        let serving = handler::serve(Arc::clone(&self.shared), connection, Caller::default());
+        let serving = handler::serve(Arc::clone(&self.shared), connection, Caller::default(), true);
         self.shared.handle.spawn(async move {
             serving.await;
             drop(served);

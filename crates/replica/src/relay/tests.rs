@@ -1,3 +1,4 @@
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::*;
@@ -10,13 +11,14 @@ const OWN_ID: u64 = 1;
 struct Follower {
     relay: Relay,
     now: Duration,
+    extra_max: usize,
 }
 
 impl Follower {
     fn new() -> Self {
         let mut relay = Relay::new(OWN_ID, BATCH_MAX);
         relay.follow(2);
-        Self { relay, now: Duration::ZERO }
+        Self { relay, now: Duration::ZERO, extra_max: 0 }
     }
 
     /// A follower that has learned that its leader runs etcd.
@@ -30,7 +32,7 @@ impl Follower {
 
     fn ask(&mut self, id: u64, request: Request) {
         let deadline = self.now + TIMEOUT;
-        self.relay.add(Question { token: id, deadline, request });
+        self.relay.add(Question { token: id, client: 0, deadline, request });
     }
 
     fn renew(&mut self, ids: Range<u64>) {
@@ -39,7 +41,7 @@ impl Follower {
 
     /// The next attempt, with its leases.
     fn begin(&mut self) -> Option<(u64, Vec<u64>)> {
-        let attempt = self.relay.begin(self.now)?;
+        let attempt = self.relay.begin(self.extra_max, self.now)?;
         let lease = |request| match request {
             Request::Renew(id) | Request::TimeToLive { id, .. } => id as u64,
         };
@@ -59,6 +61,106 @@ impl Follower {
         self.relay.on_end(id, end, self.now);
         tokens
     }
+
+    /// Has a leader answer all open questions, each attempt after `delay`. Returns the time that this has taken, and the most
+    /// attempts at once.
+    fn serve(&mut self, delay: Duration, end: End) -> (Duration, usize) {
+        let begun = self.now;
+        let mut under_way = VecDeque::new();
+        let mut most = 0;
+        while !self.relay.is_empty() {
+            for (attempt, leases) in self.begin_all() {
+                under_way.push_back((self.now + delay, attempt, leases.len()));
+            }
+            most = most.max(under_way.len());
+            self.now += Duration::from_millis(1);
+            while let Some(&(_, attempt, count)) = under_way.front().filter(|it| it.0 <= self.now) {
+                under_way.pop_front();
+                for position in (if end == End::Single { count - 1 } else { 0 })..count {
+                    self.relay.on_answer(attempt, position).expect("an open question");
+                }
+                self.relay.on_end(attempt, end, self.now);
+            }
+        }
+        (self.now - begun, most)
+    }
+}
+
+const REQUESTS: [fn(i64) -> Request; 2] =
+    [Request::Renew, |id| Request::TimeToLive { id, keys: true }];
+
+#[test]
+fn a_burst_takes_one_round_trip_and_one_more_to_find_out_that_the_leader_is_etcd() {
+    let delay = Duration::from_millis(1200);
+    for request in REQUESTS {
+        for (end, count, round_trips) in [(End::Whole, 50_000, 1), (End::Single, 5000, 2)] {
+            let mut follower = Follower { extra_max: usize::MAX, ..Follower::new() };
+            (0..count).for_each(|id| follower.ask(id, request(id as i64)));
+            let (took, _) = follower.serve(delay, end);
+            assert!(took < delay * round_trips + delay / 4, "{end:?}: {took:?}");
+        }
+    }
+}
+
+#[test]
+fn etcd_gets_as_many_requests_at_once_as_the_delay_needs_and_the_descriptors_allow() {
+    let mut follower = Follower::of_etcd();
+    for (millis, extra_max, expected) in
+        [(1, usize::MAX, 36), (200, usize::MAX, 2000), (200, 84, 100)]
+    {
+        follower.now += 2 * SAMPLE_TIME;
+        follower.extra_max = extra_max;
+        follower.renew(0..2000);
+        assert_eq!(follower.serve(Duration::from_millis(millis), End::Single).1, expected);
+    }
+}
+
+#[test]
+fn no_question_waits_for_the_answers_to_others() {
+    let mut follower = Follower { extra_max: usize::MAX, ..Follower::new() };
+    let mut attempts = 0;
+    for id in 0..1000 {
+        follower.renew(id..id + 1);
+        attempts += follower.begin_all().len();
+        let waiting = follower.relay.queues[Kind::Renewal as usize].waiting.len() as u64;
+        assert!(waiting <= 3 + id / 32, "{waiting} after {id} ms");
+        follower.now += Duration::from_millis(1);
+    }
+    assert!(attempts < 128, "{attempts}");
+}
+
+#[test]
+fn a_client_does_not_wait_behind_the_burst_of_another() {
+    let mut follower = Follower::of_etcd();
+    follower.renew(0..10_000);
+    for token in 10_000..10_008 {
+        let request = Request::Renew(token as i64);
+        follower.relay.add(Question { token, client: 1, deadline: TIMEOUT, request });
+    }
+    let leases = follower.next_leases();
+    assert!((10_000..10_008).all(|id| leases.contains(&id)), "{leases:?}");
+}
+
+#[test]
+fn a_leader_may_take_batches_only_of_renewals() {
+    let mut follower = Follower::new();
+    (0..3).for_each(|id| follower.ask(id, Request::TimeToLive { id: id as i64, keys: false }));
+    assert_eq!(follower.serve(GATHER_TIME, End::Single).1, 2);
+    follower.renew(3..6);
+    assert_eq!(follower.begin_all().len(), 1);
+}
+
+#[test]
+fn slow_failures_do_not_hold_up_new_renewals() {
+    let mut follower = Follower::of_etcd();
+    follower.renew(0..16);
+    let attempts = follower.begin_all();
+    follower.now += 2 * RETRY_INTERVAL;
+    for (attempt, _) in attempts {
+        follower.relay.on_end(attempt, End::Failed, follower.now);
+    }
+    follower.renew(16..17);
+    assert_eq!(follower.next_leases(), [16]);
 }
 
 #[test]
@@ -110,7 +212,7 @@ fn a_slow_renewal_holds_up_no_other_for_long() {
     follower.renew(0..1);
     let (slow, _) = follower.begin().expect("an attempt");
     follower.renew(1..3);
-    follower.now += BATCH_WAIT_MAX;
+    follower.now += GATHER_TIME;
     let (half_slow, leases) = follower.begin().expect("another attempt");
     assert_eq!(leases, [1, 2]);
     assert_eq!(follower.relay.on_answer(half_slow, 1), Some(2));
@@ -142,7 +244,7 @@ fn etcd_gets_the_rest_of_a_batch_one_by_one() {
     follower.relay.on_end(attempt, End::Single, follower.now);
     follower.now += GATHER_TIME;
     let attempts = follower.begin_all();
-    assert_eq!(attempts.len(), Kind::Renewal.attempts_max());
+    assert_eq!(attempts.len(), Kind::Renewal.reserved_attempts());
     assert!(attempts.iter().zip(0..).all(|((_, leases), id)| *leases == [id]));
 }
 
@@ -155,6 +257,7 @@ fn questions_that_get_no_answer_leave_connections_for_new_renewals() {
     }
     assert_eq!(follower.begin(), None);
     (100..200).for_each(|id| follower.ask(id, Request::TimeToLive { id: 0, keys: true }));
+    follower.relay.is_single[Kind::TimeToLive.page()] = true;
     follower.now += RETRY_INTERVAL;
     assert_eq!(follower.begin_all().len(), 16);
     follower.renew(500..501);
@@ -188,7 +291,7 @@ fn each_question_ends_once_when_the_leader_is_silent() {
         attempts.extend(follower.begin_all());
         follower.now += TIMEOUT / 20;
     }
-    assert_eq!(attempts.len(), Kind::Renewal.attempts_max());
+    assert_eq!(attempts.len(), Kind::Renewal.reserved_attempts());
     assert!(follower.relay.expire(deadline - CHECK_INTERVAL).is_empty());
     assert!(follower.relay.expire(deadline).into_iter().eq(0..count));
     for (attempt, leases) in attempts {
@@ -204,6 +307,6 @@ fn attempts_that_fail_together_move_on_by_one_url() {
     for (attempt, _) in follower.begin_all() {
         follower.relay.on_end(attempt, End::Failed, follower.now);
     }
-    let attempt = follower.relay.begin(RETRY_INTERVAL).expect("a repetition");
+    let attempt = follower.relay.begin(0, RETRY_INTERVAL).expect("a repetition");
     assert_eq!(attempt.url_index, 1);
 }

@@ -77,6 +77,8 @@ pub enum WatchInput {
 pub struct AskLeader {
     /// Identifies the question; a [`crate::Token`], which names the reactor.
     pub token: u64,
+    /// Identifies the client's connection. If questions must wait, connections take turns.
+    pub client: u64,
     /// When the call that needs the answer times out.
     pub deadline: Instant,
     /// The question.

@@ -61,6 +61,8 @@ pub(crate) struct LoadBoard {
     entries: Mutex<Vec<Entry>>,
     /// Counts the changes of `entries`, so that a reactor needs the lock only after one.
     version: AtomicU64,
+    /// Each open question to the leader holds a clone, so the count of references is their number.
+    pub(crate) leader_questions: Arc<()>,
 }
 
 #[derive(Debug)]

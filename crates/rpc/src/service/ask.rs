@@ -129,6 +129,11 @@ pub(super) fn command(
     Ok(Next::Wait)
 }
 
+/// Whether a call that can wait should send a question to the leader now.
+pub(super) fn has_room_for_leader(reactor: &ReactorState, call: &CallInfo) -> bool {
+    reactor.pending.commands.has_room(call, &reactor.link, reactor.load.others.reactors + 1)
+}
+
 /// Sends a question to the leader.
 pub(super) fn leader(
     reactor: &mut ReactorState,
@@ -136,6 +141,9 @@ pub(super) fn leader(
     request: LeaderRequest,
 ) -> Result<Next> {
     let call = waiter.call;
+    if reactor.pending.commands.is_full(&call, &reactor.link, reactor.load.others.reactors + 1) {
+        return Err(Error::TooManyRequests.into());
+    }
     let is_promotion = matches!(request, LeaderRequest::Promote(_));
     let token = if is_promotion { reactor.users.token(call.credentials) } else { None };
     reactor.pending.commands.ask_leader(waiter, request, token, &reactor.link, reactor.now)?;

@@ -6,6 +6,7 @@ use api::Error;
 use api::request::decode_lease_keep_alive;
 use api::response::LeaseKeepAliveResponseRef;
 use auth::Access;
+use known_bugs::known_bug;
 
 use super::{Direction, Next, Result, ask, kv, lease, stream_failed, unary_too_large};
 use crate::LeaderRequest;
@@ -13,9 +14,11 @@ use crate::call::CallInfo;
 use crate::observe::operation;
 use crate::reactor_state::{PendingCommand, ReactorState, ReadOp};
 
-/// The most renewals of one stream that are under way. A client sends all its due renewals at once, and those of many thousand
-/// leases would overflow the queue to the leader.
-const RENEWALS_MAX: usize = 256;
+/// The most renewals of one stream that are under way after they were refused at first. They wait for apply, where nothing else
+/// limits their memory. This member is up to date after the first of them, so further ones that are permitted are not refused.
+const RECHECKS_MAX: usize = 256;
+/// The queues of a stream keep room for this many renewals after a burst.
+const KEPT_RENEWALS_MAX: usize = 256;
 
 /// The result of a renewal: the TTL in seconds, or `None` if the lease does not exist.
 pub(crate) type Renewed = std::result::Result<Option<i64>, Error>;
@@ -26,6 +29,8 @@ struct Renewal {
     id: i64,
     /// The revision for the response. It is from before the renewal, as in etcd, so the lease did exist at that revision.
     revision: i64,
+    /// Whether it was refused at first.
+    is_rechecked: bool,
     result: Option<Renewed>,
 }
 
@@ -39,7 +44,9 @@ pub(crate) struct KeepAlive {
     responses: u64,
     /// The number of renewals in `begun` without a result.
     under_way: usize,
-    /// The leases whose renewals have not begun, because [`RENEWALS_MAX`] are under way.
+    /// The number of those that were refused at first.
+    rechecks: usize,
+    /// The leases whose renewals have not begun; see [`KeepAlive::may_begin`].
     waiting: VecDeque<i64>,
     /// Whether the client has sent its last renewal.
     is_half_closed: bool,
@@ -56,11 +63,18 @@ impl KeepAlive {
         let id = decode_lease_keep_alive(request)
             .map_err(kv::undecodable)
             .inspect_err(|error| stream_failed(reactor, call.rpc, Direction::Receive, error))?;
-        if self.under_way == RENEWALS_MAX {
+        if self.is_behind() || !self.may_begin(reactor, call) {
             self.waiting.push_back(id);
             return Ok(Next::Wait);
         }
         self.begin(reactor, call, id)
+    }
+
+    /// Whether there is memory for another renewal. One is always under way, because its result lets the next ones begin.
+    fn may_begin(&self, reactor: &ReactorState, call: &CallInfo) -> bool {
+        let is_held =
+            self.rechecks >= RECHECKS_MAX || (self.under_way >= 256 && known_bug!("few-renewals"));
+        self.under_way == 0 || (!is_held && ask::has_room_for_leader(reactor, call))
     }
 
     /// Begins a renewal. Its result always comes from another thread.
@@ -68,19 +82,20 @@ impl KeepAlive {
         reactor.observer.begin_request(call, || operation::lease_renew(id));
         let position = self.responses + self.begun.len() as u64;
         let revision = reactor.link.reader.current_revision();
-        self.begun.push_back(Renewal { id, revision, result: None });
-        self.under_way += 1;
         // A permitted renewal must not wait for apply. A refusal does, because this member may not know the token or a new
         // permission yet.
-        if lease::is_check_due(reactor, call)
-            && lease::check(reactor, call, id, Access::Write).is_err()
-        {
+        let is_rechecked = lease::is_check_due(reactor, call)
+            && lease::check(reactor, call, id, Access::Write).is_err();
+        self.begun.push_back(Renewal { id, revision, is_rechecked, result: None });
+        self.under_way += 1;
+        if is_rechecked {
+            self.rechecks += 1;
             return Ok(ask::read(reactor, call, ReadOp::LeaseRenew(id, position)));
         }
         ask_leader(reactor, call, id, position)
     }
 
-    /// Notes the result of a renewal, and begins the next if one waits.
+    /// Notes the result of a renewal, and begins those that wait, as far as there is room.
     pub(crate) fn on_result(
         &mut self,
         reactor: &mut ReactorState,
@@ -88,19 +103,28 @@ impl KeepAlive {
         position: u64,
         result: Renewed,
     ) -> Result<()> {
-        self.begun[(position - self.responses) as usize].result = Some(result);
+        let renewal = &mut self.begun[(position - self.responses) as usize];
+        renewal.result = Some(result);
+        self.rechecks -= usize::from(renewal.is_rechecked);
         self.under_way -= 1;
-        if let Some(id) = self.waiting.pop_front() {
-            return self.begin(reactor, call, id).map(drop);
+        while let Some(&id) = self.waiting.front() {
+            if !self.may_begin(reactor, call) {
+                return Ok(());
+            }
+            self.waiting.pop_front();
+            self.begin(reactor, call, id)?;
         }
-        self.waiting.shrink_to(RENEWALS_MAX);
+        self.waiting.shrink_to(KEPT_RENEWALS_MAX);
         Ok(())
     }
 
     /// Writes the next response into the reactor's frame. Returns whether there is one yet.
     pub(crate) fn respond(&mut self, reactor: &mut ReactorState, call: &CallInfo) -> Result<bool> {
-        let Some(&Renewal { id, revision, result: Some(result) }) = self.begun.front() else {
-            self.begun.shrink_to(2 * self.begun.len().max(RENEWALS_MAX));
+        let Some(&Renewal { id, revision, result: Some(result), .. }) = self.begun.front() else {
+            let needed = self.begun.len().max(KEPT_RENEWALS_MAX);
+            if self.begun.capacity() > 4 * needed {
+                self.begun.shrink_to(2 * needed);
+            }
             return Ok(false);
         };
         let ttl = result?.unwrap_or(0);

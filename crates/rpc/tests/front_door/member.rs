@@ -74,6 +74,8 @@ struct Inner {
 
 /// The capacity of each of the member's queues.
 const QUEUE_MAX: usize = 1024;
+/// The capacity of the queue to the leader.
+pub(crate) const LEADER_QUESTIONS_MAX: usize = 1 << 14;
 
 impl Member {
     /// Starts a member that does not wait for its clients when it is dropped.
@@ -117,7 +119,7 @@ impl Member {
         let (consensus, events) = tokio::sync::mpsc::channel(QUEUE_MAX);
         let (apply, commands) = sync_channel(QUEUE_MAX);
         let (watch, watches) = sync_channel(QUEUE_MAX);
-        let (leader, questions) = tokio::sync::mpsc::channel(QUEUE_MAX);
+        let (leader, questions) = tokio::sync::mpsc::channel(LEADER_QUESTIONS_MAX);
         let metrics = Arc::new(Metrics::new());
         let leases = machine.lock().applier.leases();
         let link = Link {

@@ -1,10 +1,10 @@
-//! Tests the order of a stream's renewals, and that they do not wait for this member's state.
+//! Tests the order of a stream's renewals, and that they wait neither for each other nor for this member's state.
 
 use api::etcdserverpb as pb;
 
-use crate::client::{Call, PUT};
+use crate::client::{Call, Client, PUT, frame};
 use crate::logins::{Users, put};
-use crate::member::Member;
+use crate::member::{LEADER_QUESTIONS_MAX, Member};
 
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
@@ -26,6 +26,40 @@ async fn responses_come_in_the_order_of_the_requests() {
     }
     for id in (0..1000).map(|id| id % 7) {
         assert_eq!(next(&mut stream).await, (id, if id == 5 { 60 } else { 0 }, Some(1)));
+    }
+}
+
+/// The leader answers only when it has all that it waits for, as if it were far away.
+#[tokio::test]
+async fn only_memory_limits_the_renewals_under_way_and_a_flood_leaves_others_their_share() {
+    const FLOOD: usize = 2 * LEADER_QUESTIONS_MAX;
+    const OTHERS: usize = 500;
+    let burst = |id: i64, count: usize| frame(&pb::LeaseKeepAliveRequest { id }).repeat(count);
+    let (member, client) = Member::start_with_client().await;
+    let wait_for = async |id: i64, count: usize| {
+        let mut asked = Vec::new();
+        while asked.len() < count {
+            asked.extend(member.machine.leader_asked());
+            tokio::task::yield_now().await;
+        }
+        assert!(asked == vec![rpc::LeaderRequest::LeaseRenew(id); count], "{}", asked.len());
+    };
+    member.machine.reverse_answers(usize::MAX);
+    let mut flood = client.open(KEEP_ALIVE, &[]).await;
+    flood.send_bytes(burst(1, FLOOD).into(), true);
+    wait_for(1, LEADER_QUESTIONS_MAX / 4).await;
+
+    let other = Client::connect(member.address).await;
+    let mut stream = other.open(KEEP_ALIVE, &[]).await;
+    stream.send_bytes(burst(2, OTHERS).into(), false);
+    wait_for(2, OTHERS).await;
+
+    member.machine.reverse_answers(1);
+    stream.send(&pb::LeaseKeepAliveRequest { id: 2 });
+    for (stream, id, count) in [(&mut stream, 2, OTHERS + 1), (&mut flood, 1, FLOOD)] {
+        for _ in 0..count {
+            assert_eq!(next(stream).await.0, id);
+        }
     }
 }
 

@@ -10,11 +10,12 @@ use backend::Committer;
 use platform::OsClock;
 use replica::heal::Start;
 use replica::{Event, LogWriter};
-use rpc::{AskLeader, Tracer};
+use rpc::Tracer;
 use wal::snap::Snapshotter;
 
 use super::Launch;
 use crate::peers::Peers;
+use crate::ports::connection_limit::Descriptors;
 use crate::shared::Shared;
 use crate::start::data_dir::{self, Loaded};
 use crate::start::restore::Restored;
@@ -43,6 +44,7 @@ pub(super) struct Parts {
     pub(super) tracer: Option<Tracer>,
     pub(super) reporters: Reporters,
     pub(super) standby: Option<standby::Tasks>,
+    pub(super) descriptors: Arc<Descriptors>,
 }
 
 impl Launch<'_> {
@@ -50,7 +52,7 @@ impl Launch<'_> {
     pub(super) fn start_threads(
         &self,
         shared: &Shared<'_>,
-        Parts { restored, disks, events, inputs, tracer, reporters, standby }: Parts,
+        Parts { restored, disks, events, inputs, tracer, reporters, standby, descriptors }: Parts,
         start: &Start,
         ready: &Sender<bool>,
     ) -> Result<Threads, LaunchError> {
@@ -67,7 +69,8 @@ impl Launch<'_> {
         }
 
         let role = standby.as_ref().map(|tasks| Arc::clone(&tasks.role));
-        let (peers, leader) = self.start_peers(shared, &applier, &peers, &reporters, role)?;
+        let peers = self.start_peers(shared, &applier, &peers, &reporters, role)?;
+        let leader = threads::peers::start_asking_leader(shared, &peers, descriptors);
         if let Some(tasks) = standby {
             tasks.start(shared, &peers.requests, peers.transport.handle());
         }
@@ -143,7 +146,7 @@ impl Launch<'_> {
         named: &[(u64, Vec<String>)],
         reporters: &Reporters,
         standby: Option<Arc<standby::Role>>,
-    ) -> Result<(Peers, tokio::sync::mpsc::Sender<AskLeader>), LaunchError> {
+    ) -> Result<Peers, LaunchError> {
         // The syncs of a received database must not count as those of the log.
         let snap_dir = self.config.data_dir().join("member/snap");
         let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);

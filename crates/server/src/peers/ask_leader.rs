@@ -23,22 +23,23 @@ use transport::{Call, Connections, PeerUrl, RENEWALS_PER_REQUEST_MAX, Refusal};
 use self::attempt::{Progress, Sender};
 use super::promotion::OwnPromotions;
 use super::requests::PeerRequests;
+use crate::ports::connection_limit::Descriptors;
 use crate::shared::inboxes::deliver;
-use crate::shared::queues::LEADER_QUESTIONS_MAX;
 
 /// The most promotions of this member's clients that are under way.
 const PROMOTIONS_MAX: usize = 4;
 
-/// Takes questions until the front door has ended.
+/// Takes questions until the front door has ended, which limits their number.
 pub(crate) async fn run(
     mut questions: mpsc::Receiver<AskLeader>,
     requests: Arc<PeerRequests>,
     own_promotions: OwnPromotions,
     inboxes: Arc<[Arc<Inbox>]>,
+    descriptors: Arc<Descriptors>,
 ) {
     // It holds at most one message for each question that is under way, and one for each attempt.
     let (progress_sender, mut progress) = mpsc::unbounded_channel();
-    let mut asker = Asker::new(requests, own_promotions, inboxes, progress_sender);
+    let mut asker = Asker::new(requests, own_promotions, inboxes, descriptors, progress_sender);
     let mut timer = std::pin::pin!(sleep(Duration::ZERO));
     loop {
         let now = asker.epoch.elapsed();
@@ -53,16 +54,14 @@ pub(crate) async fn run(
             biased;
             received = progress.recv() => first_progress = received,
             () = &mut timer, if due.is_some() => {}
-            question = questions.recv(), if asker.has_room() => {
+            question = questions.recv() => {
                 let Some(question) = question else { return };
                 asker.add(question);
             }
         }
-        while asker.has_room()
-            && let Ok(question) = questions.try_recv()
-        {
-            asker.add(question);
-        }
+        // Questions that arrive meanwhile wait for the next pass, so that a flood does not hold up the thread.
+        let waiting = questions.len();
+        std::iter::from_fn(|| questions.try_recv().ok()).take(waiting).for_each(|it| asker.add(it));
         let more_progress = std::iter::from_fn(|| progress.try_recv().ok());
         first_progress.into_iter().chain(more_progress).for_each(|it| asker.on_progress(it));
     }
@@ -75,6 +74,7 @@ struct Asker {
     relay: Relay,
     /// The relay's times count from here.
     epoch: Instant,
+    descriptors: Arc<Descriptors>,
     connections: Connections,
     attempts: JoinSet<()>,
     progress: mpsc::UnboundedSender<Progress>,
@@ -87,12 +87,14 @@ impl Asker {
         requests: Arc<PeerRequests>,
         own_promotions: OwnPromotions,
         inboxes: Arc<[Arc<Inbox>]>,
+        descriptors: Arc<Descriptors>,
         progress: mpsc::UnboundedSender<Progress>,
     ) -> Self {
         Self {
             relay: Relay::new(requests.state.member_id, RENEWALS_PER_REQUEST_MAX),
             epoch: Instant::now(),
-            connections: Connections::new(Some(&requests.tls)),
+            connections: new_connections(&requests, &descriptors),
+            descriptors,
             requests,
             inboxes,
             attempts: JoinSet::new(),
@@ -102,10 +104,6 @@ impl Asker {
         }
     }
 
-    fn has_room(&self) -> bool {
-        self.relay.waiting() < LEADER_QUESTIONS_MAX
-    }
-
     fn add(&mut self, question: AskLeader) {
         let request = match question.request {
             LeaderRequest::Promote(id) => return self.spawn_promotion(id, question),
@@ -113,20 +111,26 @@ impl Asker {
             LeaderRequest::LeaseTimeToLive { id, keys } => Request::TimeToLive { id, keys },
         };
         let deadline = question.deadline.saturating_duration_since(self.epoch);
-        self.relay.add(Question { token: question.token, deadline, request });
+        self.relay.add(Question {
+            token: question.token,
+            client: question.client,
+            deadline,
+            request,
+        });
     }
 
     /// Follows a change of the leader, ends the questions that are too late, and begins the attempts that are due.
     fn advance(&mut self, now: Duration) {
         if self.relay.follow(self.requests.state.leader.load(Ordering::Relaxed)) {
             self.attempts.abort_all();
-            self.connections = Connections::new(Some(&self.requests.tls));
+            self.connections = new_connections(&self.requests, &self.descriptors);
         }
         for token in self.relay.expire(now) {
             answer(&self.inboxes, token, Err(too_late(&self.requests)));
         }
         while self.attempts.try_join_next().is_some() {}
-        while let Some(attempt) = self.relay.begin(now) {
+        let extra_max = self.descriptors.extra_attempts_max();
+        while let Some(attempt) = self.relay.begin(extra_max, now) {
             let sender = Sender {
                 attempt,
                 connections: self.connections.clone(),
@@ -171,6 +175,12 @@ impl Asker {
             answer(&inboxes, question.token, result.map(LeaderAnswer::Members));
         });
     }
+}
+
+fn new_connections(requests: &PeerRequests, descriptors: &Descriptors) -> Connections {
+    Connections::new(Some(&requests.tls))
+        .with_round_trip(requests.limits.round_trip())
+        .counted_in(Arc::clone(&descriptors.to_leader))
 }
 
 fn answer(inboxes: &[Arc<Inbox>], token: u64, result: Result<LeaderAnswer, Error>) {

@@ -20,16 +20,17 @@ use parking_lot::Mutex;
 use platform::Clock;
 use prost::Message as _;
 use replica::heal::Testimony;
-use replica::{ConfProposal, Event};
+use replica::{ConfProposal, Event, TimeLimits};
 use rpc::{AccessLog, PEER_REACTOR, RequestIds, State};
 use tokio::sync::Semaphore;
 use transport::Tls;
 
+use self::leases::KEY_LISTS_MAX;
 use self::waiting::Waiting;
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::own_request_durations::OwnRequestDurations;
-use crate::shared::queues::LEASE_QUESTIONS_MAX;
+use crate::shared::queues::{LEADER_QUESTIONS_MAX, LEASE_QUESTIONS_MAX};
 
 /// Requests between members: those of this member that take part in the log, and those of other members that this one
 /// answers. Each is a task on the thread `peers`, and waits here for the threads of the member.
@@ -42,11 +43,15 @@ pub(crate) struct PeerRequests {
     pub(crate) tls: Tls,
     /// The time limit for proposals.
     pub(crate) timeout: Duration,
+    pub(crate) limits: TimeLimits,
     consensus: tokio::sync::mpsc::Sender<Event>,
     apply: SyncSender<apply::Input>,
     reader: Mutex<mvcc::Reader>,
     waiting: Mutex<Waiting>,
-    lease_questions: Semaphore,
+    /// Room for questions about leases that have no answer yet, and for those in the queue of consensus.
+    open_questions: Semaphore,
+    queued_questions: Semaphore,
+    key_lists: Semaphore,
     /// The members that have answered without `--standby`, each with the start of the connection that it had then.
     pub(crate) ordinary_peers: Mutex<BTreeMap<u64, Instant>>,
 }
@@ -67,10 +72,13 @@ impl PeerRequests {
             is_strict: shared.config.strict_reconfig_check,
             tls,
             timeout,
+            limits: shared.config.time_limits(),
             consensus: shared.consensus.clone(),
             apply: shared.apply.clone(),
             reader: Mutex::new(reader),
-            lease_questions: Semaphore::new(LEASE_QUESTIONS_MAX),
+            open_questions: Semaphore::new(LEADER_QUESTIONS_MAX),
+            queued_questions: Semaphore::new(LEASE_QUESTIONS_MAX),
+            key_lists: Semaphore::new(KEY_LISTS_MAX),
             ordinary_peers: Mutex::default(),
             waiting: Mutex::new(Waiting::new(
                 ids,

@@ -1,7 +1,12 @@
 //! The limits on open connections, which keep file descriptors free for the log and the database.
+//!
+//! Beside members of etcd, each question about a lease needs a connection between a follower and the leader. So those connections
+//! borrow the descriptors that clients do not use.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use replica::relay::RESERVED_ATTEMPTS;
 use rpc::ConnectionPermit;
 
 use crate::{Config, LaunchError};
@@ -13,39 +18,94 @@ const TOO_FEW_FDS: usize = 150;
 const OWN_FDS: usize = 80;
 /// The descriptors of the runtime of each front-door thread.
 const THREAD_FDS: usize = 4;
-/// The connections from other members, which need about a dozen each, unless descriptors are very scarce. Without a limit,
-/// connections to the peer port could keep the log from opening its next segment.
-const PEER_CONNECTIONS_USUAL: usize = 100;
-/// The most connections from other members if descriptors are plentiful. A follower that runs etcd keeps one for each stream
-/// whose renewals it forwards at the same time, and these must not keep raft's connections waiting.
-const PEER_CONNECTIONS_MAX: usize = 4096;
-/// The peer port gets a quarter of the descriptors beyond this number. Below it, clients may need them all.
-const PLENTIFUL_FDS: usize = 30_000;
+/// The connections that are reserved for other members, which need about a dozen each, unless descriptors are very scarce.
+const PEER_CONNECTIONS_RESERVED: usize = 100;
+/// The most connections to the leader that borrow a descriptor. Each takes memory, and one of the system's ports.
+const BORROWED_TO_LEADER_MAX: usize = 8192;
 /// The connections that are reserved for the metrics port, so that probes are answered when clients have used up their own
 /// limit.
 const METRICS_CONNECTIONS_MIN: usize = 20;
 /// With fewer descriptors for connections of all kinds, the member does not start.
 const CONNECTIONS_MIN: usize = 60;
 
+/// How the descriptors for connections are divided, and how many are in use.
+#[derive(Debug, Default)]
+pub(crate) struct Descriptors {
+    /// The most connections of clients. Other connections may borrow three quarters of these.
+    clients_max: usize,
+    /// The reserve of the peer port for connections that may stay open.
+    kept_reserved: usize,
+    /// Its reserve for those that end after one request or stream. They keep the port moving when nothing can be borrowed.
+    brief_max: usize,
+    /// Counts the connections of clients, and those to the metrics port.
+    clients: ConnectionPermit,
+    /// Counts all connections to the peer port, and the brief ones among them.
+    peers: ConnectionPermit,
+    brief: ConnectionPermit,
+    /// The number of connections to the leader.
+    pub(crate) to_leader: Arc<AtomicUsize>,
+}
+
+impl Descriptors {
+    fn kept(&self) -> usize {
+        self.peers.others().saturating_sub(self.brief.others())
+    }
+
+    fn borrowed_to_leader(&self) -> usize {
+        self.to_leader.load(Ordering::Relaxed).saturating_sub(RESERVED_ATTEMPTS)
+    }
+
+    fn borrowed(&self) -> usize {
+        self.kept().saturating_sub(self.kept_reserved) + self.borrowed_to_leader()
+    }
+
+    /// How many more can be borrowed; `None` if too many are.
+    fn spare(&self) -> Option<usize> {
+        let for_clients = self.clients.others().max(self.clients_max / 4);
+        self.clients_max.checked_sub(for_clients + self.borrowed())
+    }
+
+    /// The most requests to the leader that may be under way beyond [`RESERVED_ATTEMPTS`].
+    pub(crate) fn extra_attempts_max(&self) -> usize {
+        (self.borrowed_to_leader() + self.spare().unwrap_or(0)).min(BORROWED_TO_LEADER_MAX)
+    }
+}
+
 /// The limit on open connections of one kind of port. Further ones wait in the kernel's queue until one is closed.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionLimit {
-    permit: Arc<ConnectionPermit>,
+    pub(crate) descriptors: Arc<Descriptors>,
+    is_of_peers: bool,
+    /// The most connections, if no others are open.
     pub(crate) max: usize,
 }
 
 impl ConnectionLimit {
     pub(crate) fn is_reached(&self) -> bool {
-        self.permit.others() >= self.max
+        let all = &self.descriptors;
+        if !self.is_of_peers {
+            return all.clients.others() + all.borrowed() >= self.max;
+        }
+        all.kept() >= all.kept_reserved
+            && all.spare().unwrap_or(0) == 0
+            && all.brief.others() >= all.brief_max
     }
 
     /// Counts a connection until the returned value is dropped.
     pub(crate) fn count(&self) -> ConnectionPermit {
-        ConnectionPermit::clone(&self.permit)
+        let all = &self.descriptors;
+        if self.is_of_peers { all.peers.clone() } else { all.clients.clone() }
+    }
+
+    /// Counts the last connection to the peer port as a brief one, if there is no descriptor that it may keep.
+    pub(crate) fn count_if_brief(&self) -> Option<ConnectionPermit> {
+        let all = &self.descriptors;
+        (all.kept() > all.kept_reserved && all.spare().is_none()).then(|| all.brief.clone())
     }
 }
 
 /// The limits of all kinds of ports.
+#[derive(Debug)]
 pub(crate) struct ConnectionLimits {
     pub(crate) clients: ConnectionLimit,
     pub(crate) metrics: ConnectionLimit,
@@ -78,16 +138,23 @@ impl ConnectionLimits {
             )));
         }
         let connections = limit - own;
-        let spare = connections.saturating_sub(PLENTIFUL_FDS) / 4;
-        let peers_max = (PEER_CONNECTIONS_USUAL + spare).min(PEER_CONNECTIONS_MAX);
-        let peers_max = peers_max.min(connections / 3);
-        let metrics_max = connections - peers_max;
-        let max = metrics_max - METRICS_CONNECTIONS_MIN;
-        let permit = Arc::new(ConnectionPermit::default());
+        let for_peers = PEER_CONNECTIONS_RESERVED.min(connections / 3);
+        let clients_max = connections - for_peers - METRICS_CONNECTIONS_MIN;
+        let descriptors = Arc::new(Descriptors {
+            clients_max,
+            kept_reserved: for_peers - for_peers / 2,
+            brief_max: for_peers / 2,
+            ..Descriptors::default()
+        });
+        let limit = |is_of_peers, max| ConnectionLimit {
+            descriptors: Arc::clone(&descriptors),
+            is_of_peers,
+            max,
+        };
         Ok(Self {
-            clients: ConnectionLimit { permit: Arc::clone(&permit), max },
-            metrics: ConnectionLimit { permit, max: metrics_max },
-            peers: ConnectionLimit { permit: Arc::default(), max: peers_max },
+            clients: limit(false, clients_max),
+            metrics: limit(false, clients_max + METRICS_CONNECTIONS_MIN),
+            peers: limit(true, for_peers + clients_max - clients_max / 4),
         })
     }
 }
@@ -96,33 +163,69 @@ impl ConnectionLimits {
 mod tests {
     use super::*;
 
-    fn divide(limit: usize, front_door_threads: usize) -> Result<[usize; 3], String> {
+    fn divide(limit: usize, front_door_threads: usize) -> Result<ConnectionLimits, String> {
         let config = Config { front_door_threads, ..Config::default() };
-        let limits = ConnectionLimits::divide(limit, &config).map_err(|err| err.to_string())?;
-        Ok([limits.clients.max, limits.metrics.max, limits.peers.max])
+        ConnectionLimits::divide(limit, &config).map_err(|err| err.to_string())
+    }
+
+    /// Opens all connections that a port takes. Each has its permit, and another if it is brief.
+    fn fill(limit: &ConnectionLimit) -> Vec<(ConnectionPermit, Option<ConnectionPermit>)> {
+        let mut open = Vec::new();
+        while !limit.is_reached() {
+            let permit = limit.count();
+            open.push((permit, if limit.is_of_peers { limit.count_if_brief() } else { None }));
+        }
+        open
     }
 
     #[test]
     fn connections_leave_descriptors_for_any_number_of_threads() {
         for threads in 1..=Config::FRONT_DOOR_THREADS_MAX {
-            for limit in (0..2000).chain([usize::MAX]) {
-                let Ok([clients, with_metrics, peers]) = divide(limit, threads) else {
-                    assert!(limit < 400, "{threads} threads do not start with {limit}");
-                    continue;
-                };
-                assert!(clients >= 20 && with_metrics == clients + 20 && peers >= 20);
-                assert!(limit - with_metrics - peers >= OWN_FDS + THREAD_FDS * threads);
+            assert!(divide(usize::MAX, threads).is_ok_and(|limits| !limits.peers.is_reached()));
+            for limit in (0..400).chain([1024, 2000]) {
+                for are_peers_first in [false, true] {
+                    let Ok(limits) = divide(limit, threads) else {
+                        assert!(limit < 400, "{threads} threads do not start with {limit}");
+                        continue;
+                    };
+                    let mut peers = if are_peers_first { fill(&limits.peers) } else { Vec::new() };
+                    let clients = fill(&limits.clients);
+                    let metrics = fill(&limits.metrics);
+                    peers.extend(fill(&limits.peers));
+                    assert!(limits.clients.max >= 20 && clients.len() >= limits.clients.max / 4);
+                    assert!(metrics.len() == 20 && peers.len() >= 20);
+                    let open = clients.len() + metrics.len() + peers.len();
+                    assert!(limit - open >= OWN_FDS + THREAD_FDS * threads);
+                }
             }
         }
     }
 
     #[test]
-    fn the_peer_port_gets_more_only_of_plentiful_descriptors() {
-        let peers = |limit| divide(limit, 1).expect("enough")[2];
-        assert_eq!(peers(1024), PEER_CONNECTIONS_USUAL);
-        assert_eq!(peers(30_000), PEER_CONNECTIONS_USUAL);
-        assert!(peers(40_000) > 2000);
-        assert_eq!(peers(usize::MAX), PEER_CONNECTIONS_MAX);
+    fn the_peer_port_borrows_from_clients_and_keeps_moving_when_it_is_full() {
+        let limits = divide(1024, 1).expect("enough");
+        let mut peers = fill(&limits.peers);
+        assert_eq!(peers.len(), limits.peers.max);
+        let _clients = fill(&limits.clients);
+        peers.retain(|(_, brief)| brief.is_none());
+        assert!(peers.len() > 600);
+        let brief = fill(&limits.peers);
+        assert!(brief.len() == 50 && brief.iter().all(|(_, brief)| brief.is_some()));
+    }
+
+    #[test]
+    fn connections_to_the_leader_borrow_what_clients_leave() {
+        let limits = divide(1024, 1).expect("enough");
+        let descriptors = &limits.peers.descriptors;
+        let clients = fill(&limits.clients);
+        assert_eq!(descriptors.extra_attempts_max(), 0);
+        drop(clients);
+        let extra = descriptors.extra_attempts_max();
+        assert!(extra > 600);
+        descriptors.to_leader.store(RESERVED_ATTEMPTS + extra, Ordering::Relaxed);
+        assert_eq!(descriptors.extra_attempts_max(), extra);
+        assert_eq!(fill(&limits.clients).len(), limits.clients.max - extra);
+        assert_eq!(fill(&limits.peers).len(), PEER_CONNECTIONS_RESERVED);
     }
 
     #[test]

@@ -19,6 +19,8 @@ use crate::{LaunchError, Url};
 /// The pause before the next attempt when no connection can be accepted, for example because the process has run out of
 /// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// How often a port that is full looks whether a connection has ended. Those of a full peer port end after one request.
+const FULL_PAUSE: Duration = Duration::from_millis(5);
 
 /// A bound address.
 #[derive(Debug)]
@@ -117,7 +119,7 @@ pub(crate) fn accept_loop<A: Copy>(
             );
         }
         let listeners = if is_full { &[] } else { listeners };
-        let timeout = Timespec { tv_sec: 0, tv_nsec: ACCEPT_PAUSE.subsec_nanos().into() };
+        let timeout = Timespec { tv_sec: 0, tv_nsec: FULL_PAUSE.subsec_nanos().into() };
         let mut fds: Vec<PollFd<'_>> =
             listeners.iter().map(|(listener, _)| PollFd::new(listener, PollFlags::IN)).collect();
         fds.push(PollFd::new(&stopper.0.0, PollFlags::IN));

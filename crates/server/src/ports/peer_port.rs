@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use daemon::log::List;
+use rpc::ConnectionPermit;
 use tracing::info;
 use transport::Transport;
 
@@ -11,6 +12,13 @@ use super::connection_limit::ConnectionLimit;
 use super::listener::{Listener, Stopper, accept_loop};
 use crate::shared::spawn::start_thread;
 use crate::{Config, LaunchError, Url};
+
+/// Counts a connection to the peer port until it is dropped.
+pub(crate) struct PeerPermit {
+    _all: ConnectionPermit,
+    /// Set if the connection must end after one request or stream.
+    brief: Option<ConnectionPermit>,
+}
 
 /// The bound peer URLs.
 #[derive(Debug)]
@@ -50,7 +58,9 @@ impl PeerPort {
         }
         let transport = Arc::clone(transport);
         self.accept(limit, stopper, move |socket, permit, is_secure| {
-            if is_secure {
+            if permit.brief.is_some() {
+                transport.serve_once(socket, is_secure, permit);
+            } else if is_secure {
                 transport.serve_secure(socket, permit);
             } else {
                 transport.serve(socket, permit);
@@ -63,7 +73,7 @@ impl PeerPort {
         self,
         limit: ConnectionLimit,
         stopper: &Stopper,
-        serve: impl Fn(transport::Socket, rpc::ConnectionPermit, bool) + Send + 'static,
+        serve: impl Fn(transport::Socket, PeerPermit, bool) + Send + 'static,
     ) -> Result<JoinHandle<()>, LaunchError> {
         let stopper = stopper.share();
         start_thread("peer-acceptor", move || {
@@ -72,7 +82,11 @@ impl PeerPort {
                     rpc::Socket::Tcp(stream) => transport::Socket::Tcp(stream),
                     rpc::Socket::Unix(stream) => transport::Socket::Unix(stream),
                 };
-                serve(socket, permit, is_secure);
+                serve(
+                    socket,
+                    PeerPermit { _all: permit, brief: limit.count_if_brief() },
+                    is_secure,
+                );
             };
             accept_loop(&self.listeners, &limit, &stopper, take);
         })

@@ -24,11 +24,11 @@ pub(crate) const WATCH_INPUTS_MAX: usize = 1024;
 /// The events that apply keeps then. Beyond that they are left out, and the hub reads them from the store later.
 pub(crate) const UNSENT_EVENT_BYTES_MAX: usize = 32 << 20;
 
-/// Questions for the leader. As many again wait in the task that asks it. When both are full, the front door answers "too many
-/// requests". There is room for a renewal of each lease of a large cluster; memory is taken only for questions that wait.
-pub(crate) const LEADER_QUESTIONS_MAX: usize = 1 << 17;
+/// The open questions of this member's clients for the leader, and those that a leader has from all members. Memory is taken only
+/// for questions that are open, a few hundred bytes each. The front door holds back its heaviest clients from a quarter of this on.
+pub(crate) const LEADER_QUESTIONS_MAX: usize = 1 << 18;
 
-/// Questions about leases that consensus has at a time. Further ones wait, so that a burst leaves room in its queue.
+/// Questions about leases in the queue of consensus. Further ones wait until it has taken some, so that a burst leaves room there.
 pub(crate) const LEASE_QUESTIONS_MAX: usize = CONSENSUS_EVENTS_MAX / 2;
 
 /// Spans on their way from the front door to a collector. If the queue is full, further spans are dropped.

@@ -164,6 +164,10 @@ impl<C: Clock> Consensus<C> {
                 if matches!(event, Event::Stop) {
                     stop_at = Some(self.clock.monotonic() + self.tick * self.election_ticks);
                 }
+                if matches!(event, Event::Lease { token, .. } if Token(token).reactor() == PEER_REACTOR)
+                {
+                    self.peers.requests.on_lease_question_taken();
+                }
                 observer.on_event(&event, &self.replica, self.clock.monotonic());
                 #[cfg(feature = "failpoints")]
                 if matches!(event, Event::Persisted(_)) {

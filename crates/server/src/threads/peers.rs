@@ -22,6 +22,7 @@ use crate::peers::donor::Data;
 use crate::peers::promotion::OwnPromotions;
 use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, ask_leader, members};
+use crate::ports::connection_limit::Descriptors;
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
@@ -35,8 +36,7 @@ pub(crate) struct Presence {
     pub(crate) standby: Option<Arc<Role>>,
 }
 
-/// Starts the thread. Also returns the queue for questions to the leader. `named` has the members that the flags or the
-/// running cluster name, with their URLs.
+/// Starts the thread. `named` has the members that the flags or the running cluster name, with their URLs.
 pub(crate) fn start<D: Disk>(
     shared: &Shared<'_>,
     tls: &Tls,
@@ -45,7 +45,7 @@ pub(crate) fn start<D: Disk>(
     named: &[(u64, Vec<String>)],
     access_log: Option<Arc<AccessLog>>,
     Presence { hold, standby }: Presence,
-) -> Result<(Peers, mpsc::Sender<AskLeader>), LaunchError> {
+) -> Result<Peers, LaunchError> {
     let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
     let version = hold.version_for_peers(applier.cluster().version());
     let transport =
@@ -55,16 +55,7 @@ pub(crate) fn start<D: Disk>(
     if applier.cluster().is_removed(shared.state.member_id) {
         shared.notices.report_removed();
     }
-    let (leader, questions) = mpsc::channel(LEADER_QUESTIONS_MAX);
-    let inboxes = Arc::clone(&shared.inboxes);
     let intervals = corruption::Intervals::new(shared.config);
-    let promotions = OwnPromotions::new(shared, Arc::clone(&requests));
-    transport.handle().spawn(ask_leader::run(
-        questions,
-        Arc::clone(&requests),
-        promotions,
-        inboxes,
-    ));
     transport.handle().spawn(cluster_version::run(Arc::clone(&requests), hold));
     let metrics = Arc::clone(&shared.metrics);
     transport.handle().spawn(peer_releases::run(Arc::clone(&requests), metrics));
@@ -72,7 +63,22 @@ pub(crate) fn start<D: Disk>(
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
     transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals));
     transport.handle().spawn(redundancy::run(Arc::clone(&requests), Arc::downgrade(&transport)));
-    Ok((Peers { transport, requests }, leader))
+    Ok(Peers { transport, requests })
+}
+
+/// Starts the task that asks the leader, and returns its queue.
+pub(crate) fn start_asking_leader(
+    shared: &Shared<'_>,
+    peers: &Peers,
+    descriptors: Arc<Descriptors>,
+) -> mpsc::Sender<AskLeader> {
+    let (leader, questions) = mpsc::channel(LEADER_QUESTIONS_MAX);
+    let requests = Arc::clone(&peers.requests);
+    let promotions = OwnPromotions::new(shared, Arc::clone(&requests));
+    let inboxes = Arc::clone(&shared.inboxes);
+    let asking = ask_leader::run(questions, requests, promotions, inboxes, descriptors);
+    peers.transport.handle().spawn(asking);
+    leader
 }
 
 fn start_transport<D: Disk>(

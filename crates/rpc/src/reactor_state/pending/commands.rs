@@ -1,6 +1,11 @@
 //! Commands to the apply thread, which owns the state, questions to the leader, and the calls that wait for an answer.
+//!
+//! Questions to the leader only wait, so only their memory is limited. The limit is the capacity of [`Link::leader`]. From a quarter
+//! of it on, a connection with more than its share gets no further renewals begun, and from half of it on, its questions are refused.
 
 use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
 use std::sync::mpsc::TrySendError;
 
 use api::Error;
@@ -15,6 +20,10 @@ use crate::{AskLeader, LeaderRequest, Link, Token};
 
 /// Commands that may wait for room in the apply thread's queue before further ones are refused.
 const COMMAND_BACKLOG_MAX: usize = 10_000;
+/// The table of waiting calls keeps room for this many after a burst.
+const KEPT_WAITING_MAX: usize = 1024;
+/// The shares of all connections of a reactor are at most this part of the memory from which they count.
+const REACTORS_MIN: usize = 4;
 
 /// A call that waits for an [`apply::Answer`] or a [`crate::LeaderAnswer`].
 #[derive(Debug)]
@@ -44,8 +53,10 @@ pub(crate) struct Commands {
     last_token: Token,
     /// The commands that the apply thread has not got yet, with their tokens.
     unsent: VecDeque<(u64, apply::Command)>,
-    /// The waiting calls, by their tokens.
-    waiting: FxHashMap<u64, PendingCommand>,
+    /// The waiting calls, by their tokens. Those that wait for the leader have the reference that counts them for the member.
+    waiting: FxHashMap<u64, (PendingCommand, Option<Arc<()>>)>,
+    /// The number of open questions to the leader, for each connection that has some. Those of ended calls count too.
+    questions: FxHashMap<u32, usize>,
 }
 
 impl Commands {
@@ -54,6 +65,7 @@ impl Commands {
             last_token: Token::start(reactor),
             unsent: VecDeque::new(),
             waiting: FxHashMap::default(),
+            questions: FxHashMap::default(),
         }
     }
 
@@ -67,9 +79,27 @@ impl Commands {
             return Err(Error::TooManyRequests);
         }
         let token = self.last_token.advance();
-        self.waiting.insert(token, waiter);
+        self.waiting.insert(token, (waiter, None));
         self.unsent.push_back((token, command));
         Ok(())
+    }
+
+    /// Whether a call that can wait should ask the leader now. `reactors` is the number of the member's reactors.
+    pub(crate) fn has_room(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
+        open_questions(link) < link.leader.max_capacity() / 4
+            || self.is_within_share(call, link, reactors)
+    }
+
+    /// Whether a question of this call to the leader must be refused.
+    pub(crate) fn is_full(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
+        let open = open_questions(link);
+        let max = link.leader.max_capacity();
+        open >= max || (open >= max / 2 && !self.is_within_share(call, link, reactors))
+    }
+
+    fn is_within_share(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
+        let Some(&open) = self.questions.get(&call.flow.connection) else { return true };
+        open < link.leader.max_capacity() / 4 / reactors.max(REACTORS_MIN) / self.questions.len()
     }
 
     /// Sends a question to the leader at once. `auth_token` is that of the user, if the leader checks that.
@@ -83,12 +113,16 @@ impl Commands {
     ) -> Result<(), Error> {
         let token = self.last_token.advance();
         let deadline = waiter.call.wait_deadline(&link.limits, now);
-        let question = AskLeader { token, deadline, request, auth_token };
+        let connection = waiter.call.flow.connection;
+        let client = (u64::from(Token(token).reactor()) << u32::BITS) | u64::from(connection);
+        let question = AskLeader { token, client, deadline, request, auth_token };
         link.leader.try_send(question).map_err(|err| match err {
             mpsc::error::TrySendError::Full(_) => Error::TooManyRequests,
             mpsc::error::TrySendError::Closed(_) => Error::Stopped,
         })?;
-        self.waiting.insert(token, waiter);
+        *self.questions.entry(connection).or_default() += 1;
+        let counted = Arc::clone(&link.state.load_board.leader_questions);
+        self.waiting.insert(token, (waiter, Some(counted)));
         Ok(())
     }
 
@@ -102,13 +136,25 @@ impl Commands {
         let token = self.last_token.advance();
         let question = replica::LeaseQuestion::Sort(ids);
         link.tell_consensus(replica::Event::Lease { token, question })?;
-        self.waiting.insert(token, PendingCommand::of(call));
+        self.waiting.insert(token, (PendingCommand::of(call), None));
         Ok(())
     }
 
     /// Removes and returns the call that waits for this answer.
     pub(crate) fn take(&mut self, token: u64) -> Option<PendingCommand> {
-        self.waiting.remove(&token)
+        let (waiter, counted) = self.waiting.remove(&token)?;
+        if counted.is_some()
+            && let Entry::Occupied(mut open) = self.questions.entry(waiter.call.flow.connection)
+        {
+            *open.get_mut() -= 1;
+            if *open.get() == 0 {
+                open.remove();
+            }
+        }
+        if self.waiting.capacity() > 8 * self.waiting.len().max(KEPT_WAITING_MAX) {
+            self.waiting.shrink_to(KEPT_WAITING_MAX);
+        }
+        Some(waiter)
     }
 
     pub(super) fn has_unsent(&self) -> bool {
@@ -129,11 +175,16 @@ impl Commands {
                     return;
                 }
                 Err(_) => {
-                    if let Some(waiter) = self.waiting.remove(&token) {
+                    if let Some(waiter) = self.take(token) {
                         failures.push(Failure::new(waiter.call.key, Error::Stopped, None));
                     }
                 }
             }
         }
     }
+}
+
+/// The open questions of all reactors to the leader.
+fn open_questions(link: &Link) -> usize {
+    Arc::strong_count(&link.state.load_board.leader_questions) - 1
 }

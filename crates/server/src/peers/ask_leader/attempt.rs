@@ -4,21 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::etcdserverpb as pb;
-use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
-use api::page::PeerPage;
-use prost::Message as _;
-use replica::relay::{ATTEMPT_TIMEOUT, Attempt, End, Request};
+use replica::relay::{Attempt, End, Request};
 use rpc::LeaderAnswer;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tracing::debug;
-use transport::{Call, Connections, LeaseRefusal, LeasesPerRequest, PeerUrl, Renewed};
+use transport::{Connections, LeaseRefusal, LeaseTtl, LeasesPerRequest, PeerUrl, Renewed};
 
 use crate::peers::requests::PeerRequests;
-
-/// The longest answer about a time to live, which may have all keys of a lease.
-const ANSWER_BYTES_MAX: usize = 512 << 20;
 
 /// What an attempt reports.
 pub(super) enum Progress {
@@ -52,10 +45,7 @@ impl Sender {
     }
 
     fn timeout(&self) -> Duration {
-        match self.attempt.requests[..] {
-            [Request::TimeToLive { keys: true, .. }] => self.requests.timeout,
-            _ => ATTEMPT_TIMEOUT,
-        }
+        self.attempt.timeout(self.requests.limits)
     }
 
     /// Handles the requests here, because this member leads.
@@ -74,22 +64,32 @@ impl Sender {
 
     async fn ask_there(&self) -> io::Result<End> {
         let url = self.url()?;
-        if let [Request::TimeToLive { id, keys }] = self.attempt.requests[..] {
-            let lease = self.time_to_live(url, id, keys).await?;
-            self.answer(0, LeaderAnswer::LeaseTtl(lease));
-            return Ok(End::Whole);
-        }
-        let lease_of = |request: &Request| match request {
-            Request::Renew(id) => Some(*id),
-            Request::TimeToLive { .. } => None,
-        };
-        let ids: Vec<i64> = self.attempt.requests.iter().filter_map(lease_of).collect();
-        let on_answers = |answers: Vec<Renewed>| {
-            for Renewed { position, ttl, .. } in answers {
-                self.answer(position, LeaderAnswer::Renewed(ttl));
+        let mut renewals = Vec::new();
+        let mut times_to_live = Vec::new();
+        for request in &self.attempt.requests {
+            match *request {
+                Request::Renew(id) => renewals.push(id),
+                Request::TimeToLive { id, keys } => times_to_live.push((id, keys)),
             }
+        }
+        let taken = if times_to_live.is_empty() {
+            let on_answers = |answers: Vec<Renewed>| {
+                for Renewed { position, ttl, .. } in answers {
+                    self.answer(position, LeaderAnswer::Renewed(ttl));
+                }
+            };
+            self.connections.renew(url, &renewals, self.timeout(), on_answers).await?
+        } else {
+            let on_answer = |position: usize, lease: Option<LeaseTtl>| {
+                let lease = lease.map(|LeaseTtl { ttl, granted_ttl, keys }| {
+                    let keys = keys.into_iter().map(Into::into).collect();
+                    apply::LeaseTtl { ttl, granted_ttl, keys }
+                });
+                self.answer(position, LeaderAnswer::LeaseTtl(lease));
+            };
+            self.connections.times_to_live(url, &times_to_live, self.timeout(), on_answer).await?
         };
-        Ok(match self.connections.renew(url, &ids, self.timeout(), on_answers).await? {
+        Ok(match taken {
             LeasesPerRequest::One => End::Single,
             LeasesPerRequest::Many => End::Whole,
         })
@@ -101,39 +101,6 @@ impl Sender {
         let index = self.attempt.url_index.checked_rem(urls.len());
         let index = index.ok_or_else(|| io::Error::other("the leader has no known URL"))?;
         PeerUrl::parse(&urls[index]).map_err(io::Error::other)
-    }
-
-    /// Asks for the time to live of a lease; `None` if the lease does not exist.
-    async fn time_to_live(
-        &self,
-        url: PeerUrl,
-        id: i64,
-        keys: bool,
-    ) -> io::Result<Option<apply::LeaseTtl>> {
-        let request = LeaseInternalRequest {
-            lease_time_to_live_request: Some(pb::LeaseTimeToLiveRequest { id, keys }),
-        };
-        let call = Call {
-            method: http::Method::POST,
-            content: Some(("application/protobuf", request.encode_to_vec().into())),
-            answer_bytes_max: ANSWER_BYTES_MAX,
-            ..Call::get(url, PeerPage::LeaseTimeToLive.path(), self.timeout())
-        };
-        let answer = self.connections.send(call).await?;
-        match answer.status {
-            200 => {}
-            404 => return Ok(None),
-            status => return Err(io::Error::other(format!("status {status}"))),
-        }
-        let lease = LeaseInternalResponse::decode(answer.body)?.lease_time_to_live_response;
-        let Some(lease) = lease.filter(|lease| lease.id == id) else {
-            return Err(io::Error::other("the answer is about another lease"));
-        };
-        Ok(Some(apply::LeaseTtl {
-            ttl: lease.ttl,
-            granted_ttl: lease.granted_ttl,
-            keys: lease.keys,
-        }))
     }
 
     fn answer(&self, position: usize, answer: LeaderAnswer) {

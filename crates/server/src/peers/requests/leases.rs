@@ -1,17 +1,21 @@
 //! Passes questions about leases to consensus, for this member's clients and for other members.
 
-use std::time::Duration;
-
 use replica::{Event, LeaseAnswer, LeaseQuestion};
+use tokio::time::timeout;
 use transport::LeaseRefusal;
 
 use super::PeerRequests;
 use crate::shared::failpoint::reach_in_task;
 
-/// How long a question waits for the quorum or for apply, as in etcd. Its sender repeats it then.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The most lists of keys that apply is asked for at a time, so that a burst leaves room in its queue.
+pub(super) const KEY_LISTS_MAX: usize = 64;
 
 impl PeerRequests {
+    /// Notes that consensus has taken one of these questions from its queue.
+    pub(crate) fn on_lease_question_taken(&self) {
+        self.queued_questions.add_permits(1);
+    }
+
     /// Passes the answer of consensus to the task that waits for it.
     pub(crate) fn on_lease_answer(&self, token: u64, answer: LeaseAnswer) {
         self.waiting.lock().leases.answer(token, answer);
@@ -21,7 +25,7 @@ impl PeerRequests {
     pub(crate) async fn renew(&self, id: i64) -> Result<i64, LeaseRefusal> {
         reach_in_task!(beforeServeHTTPLeaseRenew);
         reach_in_task!(beforeCheckpointInLeaseRenew);
-        let lease = in_time(self.ask_consensus(LeaseQuestion::Renew(id))).await?;
+        let lease = self.ask_in_time(LeaseQuestion::Renew(id)).await?;
         self.metrics.debugging_lease_renewed_total.inc();
         Ok(lease.ttl)
     }
@@ -34,29 +38,40 @@ impl PeerRequests {
     ) -> Result<apply::LeaseTtl, LeaseRefusal> {
         reach_in_task!(beforeLookupWhenLeaseTimeToLive);
         reach_in_task!(beforeLookupWhenForwardLeaseTimeToLive);
-        let mut lease = in_time(self.ask_consensus(LeaseQuestion::TimeToLive(id))).await?;
-        if wants_keys {
-            in_time(async { self.wait_for_read().await.map_err(|_| LeaseRefusal::Timeout) })
-                .await?;
-            let Some(apply::Answer::KeysOfLease(keys)) =
-                self.command(apply::Command::KeysOfLease(id)).await
-            else {
-                return Err(LeaseRefusal::Timeout);
-            };
-            lease.keys = keys.ok_or(LeaseRefusal::NotFound)?;
+        if !wants_keys {
+            return self.ask_in_time(LeaseQuestion::TimeToLive(id)).await;
         }
-        Ok(lease)
+        let lease = self.ask_in_time(LeaseQuestion::TimeToLiveBeforeKeys(id)).await?;
+        let listing = async {
+            let _permit = self.key_lists.acquire().await;
+            self.command(apply::Command::KeysOfLease(id)).await
+        };
+        // Without the box, the task of every renewal would have room for a command.
+        let Ok(Some(apply::Answer::KeysOfLease(keys))) =
+            timeout(self.timeout, Box::pin(listing)).await
+        else {
+            return Err(LeaseRefusal::Timeout);
+        };
+        Ok(apply::LeaseTtl { keys: keys.ok_or(LeaseRefusal::NotFound)?, ..lease })
     }
 
-    /// The lease after the question, without its keys.
+    /// The lease after the question, without its keys. The sender repeats a question that is refused.
+    async fn ask_in_time(&self, question: LeaseQuestion) -> Result<apply::LeaseTtl, LeaseRefusal> {
+        let _open = self.open_questions.try_acquire().map_err(|_| LeaseRefusal::Timeout)?;
+        let answer = timeout(self.limits.lease_answer(), self.ask_consensus(question)).await;
+        answer.unwrap_or(Err(LeaseRefusal::Timeout))
+    }
+
     async fn ask_consensus(
         &self,
         question: LeaseQuestion,
     ) -> Result<apply::LeaseTtl, LeaseRefusal> {
-        let _permit = self.lease_questions.acquire().await;
+        let queued = self.queued_questions.acquire().await.map_err(|_| LeaseRefusal::NotPrimary)?;
+        let place = self.consensus.reserve().await.map_err(|_| LeaseRefusal::NotPrimary)?;
         let (token, answer) = self.waiting.lock().add_lease_question();
-        let event = Event::Lease { token, question };
-        self.consensus.send(event).await.map_err(|_| LeaseRefusal::NotPrimary)?;
+        // Consensus gives the permit back, so a question holds none while it waits for a quorum.
+        queued.forget();
+        place.send(Event::Lease { token, question });
         match answer.await {
             Ok(LeaseAnswer::Alive { remaining, granted }) => {
                 Ok(apply::LeaseTtl { ttl: remaining, granted_ttl: granted, keys: Vec::new() })
@@ -65,10 +80,4 @@ impl PeerRequests {
             _ => Err(LeaseRefusal::NotPrimary),
         }
     }
-}
-
-async fn in_time<T>(
-    asking: impl Future<Output = Result<T, LeaseRefusal>>,
-) -> Result<T, LeaseRefusal> {
-    tokio::time::timeout(ANSWER_TIMEOUT, asking).await.unwrap_or(Err(LeaseRefusal::Timeout))
 }

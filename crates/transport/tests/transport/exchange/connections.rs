@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
-use transport::{Call, Connections, LeasesPerRequest, PeerUrl, RENEWALS_PER_REQUEST_MAX};
+use transport::{Call, Connections, LeasesPerRequest, PeerUrl, RENEWALS_PER_REQUEST_MAX, Socket};
 
 use super::node::{LIMIT, Node, SLOW_LEASE};
 
@@ -102,6 +102,20 @@ async fn renew(
     (result.ok(), answers)
 }
 
+/// Asks for times to live. Returns the result, and the position and the number of keys of each answer, by position.
+async fn times_to_live(
+    url: &PeerUrl,
+    leases: &[(i64, bool)],
+) -> (Option<LeasesPerRequest>, Vec<(usize, Option<usize>)>) {
+    let mut answers = Vec::new();
+    let on_answer = |position: usize, lease: Option<transport::LeaseTtl>| {
+        answers.push((position, lease.map(|lease| lease.keys.len())));
+    };
+    let result = Connections::new(None).times_to_live(url.clone(), leases, LIMIT, on_answer).await;
+    answers.sort_unstable();
+    (result.ok(), answers)
+}
+
 #[tokio::test]
 async fn a_connection_is_used_again_and_closed_when_it_is_not() {
     let mut peer = Peer::start(|_| Reaction::Answer(OK)).await;
@@ -172,6 +186,82 @@ async fn a_silent_peer_gets_few_connections_and_holds_up_no_other() {
     let error = connections.send(impatient).await.expect_err("no answer");
     assert_eq!(error.kind(), ErrorKind::TimedOut);
     assert!(silent.accepted() <= 32, "{}", silent.accepted());
+}
+
+#[tokio::test]
+async fn counted_connections_make_no_request_wait() {
+    const REQUESTS: usize = 100;
+    let silent = Peer::start(|_| Reaction::Ignore).await;
+    let open = Arc::new(AtomicUsize::new(0));
+    let connections = Connections::new(None).counted_in(Arc::clone(&open));
+    let mut waiting = JoinSet::new();
+    for _ in 0..REQUESTS {
+        let connections = connections.clone();
+        let call = silent.call();
+        waiting.spawn(async move { connections.send(call).await });
+    }
+    let accepting = async {
+        while silent.accepted() < REQUESTS {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(LIMIT / 2, accepting).await.expect("a connection for each request");
+    assert_eq!(open.load(Ordering::Relaxed), REQUESTS);
+    waiting.shutdown().await;
+    assert_eq!(open.load(Ordering::Relaxed), 0);
+}
+
+#[tokio::test]
+async fn a_connection_that_is_served_once_says_so_and_ends() {
+    let node = Node::start(1);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let mut socket = TcpStream::connect(address).await.expect("a connection");
+    let accepted = listener.accept().await.expect("a connection").0;
+    node.transport.serve_once(Socket::Tcp(accepted.into_std().expect("a socket")), false, ());
+    socket.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("a request");
+    let mut answer = String::new();
+    socket.read_to_string(&mut answer).await.expect("an answer");
+    assert!(
+        answer.starts_with("HTTP/1.1 200 ") && answer.contains("connection: close"),
+        "{answer}"
+    );
+}
+
+#[tokio::test]
+async fn one_request_asks_for_many_times_to_live() {
+    let node = Node::start(1);
+    let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
+    // The node refuses the third.
+    let leases = [(8, true), (0, true), (1, false), (8, false)];
+    for count in [leases.len(), RENEWALS_PER_REQUEST_MAX] {
+        let asked: Vec<_> = leases.into_iter().cycle().take(count).collect();
+        let keys = [Some(Some(1)), Some(None), None, Some(Some(0))];
+        let expected: Vec<_> = (0..count).filter_map(|at| Some((at, keys[at % 4]?))).collect();
+        assert_eq!(times_to_live(&url, &asked).await, (Some(LeasesPerRequest::Many), expected));
+    }
+    let too_many = [(8, false); RENEWALS_PER_REQUEST_MAX + 1];
+    assert_eq!(times_to_live(&url, &too_many).await, (None, vec![]));
+}
+
+#[tokio::test]
+async fn the_time_to_live_from_etcd_is_about_the_last_lease_and_wrong_answers_are_errors() {
+    let one = Some(LeasesPerRequest::One);
+    #[rustfmt::skip]
+    let cases: [(&[u8], _, &[_]); 7] = [
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n\x0a\x02\x10\x08", one, &[(1, Some(0))]),
+        (b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", one, &[(1, None)]),
+        (b"HTTP/1.1 408 Timeout\r\nContent-Length: 0\r\n\r\n", None, &[]),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n\x0a\x02\x10\x07", None, &[]),
+        (b"HTTP/1.1 200 OK\r\nX-Quorate-Times-To-Live: 1\r\nContent-Length: 6\r\n\r\n\0\x02\0\0\0\0", None, &[]),
+        (b"HTTP/1.1 200 OK\r\nX-Quorate-Times-To-Live: 1\r\nContent-Length: 6\r\n\r\n\0\0\xff\0\0\0", None, &[]),
+        (b"HTTP/1.1 200 OK\r\nX-Quorate-Times-To-Live: 1\r\nContent-Length: 12\r\n\r\n\0\0\0\0\0\0\0\0\0\0\0\0", None, &[(0, None)]),
+    ];
+    for (answer, result, answers) in cases {
+        let peer = Peer::start(move |_| Reaction::Answer(answer)).await;
+        let leases = [(7, true), (8, false)];
+        assert_eq!(times_to_live(&peer.url, &leases).await, (result, answers.to_vec()));
+    }
 }
 
 #[tokio::test]

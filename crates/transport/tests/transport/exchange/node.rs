@@ -88,6 +88,12 @@ impl Owner for Recorder {
             Request::LeaseRenew { id: 1, reply } => drop(reply.send(Ok(60))),
             Request::LeaseRenew { id: SLOW_LEASE, reply } => self.slow_renewals.lock().push(reply),
             Request::LeaseRenew { reply, .. } => drop(reply.send(Err(LeaseRefusal::NotFound))),
+            Request::LeaseTimeToLive { id: 0, reply, .. } => {
+                drop(reply.send(Err(LeaseRefusal::NotFound)));
+            }
+            Request::LeaseTimeToLive { id: 8, reply, keys: false } => {
+                drop(reply.send(Ok(LeaseTtl { ttl: 3, granted_ttl: 60, keys: Vec::new() })));
+            }
             Request::LeaseTimeToLive { reply, keys: true, .. } => {
                 let ttl = LeaseTtl { ttl: 3, granted_ttl: 60, keys: vec![b"k".to_vec()] };
                 drop(reply.send(Ok(ttl)));

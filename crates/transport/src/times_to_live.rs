@@ -1,0 +1,198 @@
+//! Asks for many times to live with one request to `/leases/internal`. DIFF(etcd): etcd sends a request for each lease.
+//!
+//! The body is etcd's `LeaseInternalRequest` once for each lease, and the header [`MANY`] says so. Protobuf merges them into the
+//! last one, so a member that does not know the header answers that as usual. A member that knows it repeats it, and sends a record
+//! for each lease as soon as it has a conclusive answer.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::etcdserverpb::LeaseTimeToLiveResponse;
+use api::leasepb::LeaseInternalResponse;
+use api::page::PeerPage;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use http::{HeaderName, HeaderValue, Method, Response};
+use hyper::body::Incoming;
+use prost::Message as _;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use crate::body::OutBody;
+use crate::client::{Call, within};
+use crate::connections::Connections;
+use crate::event::{LeaseRefusal, LeaseTtl, Owner, Request};
+use crate::incoming::next_part;
+use crate::pages::time_to_live_response;
+use crate::renewals::{LeasesPerRequest, MANY_VALUE};
+use crate::response::Page;
+use crate::url::PeerUrl;
+
+/// The header of a request for many leases, and of its answer.
+pub(crate) const MANY: HeaderName = HeaderName::from_static("x-quorate-times-to-live");
+
+/// A record begins with the position of the lease in the request in two bytes, and a length in four, both big-endian. Then etcd's
+/// `LeaseInternalResponse` follows, or nothing if the lease does not exist.
+const RECORD_HEAD_BYTES: usize = 6;
+/// The longest answer about one lease, which may have all its keys.
+const ANSWER_BYTES_MAX: usize = 512 << 20;
+/// The most lists of keys of one request that are being read. As many again may wait for the connection.
+const KEY_LISTS_MAX: usize = 32;
+
+/// The body of a request.
+#[derive(prost::Message)]
+pub(crate) struct Questions {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) all: Vec<Question>,
+}
+
+/// etcd's `LeaseTimeToLiveRequest`. Zeros are sent too, so that they replace the values of the questions before.
+#[derive(Clone, Copy, prost::Message)]
+pub(crate) struct Question {
+    #[prost(int64, required, tag = "1")]
+    id: i64,
+    #[prost(bool, required, tag = "2")]
+    keys: bool,
+}
+
+impl Connections {
+    /// Asks the leader at `url` for the times to live of up to [`RENEWALS_PER_REQUEST_MAX`](crate::RENEWALS_PER_REQUEST_MAX)
+    /// leases, each with whether its keys are wanted. `on_answer` gets the position and the answer of each lease as that arrives;
+    /// `None` if the lease does not exist. A lease may have no answer in the end.
+    ///
+    /// # Errors
+    /// If the member can't be reached, refuses the request as a whole, or has not finished within `timeout`.
+    pub async fn times_to_live(
+        &self,
+        url: PeerUrl,
+        leases: &[(i64, bool)],
+        timeout: Duration,
+        mut on_answer: impl FnMut(usize, Option<LeaseTtl>),
+    ) -> io::Result<LeasesPerRequest> {
+        let all = leases.iter().map(|&(id, keys)| Question { id, keys }).collect();
+        let call = Call {
+            method: Method::POST,
+            headers: vec![(MANY, MANY_VALUE)],
+            content: Some(("application/protobuf", Questions { all }.encode_to_vec().into())),
+            answer_bytes_max: ANSWER_BYTES_MAX,
+            ..Call::get(url, PeerPage::LeaseTimeToLive.path(), timeout)
+        };
+        within(timeout, async {
+            let (in_use, response) = self.begin(&call).await?;
+            if response.status() == 200 && response.headers().contains_key(MANY) {
+                read_records(response.into_body(), leases, on_answer).await?;
+                in_use.keep();
+                return Ok(LeasesPerRequest::Many);
+            }
+            let answer = call.read_answer(response).await?;
+            in_use.keep();
+            let position = leases.len().saturating_sub(1);
+            let lease = match answer.status {
+                200 => Some(read_lease(answer.body, leases.get(position))?),
+                404 => None,
+                status => return Err(io::Error::other(format!("status {status}"))),
+            };
+            on_answer(position, lease);
+            Ok(LeasesPerRequest::One)
+        })
+        .await
+    }
+}
+
+/// Reads etcd's answer to a question.
+fn read_lease(answer: Bytes, question: Option<&(i64, bool)>) -> io::Result<LeaseTtl> {
+    let lease = LeaseInternalResponse::decode(answer)?.lease_time_to_live_response;
+    let Some(LeaseTimeToLiveResponse { ttl, granted_ttl, keys, .. }) =
+        lease.filter(|lease| question.is_some_and(|(id, _)| *id == lease.id))
+    else {
+        return Err(io::Error::other("the answer is about another lease"));
+    };
+    Ok(LeaseTtl { ttl, granted_ttl, keys: keys.iter().map(|key| key.to_vec()).collect() })
+}
+
+/// Reads the records of an answer.
+async fn read_records(
+    mut body: Incoming,
+    leases: &[(i64, bool)],
+    mut on_answer: impl FnMut(usize, Option<LeaseTtl>),
+) -> io::Result<()> {
+    let mut unread = BytesMut::new();
+    let mut is_open = vec![true; leases.len()];
+    while let Some(part) = next_part(&mut body).await? {
+        unread.extend_from_slice(&part);
+        while let Some(mut head) = unread.get(..RECORD_HEAD_BYTES) {
+            let position = usize::from(head.get_u16());
+            let length = head.get_u32() as usize;
+            if is_open.get(position) != Some(&true) || length > ANSWER_BYTES_MAX {
+                return Err(io::Error::other("the answer has an invalid record"));
+            }
+            if unread.len() < RECORD_HEAD_BYTES + length {
+                break;
+            }
+            is_open[position] = false;
+            unread.advance(RECORD_HEAD_BYTES);
+            let answer = unread.split_to(length).freeze();
+            let lease = (length > 0).then(|| read_lease(answer, leases.get(position)));
+            on_answer(position, lease.transpose()?);
+        }
+    }
+    Ok(())
+}
+
+/// What the tasks of one request share. The answer ends when the last of them has dropped it.
+struct Answering {
+    owner: Arc<dyn Owner>,
+    records: mpsc::Sender<io::Result<Bytes>>,
+    key_lists: Semaphore,
+    /// Whether more lists of keys are wanted than may be read at once.
+    is_crowded: bool,
+}
+
+impl Answering {
+    async fn answer(self: Arc<Self>, position: u16, Question { id, keys }: Question) -> Option<()> {
+        // A question about a missing lease waits for a quorum. It is found out without keys first, so that it holds no permit.
+        let asks_first = !keys || self.is_crowded;
+        let mut lease = if asks_first { self.ask(id, false).await? } else { None };
+        let reads_keys = keys && (lease.is_some() || !asks_first);
+        let _permit = if reads_keys { self.key_lists.acquire().await.ok() } else { None };
+        if self.records.is_closed() {
+            return None;
+        }
+        if reads_keys {
+            lease = self.ask(id, true).await?;
+        }
+        let answer = lease.map(|lease| time_to_live_response(id, lease)).unwrap_or_default();
+        let mut record = BytesMut::with_capacity(RECORD_HEAD_BYTES + answer.len());
+        record.put_u16(position);
+        record.put_u32(answer.len().try_into().ok()?);
+        record.put(answer);
+        self.records.send(Ok(record.freeze())).await.ok()
+    }
+
+    /// `Some(None)` if the lease does not exist, and `None` if the owner has no conclusive answer.
+    async fn ask(&self, id: i64, keys: bool) -> Option<Option<LeaseTtl>> {
+        let (reply, answer) = oneshot::channel();
+        self.owner.request(Request::LeaseTimeToLive { id, keys, reply });
+        match answer.await.ok()? {
+            Ok(lease) => Some(Some(lease)),
+            Err(LeaseRefusal::NotFound) => Some(None),
+            Err(_) => None,
+        }
+    }
+}
+
+/// Asks the owner about the leases, and returns the answer, whose records follow.
+pub(crate) fn serve(owner: &Arc<dyn Owner>, questions: Vec<Question>) -> Page {
+    let (records, body) = mpsc::channel(KEY_LISTS_MAX);
+    let answering = Arc::new(Answering {
+        owner: Arc::clone(owner),
+        records,
+        key_lists: Semaphore::new(KEY_LISTS_MAX),
+        is_crowded: questions.iter().filter(|question| question.keys).count() > KEY_LISTS_MAX,
+    });
+    for (question, position) in questions.into_iter().zip(0..=u16::MAX) {
+        tokio::spawn(Arc::clone(&answering).answer(position, question));
+    }
+    let mut page = Response::new(OutBody::Parts(body));
+    page.headers_mut().insert(MANY, MANY_VALUE);
+    page
+}
