@@ -1,6 +1,7 @@
 //! Simulated clients, which make one call after the other and give up those that take too long.
 
 mod bulk;
+mod distance;
 mod judge;
 mod leases;
 mod request;
@@ -12,6 +13,8 @@ use apply::Outcome;
 use bytes::Bytes;
 use mvcc::RangeArgs;
 use replica::Event;
+use replica::admission::Reach;
+use replica::relay::Request;
 
 use self::bulk::{BULK_CLIENT, Unserved};
 use self::judge::note_unknown;
@@ -261,13 +264,21 @@ impl World {
         match (op, data) {
             (_, Some(data)) => {
                 let client = self.clients.pending[&id].client;
-                let has_range = matches!(op, Op::Revoke(_) | Op::PutAndLook(..));
-                self.admit(site, Write { id, client, data, has_range }, &identity.name);
+                let reach = match op {
+                    Op::Revoke(_) => Reach::ShortRange,
+                    Op::PutAndLook(..) => Reach::LongRange,
+                    _ => Reach::Keys,
+                };
+                self.admit(site, Write { id, client, data, reach }, &identity.name);
             }
             (Op::SerializableGet(_), None) => {
                 self.pass_to_front_door(site, 10_000, Output::ReadReady(id))
             }
             (Op::KeepAlive(lease), None) => return self.renew(site, id, caller, *lease),
+            (Op::TimeToLive(lease), None) => {
+                let request = Request::TimeToLive { id: *lease, keys: false };
+                return self.relay_question(site, id, request);
+            }
             _ => process.send(Event::Read { id }),
         }
         self.schedule(site);
@@ -337,7 +348,12 @@ impl World {
         let Some(pending) = self.clients.pending.remove(&id) else { return };
         self.withdraw(pending.site, id);
         note_unknown(&mut self.clients.histories, &pending);
-        if let Op::KeepAlive(_) | Op::Get(_) | Op::SerializableGet(_) | Op::All = pending.op {
+        if let Op::KeepAlive(_)
+        | Op::TimeToLive(_)
+        | Op::Get(_)
+        | Op::SerializableGet(_)
+        | Op::All = pending.op
+        {
             self.clients.failed += 1;
         } else {
             self.clients.unknown += 1;

@@ -12,7 +12,7 @@ use crate::{healing, mistakes, standby};
 pub const SEEDS_MANY: u64 = 300;
 
 /// Events other than faults that are counted, and must happen.
-const OTHERS: [&str; 28] = [
+const OTHERS: [&str; 30] = [
     "starved process",
     "slow leader",
     "outranked leader",
@@ -20,6 +20,8 @@ const OTHERS: [&str; 28] = [
     "proposal in doubt",
     "write without a turn",
     "served after a loss",
+    "served at a distance",
+    "served at a distance without batches",
     "relayed renewal",
     "leader taken for gone",
     "deferred scan",

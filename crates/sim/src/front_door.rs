@@ -12,8 +12,10 @@ use crate::plan::{MS, Plan};
 use crate::process::Process;
 use crate::world::{Action, World};
 
-/// The memory for writes, as a multiple of the window.
-const MEMORY_WINDOWS: usize = 32;
+/// The memory for writes, as a multiple of the plain window. A stretched window takes at most a quarter of it.
+pub(crate) const MEMORY_WINDOWS: usize = 32;
+/// The interval at which a front door with a leader looks at its writes, if nothing happens.
+pub(crate) const DOOR_TICK: u64 = 100 * MS;
 
 /// A client's write.
 #[derive(Debug)]
@@ -24,8 +26,8 @@ pub struct Write {
     pub client: usize,
     /// The entry.
     pub data: Bytes,
-    /// Whether it is charged for its time in apply.
-    pub has_range: bool,
+    /// The keys that it visits.
+    pub reach: Reach,
 }
 
 impl Call for Write {
@@ -51,7 +53,7 @@ impl Call for Write {
     }
 
     fn reach(&self) -> Reach {
-        if self.has_range { Reach::LongRange } else { Reach::Keys }
+        self.reach
     }
 }
 
@@ -73,6 +75,7 @@ struct View<'a> {
     process: &'a Process,
     plan: &'a Plan,
     memory: &'a Rc<Cell<usize>>,
+    apply_time: Duration,
 }
 
 impl Member for View<'_> {
@@ -86,9 +89,8 @@ impl Member for View<'_> {
         self.process.replica.committed().saturating_sub(self.process.applier.applied_index())
     }
 
-    /// Entries take no time in the simulator.
     fn apply_time(&self) -> Duration {
-        Duration::ZERO
+        self.apply_time
     }
 
     fn unwritten_bytes(&self) -> u64 {
@@ -140,7 +142,8 @@ impl World {
         let now = self.clock(site);
         let place = &mut self.sites[site];
         let process = place.process.as_deref()?;
-        let view = View { process, plan: &self.plan, memory: &place.door.memory };
+        let apply_time = Duration::from_nanos(place.applying.spent(self.now));
+        let view = View { process, plan: &self.plan, memory: &place.door.memory, apply_time };
         Some(step(&mut place.door.admission, &view, now))
     }
 
@@ -231,7 +234,7 @@ impl World {
         if door.is_empty() {
             self.check_door(site);
         } else if !std::mem::replace(&mut door.is_tick_scheduled, true) {
-            let delay = if door.admission.waits_for_leader() { 10 * MS } else { 100 * MS };
+            let delay = if door.admission.waits_for_leader() { 10 * MS } else { DOOR_TICK };
             self.after(delay, Action::DoorTick(site, life));
         }
         self.schedule(site);

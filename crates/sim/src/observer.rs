@@ -45,6 +45,8 @@ pub struct Observer {
     /// Checksums of entries in any log, by term and index.
     logged: BTreeMap<(u64, u64), u32>,
     leaders: BTreeMap<u64, u64>,
+    /// When the leader of each term was elected.
+    elected_at: BTreeMap<u64, u64>,
     /// Checksums of the whole state, by index.
     states: BTreeMap<u64, Vec<u32>>,
     /// The changes of each revision.
@@ -158,12 +160,19 @@ impl Observer {
         if leader == 0 {
             return;
         }
+        self.elected_at.entry(term).or_insert(self.now);
         let known = *self.leaders.entry(term).or_insert(leader);
         if known != leader {
             self.violation(format!(
                 "{id:x} considers {leader:x} the leader of term {term}, others {known:x}"
             ));
         }
+    }
+
+    /// When a leader of a later term was first elected.
+    #[must_use]
+    pub fn succeeded_at(&self, term: u64) -> Option<u64> {
+        self.elected_at.range(term + 1..).map(|(_, at)| *at).min()
     }
 
     /// Checks that proposals which a member reports as lost are not committed.

@@ -67,6 +67,31 @@ pub struct Net {
     pub kept: u64,
 }
 
+/// The links and the disks in the last phase of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Distance {
+    /// The round trip between any two members, in nanoseconds.
+    pub round_trip: u64,
+    /// The time of a sync on all disks, in nanoseconds.
+    pub sync: u64,
+    /// Whether the leader takes many questions about leases in one request. One of etcd does not.
+    pub takes_batches: bool,
+}
+
+impl Distance {
+    /// Draws long links, slow disks, or both.
+    fn draw(rng: &mut Rng) -> Self {
+        let longest_trip = *rng.pick(&[100 * MS, 400 * MS, 1200 * MS]);
+        let longest_sync = *rng.pick(&[50 * MS, 200 * MS, SECOND]);
+        let both = Self {
+            round_trip: rng.between(20 * MS, longest_trip),
+            sync: rng.between(20 * MS, longest_sync),
+            takes_batches: rng.chance(500_000),
+        };
+        *rng.pick(&[both, Self { sync: 0, ..both }, Self { round_trip: MS, ..both }])
+    }
+}
+
 /// The position of a read of one key in [`Plan::calls`].
 const READ: usize = 1;
 
@@ -118,6 +143,8 @@ pub struct Plan {
     pub schedule: Option<Schedule>,
     /// The members' options.
     pub settings: Settings,
+    /// If set, the run ends with bursts at this distance.
+    pub distance: Option<Distance>,
 }
 
 impl Plan {
@@ -226,6 +253,7 @@ impl Plan {
                 quota,
                 deletion_step_keys: NonZeroUsize::new(*own.pick(&[0, 1, 1, 2])),
             },
+            distance: (own.below(6) == 0).then(|| Distance::draw(&mut own)),
         }
     }
 
@@ -261,6 +289,7 @@ impl Plan {
         };
         plan.lag = 1;
         plan.apply_time = 0;
+        plan.distance = None;
         plan
     }
 }

@@ -211,6 +211,12 @@ impl Process {
         (self.inputs.len(), self.inputs.iter().map(entries).sum())
     }
 
+    /// How many inputs wait for the disk stage.
+    #[must_use]
+    pub fn disk_inputs(&self) -> usize {
+        self.writes.len()
+    }
+
     /// Queues an event for the consensus stage.
     pub fn send(&mut self, event: Event) {
         self.events.push_back(event);

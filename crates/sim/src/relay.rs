@@ -1,6 +1,7 @@
-//! The way of renewals from any member to the leader: they pass through the `replica::relay` that the server runs.
+//! The way of questions about leases from any member to the leader: they pass through the `replica::relay` that the server runs.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use replica::relay::{Attempt, End, Question, Relay, Request};
 use replica::{Event, LeaseAnswer, LeaseQuestion, TimeLimits};
@@ -9,6 +10,8 @@ use crate::world::{Action, World};
 
 /// The most renewals in one request. It is low, so that a few clients fill a batch.
 const BATCH_MAX: usize = 3;
+/// The same at a distance, where bursts have hundreds of questions.
+const DISTANT_BATCH_MAX: usize = 64;
 /// The attempts for which a member has descriptors beyond the reserved ones.
 const EXTRA_ATTEMPTS_MAX: usize = 1024;
 /// One site in this many renews only one lease for each request when it leads, as etcd does.
@@ -20,8 +23,8 @@ pub struct Relaying {
     relay: Option<Relay>,
     /// When the relay is next woken.
     wakes_at: Option<u64>,
-    /// As a leader: the requests that consensus has not answered, by their token there.
-    asked: BTreeMap<u64, (Origin, usize)>,
+    /// As a leader: the requests that consensus has not answered, by their token there. Each has its position, and its time of arrival.
+    asked: BTreeMap<u64, (Origin, usize, u64)>,
     last_token: u64,
 }
 
@@ -46,7 +49,7 @@ pub struct Origin {
 pub enum Step {
     /// The timer of its relay is due.
     Wake,
-    /// It is asked to renew these leases.
+    /// It is asked about these leases.
     Request(Origin, Vec<Request>),
     /// The leader answers: attempt, position, answer.
     Answer(u64, usize, LeaseAnswer),
@@ -54,24 +57,26 @@ pub enum Step {
     End(u64, End),
 }
 
-fn is_single(leader: usize, origin: Origin) -> bool {
-    leader != origin.site && (leader + 1).is_multiple_of(SINGLE_EVERY)
-}
-
 impl World {
-    /// Gives a client's renewal to the relay of a member.
-    pub(crate) fn relay_renewal(&mut self, site: usize, call: u64, lease: i64) {
+    /// Whether the leader looks only at the last question of a request.
+    fn is_single(&self, leader: usize, origin: Origin) -> bool {
+        let by_site = (leader + 1).is_multiple_of(SINGLE_EVERY);
+        leader != origin.site && self.distance.map_or(by_site, |it| !it.takes_batches)
+    }
+
+    /// Gives a client's question to the relay of a member.
+    pub(crate) fn relay_question(&mut self, site: usize, call: u64, request: Request) {
         let deadline = self.clock(site) + self.plan.settings.time_limits().request();
-        let question =
-            Question { token: call, client: 0, deadline, request: Request::Renew(lease) };
+        let question = Question { token: call, client: 0, deadline, request };
         self.relay(site).add(question);
         self.advance_relay(site);
     }
 
     fn relay(&mut self, site: usize) -> &mut Relay {
+        let batch_max = if self.distance.is_some() { DISTANT_BATCH_MAX } else { BATCH_MAX };
         let place = &mut self.sites[site];
         let id = place.identity.metadata.node_id;
-        place.relaying.relay.get_or_insert_with(|| Relay::new(id, BATCH_MAX))
+        place.relaying.relay.get_or_insert_with(|| Relay::new(id, batch_max))
     }
 
     pub(crate) fn relay_step(&mut self, site: usize, life: u64, step: Step) {
@@ -136,27 +141,47 @@ impl World {
         if site != origin.site {
             self.count_fault("relayed renewal");
         }
-        let first = if is_single(site, origin) { requests.len() - 1 } else { 0 };
+        let first = if self.is_single(site, origin) { requests.len() - 1 } else { 0 };
         let place = &mut self.sites[site];
         let Some(process) = &mut place.process else { return };
         for (position, request) in requests.iter().enumerate().skip(first) {
-            let Request::Renew(lease) = *request else { unreachable!("clients only renew") };
+            let question = match *request {
+                Request::Renew(id) => LeaseQuestion::Renew(id),
+                Request::TimeToLive { id, .. } => LeaseQuestion::TimeToLive(id),
+            };
             place.relaying.last_token += 1;
             let token = place.relaying.last_token;
-            place.relaying.asked.insert(token, (origin, position));
-            process.send(Event::Lease { token, question: LeaseQuestion::Renew(lease) });
+            place.relaying.asked.insert(token, (origin, position, self.now));
+            process.send(Event::Lease { token, question });
         }
         self.schedule(site);
+    }
+
+    /// Judges a member that says that a lease lasts. If it has a successor, that has extended the lease by one election timeout, so
+    /// the question must have arrived within this time.
+    fn check_former_leader(&mut self, site: usize, asked_at: u64) {
+        let Some(process) = &self.sites[site].process else { return };
+        let succeeded_at = self.observer.succeeded_at(process.leadership.term);
+        let Some(late) = succeeded_at.and_then(|at| asked_at.checked_sub(at)) else { return };
+        self.count_fault("answer of a former leader");
+        let late = Duration::from_nanos(late);
+        if late > self.plan.settings.tick * self.plan.settings.election_ticks {
+            let what = format!("m{site} says that a lease lasts, {late:?} after it was succeeded");
+            self.observer.violation(what);
+        }
     }
 
     /// Sends an answer of consensus back to the member that has asked. The attempt ends with its last answer.
     pub(crate) fn relay_answer(&mut self, site: usize, token: u64, answer: LeaseAnswer) {
         let asked = &mut self.sites[site].relaying.asked;
-        let Some((origin, position)) = asked.remove(&token) else { return };
-        let is_last = asked.values().all(|(other, _)| *other != origin);
+        let Some((origin, position, asked_at)) = asked.remove(&token) else { return };
+        let is_last = asked.values().all(|(other, ..)| *other != origin);
+        if matches!(answer, LeaseAnswer::Alive { .. }) {
+            self.check_former_leader(site, asked_at);
+        }
         let Some(delay) = self.net.call(site, origin.site) else { return };
         let is_refused = matches!(answer, LeaseAnswer::NotPrimary);
-        let end = match is_single(site, origin) {
+        let end = match self.is_single(site, origin) {
             true if is_refused => End::Failed,
             true => End::Single,
             false => End::Whole,

@@ -185,7 +185,7 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
 }
 
 impl World {
-    /// Plays the run: first the faults, then a time in which all must serve, then a rest.
+    /// Plays the run: first the faults, then a time in which all must serve, then a rest, and perhaps bursts at a distance.
     fn live(&mut self) {
         let faults_for = self.plan.faults_for;
         self.run_until(faults_for);
@@ -237,6 +237,9 @@ impl World {
             if self.plan.heals {
                 self.try_the_incurable();
             }
+        }
+        if let Some(distance) = self.plan.distance.filter(|_| self.observer.violations.is_empty()) {
+            self.check_service_at_distance(distance);
         }
     }
 

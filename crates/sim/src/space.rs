@@ -60,6 +60,7 @@ impl Plan {
         plan.large_values = 0;
         plan.has_users = false;
         plan.drift = 0;
+        plan.distance = None;
         plan.calls[COMPACT] = 0;
         plan.settings.quota = None;
         plan.settings.log_bytes = None;

@@ -20,7 +20,7 @@ use crate::mistakes::Operator;
 use crate::nemesis::FaultEnd;
 use crate::net::Network;
 use crate::observer::Observer;
-use crate::plan::{MS, Plan, SECOND};
+use crate::plan::{Distance, MS, Plan, SECOND};
 use crate::process::{Death, Identity, Stage};
 use crate::queue::Queue;
 use crate::relay;
@@ -129,6 +129,8 @@ pub struct World {
     pub is_resting: bool,
     /// Whether there still are faults.
     pub is_hostile: bool,
+    /// The distance of the plan, once the members have moved apart.
+    pub distance: Option<Distance>,
     /// The latest time at which a suspended stage goes on. One that has begun to wait does so even after the faults have ended.
     pub stages_resume_at: u64,
     /// The generator from which each fault gets its own.
@@ -194,6 +196,7 @@ impl World {
             has_rest: true,
             is_resting: false,
             is_hostile: true,
+            distance: None,
             stages_resume_at: 0,
             fault_rng: rng.fork(),
             leaps: Vec::new(),

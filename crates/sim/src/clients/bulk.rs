@@ -2,6 +2,7 @@
 
 use super::PendingCall;
 use super::request::Op;
+use crate::front_door::{DOOR_TICK, MEMORY_WINDOWS};
 use crate::nemesis::FaultEnd;
 use crate::plan::SECOND;
 use crate::world::{Action, World};
@@ -11,7 +12,7 @@ pub(super) const BULK_CLIENT: usize = 100;
 /// The client that must be served after the writes of another one were lost.
 const MODEST_CLIENT: usize = 200;
 /// Bursts are sized for the window, but at most for one of this size.
-const WINDOW_MAX: u64 = 32 << 10;
+pub(super) const WINDOW_MAX: u64 = 32 << 10;
 /// The ticks within which a member with a healthy quorum must serve a client. Lost writes time out much later.
 const SERVED_TICKS: u64 = 30;
 /// The ticks after which that client writes again. Its write may be hidden by a snapshot, or dropped by a leader with little memory.
@@ -44,7 +45,7 @@ impl World {
         self.call_out_of_turn(client, site, &op, patience);
     }
 
-    fn call_out_of_turn(&mut self, client: usize, site: usize, op: &Op, patience: u64) {
+    pub(super) fn call_out_of_turn(&mut self, client: usize, site: usize, op: &Op, patience: u64) {
         let id =
             ((self.sites[site].identity.metadata.node_id & 0xffff) << 48) | self.clients.number();
         let caller = if self.plan.has_users { "root" } else { "" };
@@ -90,12 +91,23 @@ impl World {
             ways = others.flat_map(|other| [(site, other), (other, site)]).collect();
             time = 3 * tick * u64::from(self.plan.settings.election_ticks);
         }
+        // The window stretches while no result comes. So lost writes can hold up others only if they fill the stretched one.
+        let fills_window = site != leader && self.plan.window <= WINDOW_MAX;
+        if fills_window {
+            time += DOOR_TICK;
+        }
         self.trace.say(self.now, || format!("the connections {ways:?} break"));
         for (from, to) in ways {
             self.net.set_broken(from, to, true);
             self.after(time, Action::EndFault(FaultEnd::Break(from, to)));
         }
-        self.burst(site);
+        if fills_window {
+            for _ in 0..MEMORY_WINDOWS {
+                self.put_bulk(BULK_CLIENT, site, self.plan.window / 4, 10 * SECOND);
+            }
+        } else {
+            self.burst(site);
+        }
         let renewal = self.clients.leases.keys().next().map(|lease| Op::KeepAlive(*lease));
         for op in renewal.iter().cycle().take(LOST_RENEWALS) {
             self.call_out_of_turn(BULK_CLIENT, site, op, 10 * SECOND);

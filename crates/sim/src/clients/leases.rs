@@ -1,7 +1,8 @@
-//! Clients' renewals of leases, and the checks of their answers.
+//! Clients' questions about leases, and the checks of their answers.
 
 use auth::Access;
 use replica::LeaseAnswer;
+use replica::relay::Request;
 
 use super::request::Op;
 use crate::users;
@@ -19,7 +20,7 @@ impl World {
         let expected = self.observer.expected_renewal(applier, &identity, lease);
         self.observer.judge(process.id, None, expected, Some(permitted));
         if permitted.is_ok() {
-            self.relay_renewal(site, call, lease);
+            self.relay_question(site, call, Request::Renew(lease));
         } else if let Some(pending) = self.take(site, call) {
             self.clients.failed += 1;
             self.next_turn(&pending);
@@ -31,7 +32,9 @@ impl World {
         self.trace.say(self.now, || {
             format!("c{} gets the response to {call:x}: {answer:?}", pending.client)
         });
-        let Op::KeepAlive(id) = pending.op else { unreachable!("clients only ask for renewals") };
+        let (Op::KeepAlive(id) | Op::TimeToLive(id)) = pending.op else {
+            unreachable!("only questions about leases are relayed")
+        };
         self.note_served(&pending);
         let revoked_at = self.observer.revoked.get(&id).map(|revoked| revoked.at);
         match answer {
@@ -40,8 +43,10 @@ impl World {
                 if revoked_at.is_some_and(|at| at < pending.begin) {
                     self.observer.violation(format!("lease {id} was renewed after it was revoked"));
                 }
-                let lease = self.clients.leases.get_mut(&id).expect("renewals are of known leases");
-                lease.renewed.push(pending.begin);
+                let lease = self.clients.leases.get_mut(&id).expect("the lease is known");
+                if pending.op == Op::KeepAlive(id) {
+                    lease.renewed.push(pending.begin);
+                }
             }
             LeaseAnswer::NotFound if revoked_at.is_none() => {
                 self.observer.violation(format!("lease {id} was not found before it was revoked"));

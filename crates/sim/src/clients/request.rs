@@ -42,6 +42,7 @@ pub(super) enum Op {
     All,
     Grant(i64, i64),
     KeepAlive(i64),
+    TimeToLive(i64),
     Revoke(i64),
     PutLeased(i64, u64),
     Compact(i64),
@@ -229,7 +230,11 @@ impl World {
                 encoded(OpRef::Compaction(&Message::encode_to_vec(&request)))
             }
             Op::Users(change) => encoded(users::request(change)),
-            Op::Get(_) | Op::SerializableGet(_) | Op::All | Op::KeepAlive(_) => None,
+            Op::Get(_)
+            | Op::SerializableGet(_)
+            | Op::All
+            | Op::KeepAlive(_)
+            | Op::TimeToLive(_) => None,
         }
     }
 }

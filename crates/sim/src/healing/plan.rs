@@ -18,6 +18,7 @@ impl Plan {
         plan.faults_for = rng.between(8, 18) * SECOND;
         plan.work_for = SECOND;
         plan.rest_for = 0;
+        plan.distance = None;
         plan.value_bytes = plan.value_bytes.min(200);
         plan.large_values = 0;
         plan.settings.quota = None;

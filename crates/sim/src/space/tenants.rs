@@ -12,6 +12,7 @@ use mvcc::quota::{Rules, Usage};
 use mvcc::{RangeArgs, Reader};
 use pb::request_op::Request;
 use prost::Message as _;
+use replica::admission::Reach;
 
 use crate::front_door::Write;
 use crate::rng::Rng;
@@ -167,7 +168,7 @@ impl Tenants {
         let id = (world.sites[site].identity.metadata.node_id << 48) | (1 << 40) | self.requests;
         let request = InternalRequestRef { id, op: Some(op), ..Default::default() };
         let data = api::wire::Encode::encode_to_vec(&request).into();
-        world.admit(site, Write { id, client: CLIENT, data, has_range: false }, "");
+        world.admit(site, Write { id, client: CLIENT, data, reach: Reach::Keys }, "");
     }
 
     /// Asks a member as its front door does, and checks the answer against the member's own figures.

@@ -19,6 +19,16 @@ pub struct Applying {
     pub(super) until: u64,
     /// The number of inputs that it has finished by then, and the time for each of their entries.
     pub(super) work: Option<(usize, u64)>,
+    /// The time that it will have spent by then since the start of the process.
+    pub(super) total: u64,
+}
+
+impl Applying {
+    /// The time that the stage has spent on entries until `now`.
+    #[must_use]
+    pub fn spent(&self, now: u64) -> u64 {
+        self.total - self.until.saturating_sub(now)
+    }
 }
 
 /// A simulated machine, on which one member runs.
@@ -55,6 +65,8 @@ pub struct Site {
     pub(super) clock_set: (u64, u64),
     /// The factor by which a slow disk delays its stages.
     pub slow: u64,
+    /// How many inputs the disk stage had when its turn was scheduled. At a distance, later ones wait for the next sync.
+    pub(super) syncing: usize,
     /// Whether its member was removed or given up, and does not start again.
     pub is_gone: bool,
     /// Whether its disk was damaged and the member has not started since.
@@ -99,6 +111,7 @@ impl Site {
             rate: 1_000_000,
             clock_set: (0, 0),
             slow: 1,
+            syncing: 0,
             is_gone: false,
             is_corrupted: false,
             has_flipped_bit: false,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Action, Site, Timer, World};
 use crate::plan::{MS, SECOND};
-use crate::process::{Death, Output, STAGES, Stage, guarded};
+use crate::process::{Death, Output, Process, STAGES, Stage, guarded};
 
 /// The most time that a slow disk takes for one turn: longer than an election.
 const STALL_MAX: u64 = 4 * SECOND;
@@ -67,6 +67,8 @@ impl World {
             if work.is_none() && self.begin_applying(site) {
                 return self.run_stage(site, life, stage);
             }
+        } else if stage == Stage::Disk && self.distance.is_some() {
+            work = Some((self.sites[site].syncing, 0));
         }
         self.sites[site].scheduled[stage as usize] = false;
         let (batch, took) = work.unwrap_or_else(|| (*self.rng.pick(&[1, 4, 64]), 0));
@@ -96,6 +98,7 @@ impl World {
         let usual = (self.rng.below(self.plan.apply_time + 1) * entries as u64).min(STALL_MAX);
         let time = usual + std::mem::take(&mut place.applying.extra);
         place.applying.until = self.now + time;
+        place.applying.total += time;
         place.applying.work = Some((inputs, time / entries as u64));
         true
     }
@@ -227,6 +230,15 @@ impl World {
             }
             let life = place.life;
             let slow = place.slow;
+            if stage == Stage::Disk {
+                place.syncing = place.process.as_deref().map_or(0, Process::disk_inputs);
+            }
+            let syncs = match stage {
+                Stage::Disk => 1,
+                Stage::Commit => 2,
+                _ => 0,
+            };
+            let syncing = self.distance.map_or(0, |it| syncs * it.sync);
             let (low, high) = match stage {
                 Stage::Consensus | Stage::Apply | Stage::Watch => (5_000, 50_000),
                 Stage::Disk => (50_000, MS),
@@ -236,7 +248,7 @@ impl World {
             let lag = if self.rng.chance(50_000) { self.plan.lag } else { 1 };
             let slow = if matches!(stage, Stage::Disk | Stage::Commit) { slow } else { 1 };
             let longest = if slow > 1 { STALL_MAX } else { SECOND };
-            let delay = (self.rng.between(low, high) * lag * slow).min(longest);
+            let delay = (self.rng.between(low, high) * lag * slow).min(longest) + syncing;
             self.after(delay, Action::Run(site, life, stage));
         }
     }

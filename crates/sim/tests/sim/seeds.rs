@@ -4,6 +4,8 @@
 
 use std::process::Command;
 
+use sim::plan::{Distance, MS, Plan, SECOND};
+use sim::rng::Rng;
 use sim::run;
 
 /// Leaves out the rest at the end, which takes long without optimization.
@@ -20,6 +22,20 @@ fn some_seeds_have_no_violation() {
         operations += report.answered;
     }
     assert!(operations > 500, "{operations} operations are too few to mean anything");
+}
+
+#[test]
+fn bursts_are_served_at_the_shortest_and_the_longest_distance() {
+    for distance in [
+        Distance { round_trip: 20 * MS, sync: 0, takes_batches: true },
+        Distance { round_trip: 1200 * MS, sync: SECOND, takes_batches: false },
+    ] {
+        let mut rng = Rng::new(1);
+        let plan = Plan { distance: Some(distance), ..Plan::quiet(&mut rng) };
+        let report = run::run_plan(1, plan, rng, &options());
+        assert!(report.violations.is_empty(), "{distance:?}: {:?}", report.violations);
+        assert_eq!(report.counts.get("served at a distance"), Some(&1));
+    }
 }
 
 fn trace_of(seed: u64) -> String {

@@ -1,0 +1,147 @@
+//! The last phase of some runs: the members are far apart or have slow disks, and must serve bursts within a few round trips.
+
+use std::time::Duration;
+
+use replica::INFLIGHT_MESSAGES_MAX;
+
+use super::bulk::WINDOW_MAX;
+use super::request::Op;
+use crate::plan::{Distance, MS, SECOND};
+use crate::world::{Action, World};
+
+/// Each call of a burst has a connection of its own. Their numbers begin here.
+const FIRST_CLIENT: usize = 1000;
+/// The leases in a burst. Their grants fill four plain windows, and so do their revocations.
+const LEASES: usize = 250;
+/// The reads in a burst.
+const READS: usize = 100;
+/// The puts in a burst, each of a quarter of the plain window. Together they fill more than six, and a stretched window has eight.
+const PUTS: usize = 24;
+/// The TTL of the leases. No burst may take more than seven ticks.
+const TTL_TICKS: u64 = 40;
+/// The ticks within which the members must have a leader, and be quiet.
+const SETTLED_TICKS: u64 = 600;
+/// What a burst may take besides its round trips and syncs.
+const WORK_TIME: u64 = 300 * MS;
+
+/// How long a member may let each kind of burst wait for the network and the disks.
+struct Bounds {
+    writes: u64,
+    reads: u64,
+    questions: u64,
+}
+
+impl Bounds {
+    /// A commit takes a round trip to the quorum, and two syncs, because one may be running. At a follower it takes another round
+    /// trip, to the leader. A burst of writes takes two commits: the first result shows the delay, and the window then holds the rest.
+    /// Reads need the round trips of one commit, and no sync.
+    ///
+    /// A leader answers questions about leases at once. A follower needs a round trip for them, and another one if the first has only
+    /// shown that the leader takes no batches.
+    ///
+    /// [`WORK_TIME`] is for the stages, and for the pauses between the relay's batches. It also covers delays of less than 66 ms, at
+    /// which the window is not fully stretched, and carries a plain one in each 8 to 30 ms.
+    fn new(distance: Distance, leads: bool) -> Self {
+        let Distance { round_trip, sync, takes_batches } = distance;
+        let to_leader = if leads { 0 } else { round_trip };
+        Self {
+            writes: 2 * (to_leader + round_trip + 2 * sync),
+            reads: to_leader + round_trip,
+            questions: if takes_batches { to_leader } else { 2 * to_leader },
+        }
+    }
+}
+
+impl World {
+    /// Moves a quiet cluster apart. Its leader and a follower must then serve each kind of burst in time, and refuse nothing.
+    pub(crate) fn check_service_at_distance(&mut self, distance: Distance) {
+        self.move_apart(distance);
+        self.await_calm();
+        let Some(leader) = self.leader() else { return };
+        let follower = self.members().into_iter().find(|it| *it != leader && self.is_voter(*it));
+        for site in [leader].into_iter().chain(follower) {
+            self.check_bursts(site, &Bounds::new(distance, site == leader));
+            self.await_calm();
+        }
+        if self.observer.violations.is_empty() {
+            self.check_budgets();
+            self.compare_states();
+            self.count_fault("served at a distance");
+            if follower.is_some() && !distance.takes_batches {
+                self.count_fault("served at a distance without batches");
+            }
+        }
+    }
+
+    /// Restarts all members with the flags that an operator would choose for the distance.
+    fn move_apart(&mut self, distance: Distance) {
+        self.trace.say(self.now, || format!("the members move apart: {distance:?}"));
+        for site in self.running() {
+            self.kill(site);
+            self.after(0, Action::Boot(site));
+        }
+        self.distance = Some(distance);
+        self.net.quality.delay = (distance.round_trip / 2, distance.round_trip / 2);
+        self.net.quality.ordered = true;
+        self.plan.lag = 1;
+        self.plan.window = WINDOW_MAX;
+        let settings = &mut self.plan.settings;
+        settings.tick = Duration::from_nanos((distance.round_trip + distance.sync).max(100 * MS));
+        settings.election_ticks = 10;
+        // A plan may have limits that are far below the server's, and priorities that move the leadership.
+        settings.inflight_messages = INFLIGHT_MESSAGES_MAX;
+        settings.log_bytes = None;
+        settings.has_priorities = false;
+    }
+
+    /// Waits until the members are quiet in the term of their leader, and their files have caught up.
+    fn await_calm(&mut self) {
+        let end = self.now + SETTLED_TICKS * self.plan.settings.tick.as_nanos() as u64;
+        self.step_until(end, "agree at a distance", |world| {
+            let process = |site: usize| world.sites[site].process.as_deref();
+            let Some(leader) = world.leader().and_then(process) else { return false };
+            let last = world.observer.entry(world.observer.committed_index());
+            last.is_some_and(|(term, _)| term == leader.leadership.term)
+                && world.members().into_iter().filter_map(process).all(|it| {
+                    it.leadership == leader.leadership
+                        && (it.applier.backend().unwritten_bytes() as u64) < WINDOW_MAX
+                })
+                && world.is_quiet()
+        });
+    }
+
+    /// Sends each kind of burst to a member. The leases are revoked after their first TTL, which succeeds only if their renewals
+    /// have counted. A revocation has a short range, as a lock has.
+    fn check_bursts(&mut self, site: usize, bounds: &Bounds) {
+        let seconds = (TTL_TICKS * self.plan.settings.tick.as_nanos() as u64).div_ceil(SECOND);
+        let leases: Vec<i64> = (0..LEASES).map(|_| self.clients.number() as i64).collect();
+        let each = |op: &dyn Fn(i64) -> Op| leases.iter().map(|id| op(*id)).collect::<Vec<_>>();
+        let begun = self.now;
+        self.expect_served(site, &each(&|id| Op::Grant(id, seconds as i64)), bounds.writes);
+        self.run_until(begun + seconds * SECOND * 3 / 4);
+        self.expect_served(site, &each(&Op::KeepAlive), bounds.questions);
+        self.run_until(begun + seconds * SECOND * 5 / 4);
+        self.expect_served(site, &each(&Op::TimeToLive), bounds.questions);
+        self.expect_served(site, &each(&Op::Revoke), bounds.writes);
+        let put = |_| Op::PutBulk(self.clients.number(), WINDOW_MAX / 4);
+        let puts: Vec<Op> = (0..PUTS).map(put).collect();
+        self.expect_served(site, &puts, bounds.writes);
+        self.expect_served(site, &vec![Op::All; READS], bounds.reads);
+    }
+
+    /// Makes all calls at once. Each must succeed in time.
+    fn expect_served(&mut self, site: usize, ops: &[Op], bound: u64) {
+        if !self.observer.violations.is_empty() {
+            return;
+        }
+        let within = bound + WORK_TIME;
+        let answered = self.clients.answered + ops.len() as u64;
+        for (client, op) in (FIRST_CLIENT..).zip(ops) {
+            self.call_out_of_turn(client, site, op, within + SECOND);
+        }
+        let count = ops.len();
+        let what =
+            format!("serve {count} calls like {:?} at m{site} within {} ms", ops[0], within / MS);
+        self.step_until(self.now + within, &what, |world| world.clients.answered == answered);
+    }
+}
