@@ -6,7 +6,8 @@ use raft::{Entry, Message, MessageType, Storage};
 use super::Replica;
 use crate::message::{ConfProposal, Effect, Proposal};
 
-/// The maximum number of proposals that wait for a leader; further ones are refused.
+/// The maximum number of proposals that wait for a leader, unless [`Options::log_bytes`](crate::Options::log_bytes) limits their
+/// memory. Further ones are refused.
 pub const HELD_PROPOSALS_MAX: usize = 4096;
 
 /// The maximum number of membership changes that wait. Only one can be in progress at a time.
@@ -129,10 +130,10 @@ impl Replica {
         let has_leader = self.leadership.leader.is_some();
         let refusal = if self.is_stopping {
             api::Error::Stopped
-        } else if !has_leader && self.held.len() + proposals.len() > HELD_PROPOSALS_MAX {
-            api::Error::TooManyRequests
         } else if let Some(backlog) = &mut self.backlog {
             self.held.extend(proposals.extract_if(.., |it| backlog.hold(it.data.len())));
+            api::Error::TooManyRequests
+        } else if !has_leader && self.held.len() + proposals.len() > HELD_PROPOSALS_MAX {
             api::Error::TooManyRequests
         } else {
             self.held.extend(proposals);
