@@ -139,7 +139,7 @@ pub fn is_short(reader: &Reader, request: &pb::TxnRequest) -> bool {
             }
             Some(Request::RequestDeleteRange(pb::DeleteRangeRequest {
                 key, range_end, ..
-            })) => reader.is_short(&mvcc::RangeArgs { key, range_end, ..Default::default() }),
+            })) => reader.is_short(&RangeArgs { key, range_end, ..Default::default() }),
             Some(Request::RequestTxn(inner)) => is_short(reader, inner),
             Some(Request::RequestPut(_)) | None => true,
         })

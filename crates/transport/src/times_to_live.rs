@@ -12,7 +12,7 @@ use api::etcdserverpb::LeaseTimeToLiveResponse;
 use api::leasepb::LeaseInternalResponse;
 use api::page::PeerPage;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use http::{HeaderName, HeaderValue, Method, Response};
+use http::{HeaderName, Method, Response};
 use hyper::body::Incoming;
 use prost::Message as _;
 use tokio::sync::{Semaphore, mpsc, oneshot};

@@ -168,7 +168,8 @@ async fn a_backlog_delays_writes_but_neither_reads_nor_health_checks() {
 
 #[tokio::test]
 async fn a_write_that_waits_too_long_in_the_queue_is_refused_and_has_no_effect() {
-    let (disk_timeout, election_timeout) = (Duration::from_millis(100), Duration::ZERO);
+    let disk_timeout = Duration::from_millis(100);
+    let election_timeout = Duration::ZERO;
     let member = Member::with_limits(Limits { disk_timeout, election_timeout, ..patient() });
     let client = Client::connect(member.address).await;
     member.machine.set_idle(true);

@@ -93,7 +93,8 @@ impl Path {
         (open..count).for_each(|_| _ = self.add(1, bytes, reach));
         let end = self.door.now + time;
         let mut small = (self.add(0, 100, Reach::Keys), self.door.now);
-        let (mut done, mut longest) = (0, Duration::ZERO);
+        let mut done = 0;
+        let mut longest = Duration::ZERO;
         while self.door.now < end {
             for write in self.step() {
                 if write.connection == 1 {
