@@ -116,7 +116,9 @@ async fn writes_with_ranges_are_charged_for_their_time() {
             let calls = send(&member, &client, TXN, &txn, 20).await;
             assert_eq!(in_flight(&member), expected, "{key}, {took:?}");
             member.machine.resume();
-            revisions(calls).await;
+            for call in calls {
+                assert_eq!(call.answer().await.code, 0);
+            }
         }
     }
 }

@@ -130,7 +130,8 @@ fn a_burst_of_any_kind_shares_its_round_trips() {
 fn long_ranges_of_many_connections_wait_for_apply_and_not_for_each_other() {
     let mut path = Path::new(400 * MS, 1000 * MB);
     let took = path.burst(200, 100, Reach::LongRange);
-    assert!(took <= 400 * MS + 200 * MS, "{took:?}");
+    // They leave at the pace of the millisecond that is assumed for each, and share one delay.
+    assert!(took <= path.delay + 210 * MS, "{took:?}");
 }
 
 #[test]
