@@ -30,6 +30,9 @@ const BATCHES_PER_DELAY: u32 = 32;
 const DELAY_PER_ATTEMPT: Duration = Duration::from_micros(50);
 /// How long the fastest attempt stands for the delay if slower ones follow. Without any, it does so for twice this time.
 const SAMPLE_TIME: Duration = Duration::from_millis(500);
+/// A leader begins no attempt while so many of its own questions of that kind have no answer. Each of those has a task, which takes
+/// several times the memory of a question that waits here. Only answers about missing leases take a round trip.
+const OWN_UNANSWERED_MAX: usize = 8192;
 
 /// What the leader is asked about a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,6 +172,8 @@ struct Sent {
     began: Duration,
     /// `None` for a question that is answered or has timed out.
     questions: Vec<Option<Question>>,
+    /// How many of them the leader has not answered.
+    unanswered: usize,
 }
 
 /// See the module.
@@ -249,7 +254,15 @@ impl Relay {
         self.queues[kind as usize].attempts.checked_sub(kind.reserved_attempts())
     }
 
+    /// The questions of a kind that are under way without an answer.
+    fn unanswered(&self, kind: Kind) -> usize {
+        self.attempts.values().filter(|it| it.kind == kind).map(|it| it.unanswered).sum()
+    }
+
     fn has_room(&self, kind: Kind, extra_max: usize, now: Duration) -> bool {
+        if self.leader == self.own_id && self.unanswered(kind) >= OWN_UNANSWERED_MAX {
+            return false;
+        }
         let Some(extra) = self.extra_attempts(kind) else { return true };
         if self.is_single[kind.page()] && known_bug!("few-requests-to-etcd") {
             return false;
@@ -279,7 +292,8 @@ impl Relay {
         let questions: Vec<_> = (0..count).map(|_| queue.take()).collect();
         let requests = questions.iter().flatten().map(|question| question.request).collect();
         let url_index = self.url_index;
-        self.attempts.insert(id, Sent { kind, url_index, began: now, questions });
+        self.attempts
+            .insert(id, Sent { kind, url_index, began: now, questions, unanswered: count });
         Some(Attempt { id, leader: self.leader, url_index, requests })
     }
 
@@ -296,12 +310,13 @@ impl Relay {
                 queue.enough = Some(open.min(self.batch_max));
             }
         }
+        attempt.unanswered = attempt.unanswered.saturating_sub(1);
         Some(attempt.questions.get_mut(position)?.take()?.token)
     }
 
     /// Ends an attempt. Its open questions are asked again.
     pub fn on_end(&mut self, id: u64, end: End, now: Duration) {
-        let Some(Sent { kind, url_index, began, questions }) = self.attempts.remove(&id) else {
+        let Some(Sent { kind, url_index, began, questions, .. }) = self.attempts.remove(&id) else {
             return;
         };
         if end == End::Failed {

@@ -236,6 +236,21 @@ fn only_a_follower_pauses_between_batches() {
 }
 
 #[test]
+fn a_flood_at_the_leader_waits_in_the_relay_until_earlier_questions_are_answered() {
+    let mut leader = Follower { extra_max: usize::MAX, ..Follower::new() };
+    leader.relay.follow(OWN_ID);
+    leader.renew(0..4 * OWN_UNANSWERED_MAX as u64);
+    let mut attempts = Vec::new();
+    for _ in 0..100 {
+        attempts.extend(leader.begin_all());
+        leader.now += GATHER_TIME;
+    }
+    assert_eq!(attempts.len(), OWN_UNANSWERED_MAX / BATCH_MAX);
+    assert_eq!(leader.relay.on_answer(attempts[0].0, 0), Some(0));
+    assert_eq!(leader.next_leases().len(), BATCH_MAX);
+}
+
+#[test]
 fn etcd_gets_the_rest_of_a_batch_one_by_one() {
     let mut follower = Follower::new();
     follower.renew(0..100);
