@@ -120,7 +120,7 @@ impl<T: Time> Stretch<T> {
     fn measure(&mut self, waited: Duration, load: u64, member: &impl Member, now: T) {
         let plain = member.window();
         if load <= plain {
-            self.measure_delay(waited, now);
+            self.measure_delay(waited, load > plain / 2, now);
         }
         let Some(path) = &mut self.path else { return };
         path.delay = path.delay.min(waited);
@@ -134,7 +134,7 @@ impl<T: Time> Stretch<T> {
         path.size = size.min(if load <= plain { carried.max(path.size) } else { carried });
     }
 
-    fn measure_delay(&mut self, waited: Duration, now: T) {
+    fn measure_delay(&mut self, waited: Duration, is_loaded: bool, now: T) {
         let period = (waited, now + PERIOD);
         let path =
             self.path.get_or_insert(Path { delay: waited, period, measured_at: now, size: 0 });
@@ -143,7 +143,11 @@ impl<T: Time> Stretch<T> {
         if now < end {
             path.period.0 = shortest.min(waited);
         } else {
-            path.delay = if now < end + PERIOD { shortest } else { waited };
+            let found = if now < end + PERIOD { shortest } else { waited };
+            // The stretched windows of other threads and members explain a wait of this length.
+            let is_queue =
+                is_loaded && path.delay > WINDOW_TIME && found <= path.delay * (DELAYS_QUEUED + 1);
+            path.delay = if is_queue { path.delay.min(found) } else { found };
             path.period = period;
         }
     }

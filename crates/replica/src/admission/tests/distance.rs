@@ -159,6 +159,17 @@ fn a_queue_on_the_way_does_not_stretch_the_window_without_end() {
 }
 
 #[test]
+fn the_queue_of_other_stretched_windows_is_not_taken_for_distance() {
+    let mut path = Path::new(20 * MS, 1000 * MB);
+    path.saturate(500, 100_000, Reach::Keys, 3 * SECOND);
+    path.delay *= 4;
+    for _ in 0..30 {
+        path.saturate(500, 100_000, Reach::Keys, SECOND);
+        assert!(path.door.admission.window.in_flight() <= 3 * WINDOW);
+    }
+}
+
+#[test]
 fn a_short_stall_leaves_the_window_plain() {
     let mut path = Path::new(MS, 300 * MB);
     path.saturate(50, MB, Reach::Keys, 3 * SECOND);
