@@ -40,6 +40,9 @@ const UNSENT_KEPT: usize = 128 << 20;
 /// While a connection has this many unsent bytes besides those of large reads, its other calls fail when their responses arrive.
 const UNSENT_MAX: usize = 256 << 20;
 
+/// The memory that a read may take while its response begins to arrive. A connection's reads have at most [`UNSENT_KEPT`] of it.
+const READ_BYTES: usize = 64 << 10;
+
 /// Why a request that exceeds [`REQUEST_BYTES_MAX`] is refused.
 const TOO_MUCH_MEMORY: &str = "grpc-proxy: the requests of this connection hold too much memory";
 
@@ -56,6 +59,8 @@ pub(super) struct Exchanges {
     has_responded: bool,
     /// For small reads and for large ones that are repeated. Each has a permit for each byte that is expected.
     repeats: [Arc<Semaphore>; 2],
+    /// Has a permit for each [`READ_BYTES`].
+    reads: Arc<Semaphore>,
     /// Has a permit for each byte.
     copies: Arc<Semaphore>,
     memory: Rc<Memory>,
@@ -137,6 +142,7 @@ impl Exchanges {
             writer: None,
             has_responded: false,
             repeats: [UNSENT_PAUSE; 2].map(Semaphore::new).map(Arc::new),
+            reads: Arc::new(Semaphore::new(UNSENT_KEPT / READ_BYTES)),
             copies: Arc::new(Semaphore::new(COPY_BYTES_MAX)),
             memory: Rc::clone(memory),
         }
@@ -390,8 +396,8 @@ impl Exchange {
         .await;
     }
 
-    /// Gets the response to a request that changes nothing. Only the response shows its size, so the request waits for no
-    /// other. If the connection has no room for the response, it is dropped, and `ask` is called again when there is room.
+    /// Gets the response to a request that changes nothing. Only the response shows its size, so the request needs only
+    /// [`READ_BYTES`]. If the connection has no room for the response, it is dropped, and `ask` is called again when there is room.
     pub(super) async fn read(
         &self,
         ask: impl AsyncFn() -> Result<Bytes, Status>,
@@ -401,8 +407,10 @@ impl Exchange {
         let mut large_max = if is_congested { UNSENT_PAUSE } else { UNSENT_KEPT };
         let mut permits = None;
         loop {
+            let reads = Arc::clone(&self.all.borrow().reads);
+            let memory = reads.acquire_owned().await;
             let response = ask().await?;
-            drop(permits);
+            drop((memory, permits));
             let is_large = response.len() > Account::SMALL_BYTES_MAX;
             let (account, max) =
                 if is_large { (Account::Bulk, large_max) } else { (Account::Calls, UNSENT_KEPT) };

@@ -6,6 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
+use std::time::Duration;
 
 use api::Status;
 use api::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
@@ -20,6 +21,8 @@ use crate::grpc_proxy::members::{Caller, Members};
 
 /// The memory of a check under way, besides its keys.
 const CHECK_BYTES: usize = 4 << 10;
+/// How long a member may be silent before the next one is asked, too. It may be frozen, or only far away.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 /// The results of checks. They serve all requests that had arrived before the first of them began.
 pub(super) type Checks = HashMap<KeyRange, Result<ResponseHeader, Status>>;
@@ -38,8 +41,19 @@ pub(super) async fn check(
     let known = members.revision.get();
     let mut newest = ResponseHeader::default();
     for _ in 0..members.attempts_for_all().max(1) {
-        let response =
-            Box::pin(relay.unary(Rpc::KvRange, Retry::IfUnavailable, count.clone())).await?;
+        let mut first = Box::pin(relay.unary(Rpc::KvRange, Retry::IfUnavailable, count.clone()));
+        let answer = dial::timeout_awake(HEAD_START, &mut first).await;
+        let response = match answer {
+            Ok(result) => result?,
+            Err(_) if members.client().endpoints().len() < 2 => first.await?,
+            Err(_) => {
+                let next = Box::pin(relay.unary(Rpc::KvRange, Retry::IfUnavailable, count.clone()));
+                tokio::select! {
+                    result = first => result?,
+                    result = next => result?,
+                }
+            }
+        };
         let header = decode::<RangeResponse>(response)?.header.unwrap_or_default();
         if header.revision >= known {
             return Ok(header);
