@@ -12,6 +12,9 @@ use crate::call::CallInfo;
 use crate::observe::operation;
 use crate::reactor_state::{Attachment, PendingCommand, ReactorState, ReadOp};
 
+/// The revocation of a lease with more keys is assumed to take time, like the deletion of a long range.
+const SHORT_LEASE_KEYS_MAX: usize = 128;
+
 /// `LeaseGrant`: this member chooses the id if the client has not. A time to live that is too long is refused only
 /// when the entry is applied, as in etcd, so that the raft index grows in the same way.
 pub(crate) fn grant(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -29,7 +32,9 @@ pub(crate) fn grant(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
 pub(crate) fn revoke(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let pb::LeaseRevokeRequest { id } = decode_for_voter(reactor, request)?;
     reactor.observer.begin_request(call, || operation::lease_revoke(id));
-    ask::propose_with(reactor, call, OpRef::LeaseRevoke(request), Attachment::KeyRange)
+    let keys = reactor.link.leases.table().attached(id);
+    let attachment = Attachment::of_range(keys <= SHORT_LEASE_KEYS_MAX);
+    ask::propose_with(reactor, call, OpRef::LeaseRevoke(request), attachment)
 }
 
 /// `LeaseTimeToLive`: only the leader knows the answer.

@@ -30,7 +30,7 @@ use self::waiting::Waiting;
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::own_request_durations::OwnRequestDurations;
-use crate::shared::queues::{LEADER_QUESTIONS_MAX, LEASE_QUESTIONS_MAX};
+use crate::shared::queues::{LEASE_QUESTIONS_MAX, leader_questions_max};
 
 /// Requests between members: those of this member that take part in the log, and those of other members that this one
 /// answers. Each is a task on the thread `peers`, and waits here for the threads of the member.
@@ -76,7 +76,7 @@ impl PeerRequests {
             consensus: shared.consensus.clone(),
             apply: shared.apply.clone(),
             reader: Mutex::new(reader),
-            open_questions: Semaphore::new(LEADER_QUESTIONS_MAX),
+            open_questions: Semaphore::new(leader_questions_max(shared.resources)),
             queued_questions: Semaphore::new(LEASE_QUESTIONS_MAX),
             key_lists: Semaphore::new(KEY_LISTS_MAX),
             ordinary_peers: Mutex::default(),

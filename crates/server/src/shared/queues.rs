@@ -25,8 +25,14 @@ pub(crate) const WATCH_INPUTS_MAX: usize = 1024;
 pub(crate) const UNSENT_EVENT_BYTES_MAX: usize = 32 << 20;
 
 /// The open questions of this member's clients for the leader, and those that a leader has from all members. Memory is taken only
-/// for questions that are open, a few hundred bytes each. The front door holds back its heaviest clients from a quarter of this on.
-pub(crate) const LEADER_QUESTIONS_MAX: usize = 1 << 18;
+/// for questions that are open, up to a kilobyte each. The front door holds back its heaviest clients from a quarter of this on.
+const LEADER_QUESTIONS_MAX: usize = 1 << 18;
+
+/// [`LEADER_QUESTIONS_MAX`], or under a memory limit one question for each 4 KiB of it.
+pub(crate) fn leader_questions_max(resources: platform::Resources) -> usize {
+    let by_memory = resources.memory_bytes.and_then(|bytes| usize::try_from(bytes >> 12).ok());
+    by_memory.map_or(LEADER_QUESTIONS_MAX, |count| count.clamp(1, LEADER_QUESTIONS_MAX))
+}
 
 /// Questions about leases in the queue of consensus. Further ones wait until it has taken some, so that a burst leaves room there.
 pub(crate) const LEASE_QUESTIONS_MAX: usize = CONSENSUS_EVENTS_MAX / 2;

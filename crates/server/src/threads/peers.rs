@@ -26,7 +26,7 @@ use crate::ports::connection_limit::Descriptors;
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
-use crate::shared::queues::LEADER_QUESTIONS_MAX;
+use crate::shared::queues::leader_questions_max;
 use crate::standby::Role;
 
 /// What this member tells the others about itself.
@@ -72,7 +72,7 @@ pub(crate) fn start_asking_leader(
     peers: &Peers,
     descriptors: Arc<Descriptors>,
 ) -> mpsc::Sender<AskLeader> {
-    let (leader, questions) = mpsc::channel(LEADER_QUESTIONS_MAX);
+    let (leader, questions) = mpsc::channel(leader_questions_max(shared.resources));
     let requests = Arc::clone(&peers.requests);
     let promotions = OwnPromotions::new(shared, Arc::clone(&requests));
     let inboxes = Arc::clone(&shared.inboxes);

@@ -1,7 +1,7 @@
 //! The threads that hash passwords, which is expensive on purpose.
 //!
 //! A flood of logins cannot starve other requests, because these threads leave a quarter of the processors free, or share
-//! fewer than four evenly. Clients are served round-robin, so that a client that logs in 100,000 times at once only delays itself.
+//! the only one evenly. Clients are served round-robin, so that a client that logs in 100,000 times at once only delays itself.
 //! The queue is limited by its memory. One client may fill it, because a proxy has the logins of many on one connection, but
 //! then makes room for the others. The threads have the usual priority: with a lower one, logins would time out on a busy machine.
 
@@ -133,8 +133,8 @@ impl Passwords {
     /// Starts three threads for every four processors.
     pub(crate) fn start() -> Self {
         let shared = Arc::new(Shared::default());
-        let processors = Resources::read().processors.max(1);
-        for number in 0..processors - processors / 4 {
+        let processors = Resources::read().processors;
+        for number in 0..(processors - processors.div_ceil(4)).max(1) {
             let shared = Arc::clone(&shared);
             let thread = thread::Builder::new().name(format!("passwords-{number}"));
             if let Err(error) = thread.spawn(move || run(&shared)) {
