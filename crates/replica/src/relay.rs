@@ -30,7 +30,7 @@ const BATCHES_PER_DELAY: u32 = 32;
 const DELAY_PER_ATTEMPT: Duration = Duration::from_micros(50);
 /// How long the fastest attempt stands for the delay if slower ones follow. Without any, it does so for twice this time.
 const SAMPLE_TIME: Duration = Duration::from_millis(500);
-/// A leader begins no attempt while so many of its own questions of that kind have no answer. Each of those has a task, which takes
+/// A leader begins no attempt while so many of its own questions of that kind have no answer. Each of those takes
 /// several times the memory of a question that waits here. Only answers about missing leases take a round trip.
 const OWN_UNANSWERED_MAX: usize = 8192;
 
@@ -194,6 +194,8 @@ pub struct Relay {
     attempts: BTreeMap<u64, Sent>,
     last_attempt: u64,
     check_at: Duration,
+    /// No open question has an earlier deadline.
+    first_deadline: Duration,
 }
 
 impl Relay {
@@ -222,6 +224,7 @@ impl Relay {
     pub fn add(&mut self, question: Question) {
         let is_renewal = matches!(question.request, Request::Renew(_));
         let kind = if is_renewal { Kind::Renewal } else { Kind::TimeToLive };
+        self.first_deadline = self.first_deadline.min(question.deadline);
         self.queues[kind as usize].add(question);
     }
 
@@ -355,17 +358,24 @@ impl Relay {
             return tokens;
         }
         self.check_at = now + CHECK_INTERVAL;
+        if now < self.first_deadline {
+            return tokens;
+        }
+        self.first_deadline = Duration::MAX;
+        let mut is_late = |question: &Question| {
+            let is_late = question.deadline <= now;
+            if is_late {
+                tokens.push(question.token);
+            } else {
+                self.first_deadline = self.first_deadline.min(question.deadline);
+            }
+            is_late
+        };
         for question in self.attempts.values_mut().flat_map(|attempt| &mut attempt.questions) {
-            tokens.extend(question.take_if(|it| it.deadline <= now).map(|it| it.token));
+            question.take_if(|question| is_late(question));
         }
         for queue in &mut self.queues {
-            queue.waiting.retain(|_, question| {
-                let is_late = question.deadline <= now;
-                if is_late {
-                    tokens.push(question.token);
-                }
-                !is_late
-            });
+            queue.waiting.retain(|_, question| !is_late(question));
         }
         tokens
     }

@@ -1,9 +1,11 @@
 //! Answers the requests of other members.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
-use transport::{Caller, HashKv, LeaseTtl, Request, Versions};
+use tokio::time::timeout;
+use transport::{Caller, HashKv, LeaseRefusal, LeaseTtl, Request, Versions};
 
 use super::ask_leader;
 use super::promotion_line::PromotionLine;
@@ -42,17 +44,30 @@ impl PeerRequests {
                 let result = self.linearizable_read().await.map_err(|error| error.to_string());
                 send(reply, result.map(|()| self.state.cluster().downgrade().enabled));
             }
-            Request::LeaseRenew { id, reply } => send(reply, self.renew(id).await),
+            Request::LeaseRenew { id, reply } => {
+                send(reply, in_time(self.limits.lease_answer(), self.renew(id)).await);
+            }
             Request::LeaseTimeToLive { id, keys, reply } => {
-                let result = self.time_to_live(id, keys).await.map(|lease| LeaseTtl {
-                    ttl: lease.ttl,
-                    granted_ttl: lease.granted_ttl,
-                    keys: lease.keys.iter().map(|key| key.to_vec()).collect(),
-                });
+                let listing = if keys { self.timeout } else { Duration::ZERO };
+                let limit = self.limits.lease_answer() + listing;
+                let result =
+                    in_time(limit, self.time_to_live(id, keys)).await.map(|lease| LeaseTtl {
+                        ttl: lease.ttl,
+                        granted_ttl: lease.granted_ttl,
+                        keys: lease.keys.iter().map(|key| key.to_vec()).collect(),
+                    });
                 send(reply, result);
             }
         }
     }
+}
+
+/// Limits the wait for an answer about a lease, so that the other member can repeat its question.
+async fn in_time<T>(
+    limit: Duration,
+    answer: impl Future<Output = Result<T, LeaseRefusal>>,
+) -> Result<T, LeaseRefusal> {
+    timeout(limit, answer).await.unwrap_or(Err(LeaseRefusal::Timeout))
 }
 
 /// Sends an answer. The receiver may be gone.

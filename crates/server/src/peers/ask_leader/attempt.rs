@@ -4,10 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use replica::relay::{Attempt, End, Request};
 use rpc::LeaderAnswer;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::task::coop::unconstrained;
 use tracing::debug;
 use transport::{Connections, LeaseRefusal, LeaseTtl, LeasesPerRequest, PeerUrl, Renewed};
 
@@ -48,18 +50,16 @@ impl Sender {
         self.attempt.timeout(self.requests.limits)
     }
 
-    /// Handles the requests here, because this member leads.
+    /// Handles the requests here, because this member leads. Consensus shares the thread, and would wait behind a task for each.
     async fn ask_here(&self) {
-        let mut asking = JoinSet::new();
-        for (position, request) in self.attempt.requests.iter().copied().enumerate() {
-            let requests = Arc::clone(&self.requests);
-            asking.spawn(async move { (position, answer_here(request, &requests).await) });
-        }
-        while let Some(result) = asking.join_next().await {
-            if let Ok((position, Some(answer))) = result {
+        let ask = async |(position, &request)| {
+            if let Some(answer) = answer_here(request, &self.requests).await {
                 self.answer(position, answer);
             }
-        }
+        };
+        let requests = self.attempt.requests.iter().enumerate();
+        // The size of an attempt bounds the work. Within tokio's budget, each step would poll all that are left.
+        unconstrained(requests.map(ask).collect::<FuturesUnordered<_>>().count()).await;
     }
 
     async fn ask_there(&self) -> io::Result<End> {

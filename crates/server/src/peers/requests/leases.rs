@@ -1,7 +1,6 @@
 //! Passes questions about leases to consensus, for this member's clients and for other members.
 
 use replica::{Event, LeaseAnswer, LeaseQuestion};
-use tokio::time::timeout;
 use transport::LeaseRefusal;
 
 use super::PeerRequests;
@@ -25,7 +24,7 @@ impl PeerRequests {
     pub(crate) async fn renew(&self, id: i64) -> Result<i64, LeaseRefusal> {
         reach_in_task!(beforeServeHTTPLeaseRenew);
         reach_in_task!(beforeCheckpointInLeaseRenew);
-        let lease = self.ask_in_time(LeaseQuestion::Renew(id)).await?;
+        let lease = self.ask_consensus(LeaseQuestion::Renew(id)).await?;
         self.metrics.debugging_lease_renewed_total.inc();
         Ok(lease.ttl)
     }
@@ -39,33 +38,24 @@ impl PeerRequests {
         reach_in_task!(beforeLookupWhenLeaseTimeToLive);
         reach_in_task!(beforeLookupWhenForwardLeaseTimeToLive);
         if !wants_keys {
-            return self.ask_in_time(LeaseQuestion::TimeToLive(id)).await;
+            return self.ask_consensus(LeaseQuestion::TimeToLive(id)).await;
         }
-        let lease = self.ask_in_time(LeaseQuestion::TimeToLiveBeforeKeys(id)).await?;
-        let listing = async {
-            let _permit = self.key_lists.acquire().await;
-            self.command(apply::Command::KeysOfLease(id)).await
-        };
-        // Without the box, the task of every renewal would have room for a command.
-        let Ok(Some(apply::Answer::KeysOfLease(keys))) =
-            timeout(self.timeout, Box::pin(listing)).await
-        else {
+        let lease = self.ask_consensus(LeaseQuestion::TimeToLiveBeforeKeys(id)).await?;
+        let _permit = self.key_lists.acquire().await;
+        // Without the box, every renewal would have room for a command.
+        let listing = Box::pin(self.command(apply::Command::KeysOfLease(id)));
+        let Some(apply::Answer::KeysOfLease(keys)) = listing.await else {
             return Err(LeaseRefusal::Timeout);
         };
         Ok(apply::LeaseTtl { keys: keys.ok_or(LeaseRefusal::NotFound)?, ..lease })
     }
 
-    /// The lease after the question, without its keys. The sender repeats a question that is refused.
-    async fn ask_in_time(&self, question: LeaseQuestion) -> Result<apply::LeaseTtl, LeaseRefusal> {
-        let _open = self.open_questions.try_acquire().map_err(|_| LeaseRefusal::Timeout)?;
-        let answer = timeout(self.limits.lease_answer(), self.ask_consensus(question)).await;
-        answer.unwrap_or(Err(LeaseRefusal::Timeout))
-    }
-
+    /// The lease after the question, without its keys. The sender limits the wait, and repeats a question that is refused.
     async fn ask_consensus(
         &self,
         question: LeaseQuestion,
     ) -> Result<apply::LeaseTtl, LeaseRefusal> {
+        let _open = self.open_questions.try_acquire().map_err(|_| LeaseRefusal::Timeout)?;
         let queued = self.queued_questions.acquire().await.map_err(|_| LeaseRefusal::NotPrimary)?;
         let place = self.consensus.reserve().await.map_err(|_| LeaseRefusal::NotPrimary)?;
         let (token, answer) = self.waiting.lock().add_lease_question();
