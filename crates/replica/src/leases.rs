@@ -224,7 +224,8 @@ impl Leases {
             self.end_round();
         }
         // DIFF(etcd): a leader of etcd answers without a confirmation.
-        let is_confirmed = self.confirmations.is_recent(now) && !is_handing_over;
+        let is_confirmed =
+            self.confirmations.is_recent(now) && !is_handing_over && !known_bug!("few-renewals");
         for question in self.arrived.drain(..) {
             let Question { id, kind, .. } = question;
             if kind == Kind::Renewal && !known_bug!("renewal-behind-apply") {

@@ -145,8 +145,12 @@ impl EventLoop {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.reactor.begin_turn(Instant::now());
         self.reactor.is_visited = self.inbox.reactor.is_visited();
+        let paused = std::mem::take(&mut self.reactor.pending.paused);
         self.take_messages(cx);
         self.take_task_messages(cx);
+        for call in paused {
+            self.complete(call, Ok(service::Next::Resumed), None);
+        }
         if self.reactor.pending.has_failures() {
             self.end_failed_calls();
         }
@@ -156,6 +160,9 @@ impl EventLoop {
         if !self.ready_connections.is_empty() && self.reactor.pending.is_waiting() {
             // The next turn follows at once, and the threads for which calls wait may need this processor.
             self.yielder.yield_if_due();
+        }
+        if !self.reactor.pending.paused.is_empty() {
+            cx.waker().wake_by_ref();
         }
         self.arm_timer(cx);
         if self.is_finished() { Poll::Ready(()) } else { Poll::Pending }

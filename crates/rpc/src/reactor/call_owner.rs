@@ -133,7 +133,10 @@ pub(crate) trait CallOwner {
             }
             Ok(Next::Answer) if info.is_unary() => self.answer(id, reactor),
             Ok(Next::Answer) => self.send(id, reactor),
-            Ok(Next::Renewed(position, result)) => self.on_renewed(id, position, result, reactor),
+            Ok(Next::Renewed(position, result)) => {
+                self.continue_renewals(id, Some((position, result)), reactor);
+            }
+            Ok(Next::Resumed) => self.continue_renewals(id, None, reactor),
             Ok(Next::Stream(stream)) => {
                 *state = CallState::Stream(stream);
                 self.send_stream(id, reactor);
@@ -141,23 +144,25 @@ pub(crate) trait CallOwner {
         }
     }
 
-    /// Takes the result of a renewal, and sends the responses that are next in order.
-    fn on_renewed(
+    /// Takes the position and the result of a renewal, or else the end of a pause, and sends the responses that are next in order.
+    fn continue_renewals(
         &mut self,
         id: Self::Id,
-        position: u64,
-        result: Renewed,
+        result: Option<(u64, Renewed)>,
         reactor: &mut ReactorState,
     ) {
-        let mut result = Some(result);
+        if let Some((info, CallState::Stream(CallStream::LeaseKeepAlive(stream)))) = self.call(id) {
+            match result {
+                Some((position, result)) => stream.on_result(position, result),
+                None => stream.resume(),
+            }
+            if let Err(status) = stream.begin_waiting(reactor, info) {
+                return self.finish(id, status, reactor);
+            }
+        }
         while let Some((info, CallState::Stream(CallStream::LeaseKeepAlive(stream)))) =
             self.call(id)
         {
-            if let Some(result) = result.take()
-                && let Err(status) = stream.on_result(reactor, info, position, result)
-            {
-                return self.finish(id, status, reactor);
-            }
             match stream.respond(reactor, info) {
                 Ok(true) => self.send(id, reactor),
                 Ok(false) if stream.is_over() => return self.finish(id, Status::OK, reactor),

@@ -52,6 +52,8 @@ pub(crate) struct Pending {
     pub(crate) watches: Watches,
     pub(crate) leader: Leader,
     pub(crate) no_space: NoSpace,
+    /// The streams of renewals that go on in the next turn.
+    pub(crate) paused: Vec<CallKey>,
     failures: Vec<Failure>,
 }
 
@@ -65,6 +67,7 @@ impl Pending {
             watches: Watches::new(reactor),
             leader: Leader::new(state, now),
             no_space: NoSpace::default(),
+            paused: Vec::new(),
             failures: Vec::new(),
         }
     }

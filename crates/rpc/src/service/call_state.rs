@@ -22,6 +22,8 @@ pub(crate) enum Next {
     Wait,
     /// The renewal at this position of a LeaseKeepAlive stream has its result.
     Renewed(u64, Renewed),
+    /// A LeaseKeepAlive stream that has paused may begin further renewals.
+    Resumed,
     /// The call goes on as a stream of responses.
     Stream(CallStream),
     /// A task computes the response.

@@ -17,6 +17,8 @@ use crate::reactor_state::{PendingCommand, ReactorState, ReadOp};
 /// The most renewals of one stream that are under way after they were refused at first. They wait for apply, where nothing else
 /// limits their memory. This member is up to date after the first of them, so further ones that are permitted are not refused.
 const RECHECKS_MAX: usize = 256;
+/// After so many renewals a stream pauses until the reactor's next turn, so that a flood leaves processor time for other clients.
+const RENEWALS_PER_TURN_MAX: usize = 256;
 /// The queues of a stream keep room for this many renewals after a burst.
 const KEPT_RENEWALS_MAX: usize = 256;
 
@@ -46,6 +48,8 @@ pub(crate) struct KeepAlive {
     under_way: usize,
     /// The number of those that were refused at first.
     rechecks: usize,
+    /// The number of renewals that have begun since the last pause.
+    since_pause: usize,
     /// The leases whose renewals have not begun; see [`KeepAlive::may_begin`].
     waiting: VecDeque<i64>,
     /// Whether the client has sent its last renewal.
@@ -70,8 +74,11 @@ impl KeepAlive {
         self.begin(reactor, call, id)
     }
 
-    /// Whether there is memory for another renewal. One is always under way, because its result lets the next ones begin.
+    /// Whether there are processor time and memory for another renewal. One always has memory, because its result lets the next ones begin.
     fn may_begin(&self, reactor: &ReactorState, call: &CallInfo) -> bool {
+        if self.since_pause >= RENEWALS_PER_TURN_MAX {
+            return false;
+        }
         let is_held =
             self.rechecks >= RECHECKS_MAX || (self.under_way >= 256 && known_bug!("few-renewals"));
         self.under_way == 0 || (!is_held && ask::has_room_for_leader(reactor, call))
@@ -88,6 +95,10 @@ impl KeepAlive {
             && lease::check(reactor, call, id, Access::Write).is_err();
         self.begun.push_back(Renewal { id, revision, is_rechecked, result: None });
         self.under_way += 1;
+        self.since_pause += 1;
+        if self.since_pause == RENEWALS_PER_TURN_MAX {
+            reactor.pending.paused.push(call.key);
+        }
         if is_rechecked {
             self.rechecks += 1;
             return Ok(ask::read(reactor, call, ReadOp::LeaseRenew(id, position)));
@@ -95,18 +106,25 @@ impl KeepAlive {
         ask_leader(reactor, call, id, position)
     }
 
-    /// Notes the result of a renewal, and begins those that wait, as far as there is room.
-    pub(crate) fn on_result(
-        &mut self,
-        reactor: &mut ReactorState,
-        call: &CallInfo,
-        position: u64,
-        result: Renewed,
-    ) -> Result<()> {
+    /// Notes the result of a renewal.
+    pub(crate) fn on_result(&mut self, position: u64, result: Renewed) {
         let renewal = &mut self.begun[(position - self.responses) as usize];
         renewal.result = Some(result);
         self.rechecks -= usize::from(renewal.is_rechecked);
         self.under_way -= 1;
+    }
+
+    /// Ends the pause.
+    pub(crate) fn resume(&mut self) {
+        self.since_pause = 0;
+    }
+
+    /// Begins the renewals that wait, as far as there is room.
+    pub(crate) fn begin_waiting(
+        &mut self,
+        reactor: &mut ReactorState,
+        call: &CallInfo,
+    ) -> Result<()> {
         while let Some(&id) = self.waiting.front() {
             if !self.may_begin(reactor, call) {
                 return Ok(());
@@ -151,7 +169,7 @@ impl KeepAlive {
     }
 
     pub(crate) fn is_over(&self) -> bool {
-        self.is_half_closed && self.begun.is_empty()
+        self.is_half_closed && self.begun.is_empty() && self.waiting.is_empty()
     }
 }
 
