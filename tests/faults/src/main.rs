@@ -11,6 +11,7 @@ mod access;
 mod calls;
 mod cluster;
 mod disk;
+mod flood;
 mod gap;
 mod healing;
 mod history;
@@ -33,16 +34,18 @@ use lexopt::prelude::{Long, ValueExt as _};
 
 use access::{Access, Manner};
 use cluster::FaultyCluster;
+use flood::Disks;
 use stories::{KINDS, Kind};
 use story::{FLAGS, Report, Story};
 
 const USAGE: &str =
     "usage: cargo xtask faults [--ours PATH] [--story NAME]... [--access plain|tls|users] [--times N] [--seed N] [--keep]
        cargo xtask faults --judge FILE";
-/// Two further tests: the checker must judge recorded histories correctly, and the time without a
-/// leader is measured.
+/// Three further tests: the checker must judge recorded histories correctly, the time without a
+/// leader is measured, and a client floods members whose disks stall.
 const RECORDED: &str = "recorded";
 const GAP: &str = "gap";
+const FLOOD: &str = "flood";
 /// The number of stories that run at the same time, because most of each is waiting.
 const AT_A_TIME: usize = 2;
 /// The time after which a story has failed.
@@ -61,6 +64,7 @@ struct Options {
     manner: Option<Manner>,
     recorded: bool,
     gap: bool,
+    flood: bool,
     /// How often a leader is killed to measure the gap.
     times: usize,
     seed: u64,
@@ -97,7 +101,7 @@ fn run_all(options: &Options, outcome: &mut Outcome) -> Result<(), String> {
             Err(why) => outcome.skipped.push(format!("{RECORDED}: {why}")),
         }
     }
-    if options.kinds.is_empty() && !options.gap {
+    if options.kinds.is_empty() && !options.gap && !options.flood {
         return Ok(());
     }
     let ours = our_binary(options.ours.clone())?;
@@ -110,6 +114,9 @@ fn run_all(options: &Options, outcome: &mut Outcome) -> Result<(), String> {
     tell_all(options, &ours, &work, outcome)?;
     if options.gap {
         measure_gap(options, &ours, &work.join(GAP), outcome);
+    }
+    if options.flood {
+        flood_both(options, &ours, &work, outcome);
     }
     Ok(())
 }
@@ -157,6 +164,27 @@ fn measure_gap(options: &Options, ours: &Path, folder: &Path, outcome: &mut Outc
     }
 }
 
+/// Floods two clusters side by side: in one all disks stall, and in the other the leader's.
+fn flood_both(options: &Options, ours: &Path, work: &Path, outcome: &mut Outcome) {
+    if let Some(why) = injection::missing() {
+        outcome.skipped.push(format!("{FLOOD}: {why}"));
+        return;
+    }
+    let run_one = |(name, disks): (&'static str, Disks)| {
+        let folder = work.join(name);
+        let result = flood::run(ours, &folder, disks)
+            .map(|peaks| println!("faults: {name}: the members had at most {peaks:?} MiB"));
+        if result.is_ok() && !options.keep {
+            let _ = fs::remove_dir_all(&folder);
+        }
+        (name, result.map_err(|why| format!("{why} (see {})", folder.display())))
+    };
+    let both = [("flood-all-stall", Disks::All), ("flood-leader-stalls", Disks::Leader)];
+    for (name, result) in run_parallel(both, AT_A_TIME, run_one) {
+        outcome.case(name, result);
+    }
+}
+
 fn judge_file(path: &Path) -> Result<(), String> {
     let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
     let verdict = judge::judge(&history::CallHistory::parse(&text)?);
@@ -188,15 +216,17 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("story") => match args.value()?.string()?.as_str() {
                 RECORDED => options.recorded = true,
                 GAP => options.gap = true,
+                FLOOD => options.flood = true,
                 name => options.kinds.push(find(name)?),
             },
             _ => return Err(arg.unexpected()),
         }
     }
-    if options.kinds.is_empty() && !options.recorded && !options.gap {
+    if options.kinds.is_empty() && !options.recorded && !options.gap && !options.flood {
         options.kinds = KINDS.to_vec();
         options.recorded = true;
         options.gap = true;
+        options.flood = true;
     }
     Ok(options)
 }
@@ -205,7 +235,7 @@ fn find(name: &str) -> Result<Kind, String> {
     let names: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
     let kind = KINDS.iter().find(|kind| kind.name == name);
     kind.copied().ok_or_else(|| {
-        format!("no story {name}; there are {}, {RECORDED}, {GAP}", names.join(", "))
+        format!("no story {name}; there are {}, {RECORDED}, {GAP}, {FLOOD}", names.join(", "))
     })
 }
 

@@ -1,0 +1,344 @@
+//! A client sends without end and never reads, while disks stall for a minute.
+//!
+//! The members must stay within their memory, keep the leases of other clients, name the cause of their refusals, and take writes
+//! again afterwards. The clients of the other stories are left out, because their leases must end and their calls give up early.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+
+use api::etcdserverpb as pb;
+use api::service::Rpc;
+use harness::Cluster;
+use harness::grpc::{Channel, lock_request};
+use harness::injection::Injection;
+use harness::server::Member;
+use pb::compare::{CompareTarget, TargetUnion};
+use pb::request_op::Request;
+use prost::Message;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use super::cluster::{PATIENCE, WAIT};
+
+const MEMBERS: usize = 3;
+const STALL: Duration = Duration::from_secs(60);
+/// The memory limit of each member, which is the least that `docs/reference/hosts.md` recommends. It is also the bound.
+///
+/// The flood can fill these shares of it: 1/8 each for arriving requests and unread responses, 1/16 each for waiting and
+/// unwritten writes, 3/16 for writes that are held back, and 3/32 for raft's log. That is 168 MiB. The other 88 MiB must do for
+/// the program, 65,536 calls, and as many renewals.
+const MEMORY_MIB: u64 = 256;
+/// The time to live of the leases that must last.
+const TTL: Duration = Duration::from_secs(10);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between two writes of a modest client, and between two looks at the memory.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause between two rounds of the flood. A round has 1 MiB, so a connection carries up to 40 MiB a second.
+const ROUND_PAUSE: Duration = Duration::from_millis(25);
+/// After a round has waited so long for a member that does not read, the flood goes on with a new connection.
+const BLOCKED_MAX: Duration = Duration::from_secs(15);
+/// The lease that the flood renews, and one that does not exist.
+const FLOOD_LEASES: [i64; 2] = [100, 101];
+/// The key that the flood reads.
+const READ_KEY: &str = "read";
+
+const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
+/// How the errors of `docs/reference/overload.md` begin.
+const DOCUMENTED: [&str; 3] =
+    [TOO_MANY_REQUESTS, "too many incomplete requests", "etcdserver: request timed out"];
+
+/// The disks that stall.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Disks {
+    /// No write is committed. The leader and a follower get the flood.
+    All,
+    /// The others go on under a new leader. The former one gets the flood, and can serve no linearizable read.
+    Leader,
+}
+
+/// Runs the test, and returns the most anonymous memory of each member in MiB.
+pub(super) fn run(ours: &Path, folder: &Path, disks: Disks) -> Result<[u64; MEMBERS], String> {
+    let names = (0..MEMBERS).map(|number| format!("m{number}"));
+    let members = names.map(|name| Member::named(&name, folder.join(&name)));
+    let mut cluster = Cluster::new(ours, members, PATIENCE);
+    let limit = format!("{MEMORY_MIB}MiB");
+    for member in 0..MEMBERS {
+        cluster.launch_with(member, &[], &[("QUORATE_MEMORY_LIMIT", limit.as_str())])?;
+    }
+    cluster.wait_all_healthy()?;
+    let mut peaks = [0; MEMBERS];
+    let mut breaches = super::runtime()?.block_on(async {
+        tokio::select! {
+            breaches = Box::pin(play(&cluster, disks)) => breaches,
+            why = follow_memory(&cluster, &mut peaks) => Err(why),
+        }
+    })?;
+    if peaks.iter().any(|peak| *peak >= MEMORY_MIB) {
+        breaches.push(format!("the members had {peaks:?} MiB, and may have {MEMORY_MIB}"));
+    }
+    if breaches.is_empty() { Ok(peaks) } else { Err(breaches.join("\n  ")) }
+}
+
+/// Runs the clients and the stall, and returns the breaches.
+async fn play(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, String> {
+    let mut holders = JoinSet::new();
+    for (member, id) in (0..MEMBERS).zip(1..) {
+        let channel = connect(cluster, member).await?;
+        grant(&channel, id, TTL).await?;
+        write(&channel, &pb::PutRequest { lease: id, ..put(format!("held/{id}"), 1) }).await?;
+        holders.spawn(keep_lease(channel, id));
+    }
+    let channel = connect(cluster, 0).await?;
+    grant(&channel, FLOOD_LEASES[0], 10 * STALL).await?;
+    write(&channel, &put(READ_KEY.to_owned(), 4 << 10)).await?;
+
+    let leader = cluster.leader()?;
+    let [first, second] = [1, 2].map(|step| (leader + step) % MEMBERS);
+    // If the followers stalled last, the leader could hand over to one of them, and no election ends without syncs.
+    let (stalled, flooded) = match disks {
+        Disks::All => (vec![first, second, leader], vec![first, leader]),
+        Disks::Leader => (vec![leader], vec![leader]),
+    };
+    let fault = format!("delay_enter={}", STALL.as_micros());
+    let mut injections = Vec::new();
+    for member in &stalled {
+        let pid = cluster.server(*member)?.pid();
+        injections.push(Injection::start(pid, "fsync,fdatasync", &fault)?);
+    }
+    let end = Instant::now() + STALL;
+    let mut floods = JoinSet::new();
+    for member in &flooded {
+        floods.spawn(flood(cluster.endpoint(*member)));
+    }
+    let mut writers = Vec::new();
+    for member in 0..MEMBERS {
+        writers.push(tokio::spawn(write_modestly(connect(cluster, member).await?, end)));
+    }
+    sleep_until(end).await;
+    drop(injections);
+
+    let mut breaches = Vec::new();
+    for (member, writer) in writers.into_iter().enumerate() {
+        let errors = writer.await.map_err(|e| e.to_string())?;
+        let mut complain = |what: &str| breaches.push(format!("m{member} {what}: {errors:?}"));
+        if !errors.iter().all(|error| DOCUMENTED.iter().any(|it| error.starts_with(it))) {
+            complain("has given an error that is not documented");
+        }
+        if stalled.contains(&member) && errors.is_empty() {
+            complain("has not stalled");
+        }
+        let has_refused = flooded.contains(&member) || errors.contains(TOO_MANY_REQUESTS);
+        if has_refused && !cluster.server(member)?.log().lines().any(names_cause) {
+            complain("has logged no cause of a refusal");
+        }
+        let channel = connect(cluster, member).await?;
+        let request = put("afterwards".to_owned(), 1);
+        let what = format!("a write through m{member} after the stall");
+        let written = WAIT.until_async(&what, async || write(&channel, &request).await).await;
+        breaches.extend(written.err());
+    }
+    floods.shutdown().await;
+    let held =
+        pb::RangeRequest { key: "held/".into(), range_end: "held0".into(), ..Default::default() };
+    match call::<pb::RangeResponse>(&channel, Rpc::KvRange, &held).await {
+        Ok(answer) if answer.kvs.len() == MEMBERS => {}
+        answer => breaches.push(format!("the keys of the leases are not all there: {answer:?}")),
+    }
+    while let Some(lost) = holders.try_join_next() {
+        breaches.push(lost.map_err(|e| e.to_string())?);
+    }
+    Ok(breaches)
+}
+
+fn names_cause(line: &str) -> bool {
+    line.contains("refused writes as too many requests") && line.contains("\"cause\":")
+}
+
+/// Raises `peaks` to the anonymous memory of the members. It returns only if one of them has ended.
+async fn follow_memory(cluster: &Cluster, peaks: &mut [u64]) -> String {
+    loop {
+        for (server, peak) in cluster.servers().zip(peaks.iter_mut()) {
+            let Some(kib) = anonymous_kib(server.pid()) else {
+                return format!("{} has ended: {}", server.member.name, server.log_tail());
+            };
+            *peak = (*peak).max(kib >> 10);
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+fn anonymous_kib(pid: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let size = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+    size.trim().trim_end_matches(" kB").parse().ok()
+}
+
+/// Renews a lease until it is lost, and returns why. Like clientv3, it gives up after a time to live without an answer.
+async fn keep_lease(channel: Channel, id: i64) -> String {
+    let request = pb::LeaseKeepAliveRequest { id };
+    let mut deadline = Instant::now() + TTL;
+    loop {
+        sleep(RENEWAL_INTERVAL).await;
+        let renewal = call::<pb::LeaseKeepAliveResponse>(&channel, Rpc::LeaseKeepAlive, &request);
+        match timeout_at(deadline, renewal).await {
+            Ok(Ok(answer)) if answer.ttl > 0 => deadline = Instant::now() + TTL,
+            Ok(Ok(_)) => return format!("lease {id} has ended, although it was renewed"),
+            Ok(Err(_)) if Instant::now() < deadline => {}
+            Ok(Err(why)) => return format!("lease {id} cannot be renewed: {why}"),
+            Err(_) => return format!("no renewal of lease {id} has succeeded for {TTL:?}"),
+        }
+    }
+}
+
+/// Makes one small write at a time, and returns the different errors.
+async fn write_modestly(channel: Channel, until: Instant) -> BTreeSet<String> {
+    let request = put("modest".to_owned(), 256);
+    let mut errors = BTreeSet::new();
+    while Instant::now() < until {
+        let result = write(&channel, &request).await;
+        errors.extend(result.err());
+        sleep(PAUSE).await;
+    }
+    errors
+}
+
+async fn connect(cluster: &Cluster, member: usize) -> Result<Channel, String> {
+    let address = cluster.endpoint(member);
+    Box::pin(Channel::connect(&address)).await.map_err(|e| format!("m{member}: {e}"))
+}
+
+async fn call<A: Message + Default>(
+    channel: &Channel,
+    rpc: Rpc,
+    request: &impl Message,
+) -> Result<A, String> {
+    let answer = timeout(PATIENCE, channel.unary(rpc.method().path, request)).await;
+    answer.map_err(|_| format!("no answer after {PATIENCE:?}"))?.map_err(|e| e.to_string())
+}
+
+async fn write(channel: &Channel, request: &pb::PutRequest) -> Result<pb::PutResponse, String> {
+    call(channel, Rpc::KvPut, request).await
+}
+
+async fn grant(channel: &Channel, id: i64, ttl: Duration) -> Result<(), String> {
+    let request = pb::LeaseGrantRequest { id, ttl: ttl.as_secs().cast_signed() };
+    call::<pb::LeaseGrantResponse>(channel, Rpc::LeaseGrant, &request).await.map(drop)
+}
+
+fn put(key: String, bytes: usize) -> pb::PutRequest {
+    pb::PutRequest { key: key.into(), value: vec![b'v'; bytes].into(), ..Default::default() }
+}
+
+/// Sends calls to a member, on one connection after the other, until its task is ended.
+async fn flood(address: String) {
+    let calls = round();
+    loop {
+        // A member may close the connection of such a client.
+        let _ = flood_connection(&address, &calls).await;
+        sleep(PAUSE).await;
+    }
+}
+
+/// Writes HTTP/2 without regard to flow control, which would require reading.
+async fn flood_connection(address: &str, calls: &[RawCall]) -> io::Result<()> {
+    const PREFACE_AND_SETTINGS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let mut socket = TcpStream::connect(address).await?;
+    let mut output = PREFACE_AND_SETTINGS.to_vec();
+    let mut stream = 1;
+    loop {
+        for raw in calls {
+            raw.add_frames(stream, &mut output);
+            stream += 2;
+        }
+        timeout(BLOCKED_MAX, socket.write_all(&output)).await??;
+        output.clear();
+        sleep(ROUND_PAUSE).await;
+    }
+}
+
+/// The calls that the flood repeats: small and large ones that write, the same that read, and renewals.
+fn round() -> Vec<RawCall> {
+    let get = pb::RangeRequest { key: READ_KEY.into(), ..Default::default() };
+    let mut calls = Vec::new();
+    for number in 0..10 {
+        calls.push(RawCall::new(Rpc::KvPut, &[put(format!("small/{number}"), 256)]));
+        calls.push(RawCall::new(Rpc::KvRange, std::slice::from_ref(&get)));
+    }
+    let large_read = pb::TxnRequest {
+        compare: vec![pb::Compare {
+            key: READ_KEY.into(),
+            target: CompareTarget::Value.into(),
+            target_union: Some(TargetUnion::Value(vec![b'v'; 768 << 10].into())),
+            ..Default::default()
+        }],
+        success: vec![pb::RequestOp { request: Some(Request::RequestRange(get)) }],
+        failure: Vec::new(),
+    };
+    let renewals = FLOOD_LEASES.repeat(100).into_iter().map(|id| pb::LeaseKeepAliveRequest { id });
+    calls.extend([
+        RawCall::new(Rpc::KvPut, &[put("large".to_owned(), 256 << 10)]),
+        RawCall::new(Rpc::KvTxn, &[lock_request("lock/", FLOOD_LEASES[0])]),
+        RawCall::new(Rpc::KvTxn, &[large_read]),
+        RawCall::new(Rpc::LeaseKeepAlive, &renewals.collect::<Vec<_>>()),
+    ]);
+    calls
+}
+
+/// The header block and the body of a call.
+struct RawCall {
+    head: Vec<u8>,
+    body: Vec<u8>,
+}
+
+impl RawCall {
+    fn new(rpc: Rpc, messages: &[impl Message]) -> Self {
+        let fields = [
+            [":method", "POST"],
+            [":scheme", "http"],
+            [":authority", "etcd"],
+            [":path", rpc.method().path],
+            ["content-type", "application/grpc"],
+            ["te", "trailers"],
+        ];
+        let mut head = Vec::new();
+        for field in fields {
+            // Each field is a literal of HPACK that does not enter the table.
+            head.push(0);
+            for text in field {
+                head.push(text.len() as u8);
+                head.extend_from_slice(text.as_bytes());
+            }
+        }
+        let mut body = Vec::new();
+        for message in messages {
+            body.push(0);
+            body.extend((message.encoded_len() as u32).to_be_bytes());
+            body.extend(message.encode_to_vec());
+        }
+        Self { head, body }
+    }
+
+    fn add_frames(&self, stream: u32, output: &mut Vec<u8>) {
+        /// The type and the flags of a frame.
+        const WHOLE_HEADERS: [u8; 2] = [1, 4];
+        const DATA: [u8; 2] = [0, 0];
+        const LAST_DATA: [u8; 2] = [0, 1];
+        const FRAME_BYTES_MAX: usize = 16 << 10;
+        let mut add = |kind: [u8; 2], payload: &[u8]| {
+            output.extend_from_slice(&(payload.len() as u32).to_be_bytes()[1..]);
+            output.extend(kind);
+            output.extend(stream.to_be_bytes());
+            output.extend_from_slice(payload);
+        };
+        add(WHOLE_HEADERS, &self.head);
+        let mut parts = self.body.chunks(FRAME_BYTES_MAX).peekable();
+        while let Some(part) = parts.next() {
+            add(if parts.peek().is_some() { DATA } else { LAST_DATA }, part);
+        }
+    }
+}
