@@ -35,7 +35,7 @@ pub struct Limits {
     /// even share waits gets no further responses, and is disconnected if it reads nothing for
     /// [`Limits::stall_timeout`].
     pub unwritten_bytes_max: usize,
-    /// The most bytes of changes that wait in the queue or for their outcome. Further ones are refused.
+    /// The most bytes of changes that wait in the queue or for their outcome, and as many of waiting reads. Further ones are refused.
     pub proposal_bytes_max: usize,
     /// How long a client may read none of its responses when memory for them is short.
     pub stall_timeout: Duration,

@@ -14,6 +14,7 @@ pub(crate) mod activity;
 mod calls;
 mod durations;
 mod kept;
+mod refusals;
 mod requests;
 mod slow_requests;
 pub(crate) mod trace;
@@ -57,6 +58,7 @@ pub(crate) struct Observer {
     traces: Traces,
     slow_requests: SlowRequests,
     activity: Recorder,
+    warned_at: refusals::WarnedAt,
     /// Where the latest request that waits for consensus is, with its call.
     last_place: Option<(CallKey, RequestPlace)>,
 }
@@ -76,6 +78,7 @@ impl Observer {
             traces: Traces::new(link.tracer.clone()),
             slow_requests: SlowRequests::new(&link.state, &link.metrics),
             activity: Recorder::new(&link.activity, &link.state, u64::from(reactor)),
+            warned_at: refusals::WarnedAt::new(),
             last_place: None,
         }
     }

@@ -20,8 +20,8 @@ use crate::{Limits, Link, RequestIds};
 use load::Load;
 use pending::Pending;
 pub(crate) use pending::{
-    Attachment, Downgrade, Failure, NoSpace, PendingCommand, PendingProposal, PendingRead,
-    ReadBatch, ReadOp,
+    Attachment, CONSENSUS_IS_FULL, Downgrade, Failure, NoSpace, PendingCommand, PendingProposal,
+    PendingRead, ReadBatch, ReadOp,
 };
 
 /// What all calls of a reactor share. Handlers write responses into `frame`, and leave requests to other threads in `pending`.

@@ -28,8 +28,8 @@ const MEMBERS: usize = 3;
 const STALL: Duration = Duration::from_secs(60);
 /// The memory limit of each member, which is the least that `docs/reference/hosts.md` recommends. It is also the bound.
 ///
-/// The flood can fill these shares of it: 1/8 each for arriving requests and unread responses, 1/16 each for waiting and
-/// unwritten writes, 3/16 for writes that are held back, and 3/32 for raft's log. That is 168 MiB. The other 88 MiB must do for
+/// The flood can fill these shares of it: 1/8 each for arriving requests and unread responses, 1/16 each for waiting reads
+/// and for waiting and unwritten writes, 3/16 for writes that are held back, and 3/32 for raft's log. That is 184 MiB. The other 72 MiB must do for
 /// the program, 65,536 calls, and as many renewals.
 const MEMORY_MIB: u64 = 256;
 /// The time to live of the leases that must last.
@@ -156,7 +156,7 @@ async fn play(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, String> {
 }
 
 fn names_cause(line: &str) -> bool {
-    line.contains("refused writes as too many requests") && line.contains("\"cause\":")
+    line.contains("refused calls as too many requests") && line.contains("\"cause\":")
 }
 
 /// Raises `peaks` to the anonymous memory of the members. It returns only if one of them has ended.

@@ -21,6 +21,7 @@ impl Replica {
         // Raft must judge the proposals that were meant for the leader of another term.
         let term = self.node.basic_status().hard_state.term;
         let leads = self.leads() && [0, term].contains(&message.term);
+        let is_stalled = self.is_stalled();
         let Some(backlog) = &mut self.backlog else { return true };
         let entries = &mut message.entries;
         match message.msg_type {
@@ -28,6 +29,10 @@ impl Replica {
             MessageType::App
                 if !entries.is_empty() || message.index.min(message.commit) <= self.committed =>
             {
+                // A probe follows each heartbeat, and its answer would wait in the queue of the disk.
+                if entries.is_empty() && is_stalled {
+                    return false;
+                }
                 // Uncommitted entries leave the backlog only after further appends, so they must not stop those for good.
                 let counted = if self.writes.is_idle() { self.committed } else { u64::MAX };
                 let bytes = entries.iter().map(|entry| entry.data.len()).sum();

@@ -371,6 +371,23 @@ fn a_follower_whose_disk_has_stalled_does_not_want_to_lead() {
 }
 
 #[test]
+fn probes_do_not_pile_up_behind_a_stalled_disk() {
+    let mut follower = member(1, 7);
+    let probe = || {
+        Event::Peer(Message { index: 2, log_term: 2, commit: 1, ..from(2, MessageType::App, 2) })
+    };
+    let writing = step(&mut follower, Event::Peer(append(1, 2, 1)));
+    for _ in 0..10 {
+        step(&mut follower, Event::Tick);
+    }
+    let effects = step(&mut follower, probe());
+    assert!(effects.is_empty(), "{effects:?}");
+    settle(&mut follower, writing);
+    let effects = step(&mut follower, probe());
+    assert_eq!(sent(&settle(&mut follower, effects)), [(MessageType::AppResp, 2)]);
+}
+
+#[test]
 fn the_applied_index_is_awaited_only_while_something_depends_on_it() {
     let mut follower = member(1, 7);
     assert!(follower.awaits_applied(), "an election may depend on it");

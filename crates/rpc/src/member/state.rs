@@ -88,6 +88,8 @@ pub struct State {
     pub(crate) credentials_memory: Pool,
     /// The memory of proposals whose calls wait.
     pub(crate) proposals_memory: Pool,
+    /// The memory of linearizable reads that wait.
+    pub(crate) reads_memory: Pool,
 }
 
 impl State {
@@ -126,6 +128,7 @@ impl State {
             load_board: Arc::default(),
             credentials_memory: Pool::default(),
             proposals_memory: Pool::default(),
+            reads_memory: Pool::default(),
         }
     }
 

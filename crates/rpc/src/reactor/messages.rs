@@ -106,6 +106,8 @@ impl EventLoop {
 
     /// Ends the calls whose proposals did not enter the log.
     fn on_refused(&mut self, ids: &[u64], error: Error) {
+        let cause = "the writes that consensus holds back have reached their limit";
+        let error = self.reactor.observer.explain(error, cause);
         for id in ids {
             match self.reactor.pending.proposals.take(*id) {
                 Some(proposal) => self.refuse(proposal, error),

@@ -28,6 +28,9 @@ use watches::Watches;
 /// With up to so many requests, a reactor runs the turn of consensus for them. A busier one leaves it to the thread `peers`.
 const VISIT_REQUESTS_MAX: usize = 4;
 
+/// The cause of a refusal by [`Link::tell_consensus`].
+pub(crate) const CONSENSUS_IS_FULL: &str = "the queue of consensus is full";
+
 /// A call that has stopped waiting with an error, and does not know it yet.
 #[derive(Debug)]
 pub(crate) struct Failure {

@@ -111,7 +111,7 @@ pub(crate) fn authorize(
         refuse_learner(reactor)?;
     }
     if reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) && !is_fresh {
-        return Ok(Some(ask::read_request(reactor, call, request, ReadOp::Again)));
+        return ask::read_request(reactor, call, request, ReadOp::Again).map(Some);
     }
     match required {
         RequiredAccess::Nothing | RequiredAccess::Rights => {}

@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use api::Error;
-use api::internal::OpRef;
+use api::internal::{InternalRequestRef, OpRef};
+use api::wire::Encode as _;
 use apply::precautions::{self, Draft};
 
 use super::{Next, Result};
@@ -27,7 +28,7 @@ pub(super) fn propose_with(
     if reactor.has_alarm
         && precautions::is_due_under_alarm(op, reactor.link.state.cluster().version())
     {
-        return Ok(prepare(reactor, call, op, attachment));
+        return prepare(reactor, call, op, attachment);
     }
     let user = match attachment {
         // The entry of a login names no user, because the client has no token yet.
@@ -44,8 +45,9 @@ pub(super) fn prepare(
     call: &CallInfo,
     op: OpRef<'_>,
     attachment: Attachment,
-) -> Next {
-    read(reactor, call, ReadOp::Prepare(Box::new(Draft::new(op)), attachment))
+) -> Result<Next> {
+    let bytes = InternalRequestRef { op: Some(op), ..InternalRequestRef::default() }.encoded_len();
+    read_holding(reactor, call, bytes, ReadOp::Prepare(Box::new(Draft::new(op)), attachment))
 }
 
 /// Sends a change to the apply thread for its precautions, once the state is fresh enough.
@@ -57,8 +59,7 @@ pub(super) fn prepare_now(
 ) -> Result<Next> {
     draft.user = reactor.users.proposer(call.credentials)?;
     let waiter = PendingCommand { attachment, ..PendingCommand::of(call) };
-    reactor.pending.commands.add(waiter, apply::Command::Prepare(draft))?;
-    Ok(Next::Wait)
+    command_for(reactor, waiter, apply::Command::Prepare(draft))
 }
 
 /// Proposes a change that has been prepared.
@@ -81,10 +82,12 @@ fn propose_as(
     attachment: Attachment,
 ) -> Result<Next> {
     if reactor.observer.is_behind() {
-        return Err(Error::TooManyRequests.into());
+        return Err(reactor.observer.too_many("the access log is behind").into());
     }
-    let id =
-        reactor.pending.proposals.add(call, user, op, attachment, &reactor.link, reactor.now)?;
+    let added =
+        reactor.pending.proposals.add(call, user, op, attachment, &reactor.link, reactor.now);
+    let cause = "the writes that wait have reached their limit of memory";
+    let id = added.map_err(|error| reactor.observer.explain(error, cause))?;
     reactor.observer.on_proposed(call, id, &mut reactor.users);
     Ok(Next::Wait)
 }
@@ -96,7 +99,9 @@ pub(super) fn propose_conf_change(
     change: raft::ConfChange,
     attachment: Attachment,
 ) -> Result<Next> {
-    reactor.pending.proposals.add_conf_change(call, change, attachment)?;
+    let added = reactor.pending.proposals.add_conf_change(call, change, attachment);
+    added
+        .map_err(|error| reactor.observer.explain(error, "too many changes of the members wait"))?;
     reactor.observer.on_change_requested(call, &mut reactor.users);
     Ok(Next::Wait)
 }
@@ -107,16 +112,28 @@ pub(super) fn read(reactor: &mut ReactorState, call: &CallInfo, op: ReadOp) -> N
     Next::Wait
 }
 
+/// As [`read`], for an `op` that holds so many bytes of a request.
+pub(super) fn read_holding(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    bytes: usize,
+    op: ReadOp,
+) -> Result<Next> {
+    reactor.pending.reads.reserve(bytes, &reactor.link, &mut reactor.observer)?;
+    Ok(read(reactor, call, op))
+}
+
 /// As [`read`], with a copy of `request` that is kept until then.
 pub(super) fn read_request(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
     op: impl FnOnce(Range<usize>) -> ReadOp,
-) -> Next {
+) -> Result<Next> {
+    reactor.pending.reads.reserve(request.len(), &reactor.link, &mut reactor.observer)?;
     let part = reactor.pending.reads.copy_request(request);
     reactor.observer.on_read_batched(call, reactor.pending.reads.batch_id(), part.clone());
-    read(reactor, call, op(part))
+    Ok(read(reactor, call, op(part)))
 }
 
 /// Sends a command to the apply thread, which owns the state.
@@ -125,7 +142,16 @@ pub(super) fn command(
     call: &CallInfo,
     command: apply::Command,
 ) -> Result<Next> {
-    reactor.pending.commands.add(PendingCommand::of(call), command)?;
+    command_for(reactor, PendingCommand::of(call), command)
+}
+
+fn command_for(
+    reactor: &mut ReactorState,
+    waiter: PendingCommand,
+    command: apply::Command,
+) -> Result<Next> {
+    let added = reactor.pending.commands.add(waiter, command);
+    added.map_err(|error| reactor.observer.explain(error, "the queue of apply is full"))?;
     Ok(Next::Wait)
 }
 
@@ -140,13 +166,16 @@ pub(super) fn leader(
     waiter: PendingCommand,
     request: LeaderRequest,
 ) -> Result<Next> {
+    const CAUSE: &str = "the questions for the leader have reached their limit of memory";
     let call = waiter.call;
     if reactor.pending.commands.is_full(&call, &reactor.link, reactor.load.others.reactors + 1) {
-        return Err(Error::TooManyRequests.into());
+        return Err(reactor.observer.too_many(CAUSE).into());
     }
     let is_promotion = matches!(request, LeaderRequest::Promote(_));
     let token = if is_promotion { reactor.users.token(call.credentials) } else { None };
-    reactor.pending.commands.ask_leader(waiter, request, token, &reactor.link, reactor.now)?;
+    let asked =
+        reactor.pending.commands.ask_leader(waiter, request, token, &reactor.link, reactor.now);
+    asked.map_err(|error| reactor.observer.explain(error, CAUSE))?;
     if is_promotion {
         reactor.observer.on_change_requested(&call, &mut reactor.users);
     }

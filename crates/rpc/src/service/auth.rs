@@ -172,7 +172,7 @@ pub(crate) fn authenticate(
         // A learner that is cut off sends the client to its other endpoints at once.
         super::standby::refuse_any_learner(reactor)?;
     }
-    Ok(ask::read(reactor, call, ReadOp::Authenticate(Box::new(login))))
+    ask::read_holding(reactor, call, request.len(), ReadOp::Authenticate(Box::new(login)))
 }
 
 /// Compares a password with that of the user, on another thread. This takes the same time if the user does not exist.

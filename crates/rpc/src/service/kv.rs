@@ -33,7 +33,7 @@ pub(crate) fn range(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
         super::standby::refuse_stale(reactor)?;
         return serve(reactor, call, request, &range);
     }
-    Ok(ask::read_request(reactor, call, request, ReadOp::Range))
+    ask::read_request(reactor, call, request, ReadOp::Range)
 }
 
 /// Serves a `Range`, once the state is fresh enough. The request was checked when it came.

@@ -10,7 +10,7 @@ use super::{Next, Result, answer, ask, decode_for_voter, quota};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::observe::operation;
-use crate::reactor_state::{Attachment, PendingCommand, ReactorState, ReadOp};
+use crate::reactor_state::{Attachment, CONSENSUS_IS_FULL, PendingCommand, ReactorState, ReadOp};
 
 /// The revocation of a lease with more keys is assumed to take time, like the deletion of a long range.
 const SHORT_LEASE_KEYS_MAX: usize = 128;
@@ -117,7 +117,8 @@ pub(crate) fn on_listed(
     if ids.len() < 2 || !reactor.link.state.is_leader() {
         return on_sorted(reactor, ids);
     }
-    reactor.pending.commands.sort_leases(call, ids, &reactor.link)?;
+    let asked = reactor.pending.commands.sort_leases(call, ids, &reactor.link);
+    asked.map_err(|error| reactor.observer.explain(error, CONSENSUS_IS_FULL))?;
     Ok(Next::Wait)
 }
 

@@ -92,7 +92,7 @@ pub(crate) fn begin(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
         super::standby::refuse_stale(reactor)?;
         return serve(reactor, call, request);
     }
-    Ok(ask::read_request(reactor, call, request, ReadOp::RangeStream))
+    ask::read_request(reactor, call, request, ReadOp::RangeStream)
 }
 
 /// Begins to send the response of a `RangeStream`, once the state is fresh enough.

@@ -50,7 +50,7 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         if precautions::is_due_for_txn(&txn, is_restricted, || {
             reactor.link.state.cluster().version()
         }) {
-            return Ok(ask::prepare(reactor, call, OpRef::Txn(request), attachment));
+            return ask::prepare(reactor, call, OpRef::Txn(request), attachment);
         }
         return ask::propose_with(reactor, call, OpRef::Txn(request), attachment);
     }
@@ -58,7 +58,9 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         super::standby::refuse_stale(reactor)?;
         return serve_read_only(reactor, call, &txn);
     }
-    Ok(ask::read(reactor, call, ReadOp::Txn(Box::new(txn))))
+    let parts =
+        size_of_val(&*txn.compare) + size_of_val(&*txn.success) + size_of_val(&*txn.failure);
+    ask::read_holding(reactor, call, request.len() + parts, ReadOp::Txn(Box::new(txn)))
 }
 
 /// Serves a transaction that only reads, once the state is fresh enough.

@@ -46,9 +46,7 @@ pub(crate) fn request(
     request: &[u8],
 ) -> Result<Next> {
     if reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) {
-        return Ok(ask::read_request(reactor, call, request, |part| {
-            ReadOp::WatchAgain(stream, part)
-        }));
+        return ask::read_request(reactor, call, request, |part| ReadOp::WatchAgain(stream, part));
     }
     request_again(reactor, call, stream, request)
 }

@@ -236,6 +236,33 @@ async fn the_bytes_of_waiting_writes_are_limited_without_a_leader() {
 }
 
 #[tokio::test]
+async fn the_bytes_of_waiting_reads_are_limited_and_small_ones_keep_room() {
+    let member = Member::with_limits(Limits { proposal_bytes_max: 40_000, ..patient() });
+    let client = Client::connect(member.address).await;
+    let large = pb::RangeRequest { key: vec![b'k'; 12_000].into(), ..Default::default() };
+    let request = Some(pb::request_op::Request::RequestRange(large.clone()));
+    let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+    member.machine.pause();
+    let mut waiting = send(&member, &client, RANGE, &large, 1).await;
+    waiting.extend(send(&member, &client, TXN, &txn, 1).await);
+    assert_eq!(client.call(RANGE, &large).await.error(), BUSY);
+    assert_eq!(client.call(TXN, &txn).await.error(), BUSY);
+    waiting.extend(send(&member, &client, RANGE, &get(), 1).await);
+    // Each of these has a turn of its own.
+    let mut flood = Vec::new();
+    let small = pb::RangeRequest { key: vec![b'k'; 1000].into(), ..Default::default() };
+    for _ in 0..20 {
+        flood.extend(send(&member, &client, RANGE, &small, 1).await);
+    }
+    assert_eq!(flood.pop().expect("a call").answer().await.error(), BUSY);
+    member.machine.resume();
+    for call in waiting {
+        assert_eq!(call.answer().await.code, 0);
+    }
+    assert_eq!(client.call(RANGE, &large).await.code, 0);
+}
+
+#[tokio::test]
 async fn a_long_transaction_that_only_reads_has_the_rows_of_its_range() {
     let (_member, client) = Member::start_with_client().await;
     fill(&client).await;

@@ -11,17 +11,13 @@ use bytes::Bytes;
 use replica::admission::{Admission, Call, Ended, Member, Reach, Stage};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
-use tracing::warn;
 
-use super::{Failure, Leader};
+use super::{CONSENSUS_IS_FULL, Failure, Leader};
 use crate::call::{CallInfo, CallKey, Flow};
 use crate::member::pool::Reservation;
 use crate::observe::{KeptMessage, Observer, ProposalFailure};
 use crate::task::password::LoginAttempt;
 use crate::{Link, RequestIds};
-
-/// The shortest time between two warnings of a reactor about refused writes.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What a call needs besides its log entry while it waits.
 #[derive(Debug, Default)]
@@ -160,14 +156,11 @@ pub(crate) struct Proposals {
     silent: usize,
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
-    /// When the log has last named the cause of a refusal.
-    warned_at: Option<Instant>,
 }
 
 impl Proposals {
     pub(super) fn new(ids: RequestIds) -> Self {
-        let admission = Admission::default();
-        Self { ids, admission, silent: 0, may_have_orphans: false, warned_at: None }
+        Self { ids, admission: Admission::default(), silent: 0, may_have_orphans: false }
     }
 
     /// A new positive lease id. It is unique for the same reasons as the id of a proposal.
@@ -198,21 +191,8 @@ impl Proposals {
         let added = self.admission.add(id, proposed, &user.name, is_urgent, &MemberView(link), now);
         if added.is_err() {
             link.metrics.server_proposals_failed_total.inc_by((!link.state.has_leader()).into());
-            self.warn_of_refusal("the writes that wait have reached their limit of memory", now);
         }
         added.map(|()| id)
-    }
-
-    /// Logs why a write gets "too many requests". Its client cannot be told, because clientv3 knows the error by its text.
-    #[cold]
-    fn warn_of_refusal(&mut self, cause: &str, now: Instant) {
-        if self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL) {
-            self.warned_at = Some(now);
-            warn!(
-                cause,
-                "refused writes as too many requests; check the disks and the links of the members, and find the busiest client with etcdctl top"
-            );
-        }
     }
 
     /// Proposes a change of the members, under an id of this reactor.
@@ -362,10 +342,7 @@ impl Proposals {
         let count = i64::try_from(awaited).unwrap_or(i64::MAX);
         let (refused, error) = match link.consensus.try_send(replica::Event::Propose(batch)) {
             Ok(()) => return link.metrics.server_proposals_pending.add(count),
-            Err(TrySendError::Full(event)) => {
-                self.warn_of_refusal("the queue of consensus is full", now);
-                (event, Error::TooManyRequests)
-            }
+            Err(TrySendError::Full(event)) => (event, observer.too_many(CONSENSUS_IS_FULL)),
             Err(TrySendError::Closed(event)) => (event, Error::Stopped),
         };
         let replica::Event::Propose(refused) = refused else { return };
@@ -404,8 +381,8 @@ impl Proposals {
             // After "context deadline exceeded" Go's client repeats a write, which it never does after "request timed out".
             let (why, error) = match stage {
                 Stage::QueueTimeout => {
-                    self.warn_of_refusal("earlier writes have not ended within the timeout", now);
-                    (ProposalFailure::NotSent, Error::TooManyRequests)
+                    let cause = "earlier writes have not ended within the timeout";
+                    (ProposalFailure::NotSent, observer.too_many(cause))
                 }
                 Stage::Unsent => (ProposalFailure::ExpiredUnsent, Error::ContextDeadlineExceeded),
                 Stage::Sent if call.is_late(now) => {

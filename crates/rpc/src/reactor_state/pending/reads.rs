@@ -12,12 +12,18 @@ use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::Failure;
 use super::proposals::Attachment;
+use super::{CONSENSUS_IS_FULL, Failure};
 use crate::call::CallInfo;
+use crate::member::pool::Reservation;
 use crate::observe::{KeptMessage, Observer, ReadEnd};
 use crate::task::password::LoginAttempt;
 use crate::{Link, Token};
+
+/// A larger request is counted by itself, so that a refusal hits only its own call. Smaller ones are counted with their batch.
+const SMALL_REQUEST_BYTES_MAX: usize = 1 << 10;
+/// The cause of a refusal by either count.
+const MEMORY_IS_FULL: &str = "the reads that wait have reached their limit of memory";
 
 /// What to do once a linearizable read may be served.
 #[derive(Debug)]
@@ -121,6 +127,10 @@ pub(crate) struct ReadBatch {
     /// while others wait.
     has_leases: bool,
     deadline: Option<Instant>,
+    /// The memory of the small requests and of the waiters, which is reserved when the batch is complete.
+    small_bytes: usize,
+    /// The reads outlast calls that end early, so the limit on open calls does not bound them.
+    memory: Vec<Reservation>,
 }
 
 /// The linearizable reads of a reactor, from their handlers until their read index.
@@ -154,6 +164,25 @@ impl Reads {
     pub(crate) fn add(&mut self, call: &CallInfo, op: ReadOp) {
         self.batch.has_leases |= op.is_for_lease();
         self.batch.waiters.push(PendingRead { call: *call, op });
+        self.batch.small_bytes += size_of::<PendingRead>();
+    }
+
+    /// Counts the memory of a request that is about to join the turn's batch. The last quarter of the limit is for small ones.
+    #[inline]
+    pub(crate) fn reserve(
+        &mut self,
+        bytes: usize,
+        link: &Link,
+        observer: &mut Observer,
+    ) -> Result<(), Error> {
+        if bytes <= SMALL_REQUEST_BYTES_MAX {
+            self.batch.small_bytes += bytes;
+            return Ok(());
+        }
+        let max = link.limits.proposal_bytes_max;
+        let memory = link.state.reads_memory.reserve(bytes, max - max / 4);
+        self.batch.memory.push(memory.ok_or_else(|| observer.too_many(MEMORY_IS_FULL))?);
+        Ok(())
     }
 
     /// Adds an HTTP page to the turn's batch.
@@ -202,9 +231,21 @@ impl Reads {
         self.batch_id.advance();
         let timeout = link.limits.request_timeout();
         batch.deadline = Some(self.next_deadline(batch.has_leases, timeout, now));
+        // A reactor that has no other reads needs no count, so a lone read pays nothing for it.
+        if !self.waiting.is_empty() {
+            let max = link.limits.proposal_bytes_max;
+            let Some(memory) = link.state.reads_memory.reserve(batch.small_bytes, max) else {
+                let error = observer.too_many(MEMORY_IS_FULL);
+                return self.refuse(batch, error, observer, failures);
+            };
+            batch.memory.push(memory);
+        }
         match link.tell_consensus(replica::Event::Read { id }) {
             Ok(()) => drop(self.waiting.insert(id, batch)),
-            Err(error) => self.refuse(batch, error, observer, failures),
+            Err(error) => {
+                let error = observer.explain(error, CONSENSUS_IS_FULL);
+                self.refuse(batch, error, observer, failures);
+            }
         }
     }
 
@@ -280,6 +321,8 @@ impl Reads {
             batch.arena.clear();
             batch.waiters.clear();
             batch.has_leases = false;
+            batch.small_bytes = 0;
+            batch.memory.clear();
             self.spares.push(batch);
         }
     }

@@ -22,7 +22,7 @@ pub(crate) fn begin(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
     if is_step(call.key) {
         return ask::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     }
-    Ok(ask::read_request(reactor, call, request, ReadOp::Again))
+    ask::read_request(reactor, call, request, ReadOp::Again)
 }
 
 /// Proposes the entries for a grant, once the state is fresh enough.

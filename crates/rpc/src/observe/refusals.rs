@@ -1,0 +1,36 @@
+//! Logs why calls get "too many requests". Their clients cannot be told, because clientv3 knows the error by its text.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::Error;
+use tracing::warn;
+
+use super::Observer;
+
+/// The shortest time between two warnings of a reactor with the same cause.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// When the log has last named each cause.
+pub(super) type WarnedAt = BTreeMap<&'static str, tokio::time::Instant>;
+
+impl Observer {
+    /// Returns `error`. If that is "too many requests", the log names its cause.
+    #[cold]
+    pub(crate) fn explain(&mut self, error: Error, cause: &'static str) -> Error {
+        let is_due = self.warned_at.get(cause).is_none_or(|at| self.now >= *at + WARNING_INTERVAL);
+        if error == Error::TooManyRequests && is_due {
+            self.warned_at.insert(cause, self.now);
+            warn!(
+                cause,
+                "refused calls as too many requests; check the disks and the links of the members, and find the busiest client with etcdctl top"
+            );
+        }
+        error
+    }
+
+    /// Returns "too many requests", and logs its cause.
+    pub(crate) fn too_many(&mut self, cause: &'static str) -> Error {
+        self.explain(Error::TooManyRequests, cause)
+    }
+}
