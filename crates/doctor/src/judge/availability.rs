@@ -66,6 +66,7 @@ fn silent_endpoints(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         [
             "# Check --endpoints, --cacert, --cert and --key, and that the members run.",
             "# After a restart, etcd answers only once a majority of the members runs.",
+            "# Members that are far apart also need an --election-timeout of ten round trips, in milliseconds.",
         ],
     );
 }

@@ -124,7 +124,7 @@ pub(super) fn network(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             evidence,
             [
                 "# Look for a saturated link or a busy machine. If the members are far apart, set --heartbeat-interval",
-                "# on all of them to the round trip, and --election-timeout to ten times that.",
+                "# on all of them to the round trip, and --election-timeout to ten times that. After that, use --skip=network.",
             ],
         );
     }
