@@ -165,11 +165,13 @@ pub(crate) struct Burst {
 }
 
 impl Burst {
-    /// About the time for which the burst keeps the processors busy with one cluster. Renewals are paced, and never do.
+    /// About the time for which the burst keeps the processors busy with one cluster. Renewals are paced, but while leases are
+    /// granted on many streams, the clusters with members of etcd together could take more than a short lease allows.
     pub(crate) fn busy_time(self) -> Duration {
         match self.kind {
             Kind::Calls(_) | Kind::Watchers => Duration::from_millis(self.count as u64),
-            Kind::OneStream | Kind::ManyStreams => Duration::ZERO,
+            Kind::ManyStreams => Duration::from_millis(2500),
+            Kind::OneStream => Duration::ZERO,
         }
     }
 
