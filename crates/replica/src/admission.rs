@@ -211,7 +211,7 @@ impl<C: Call> Admission<C> {
         let bytes = call.data().len();
         let cost = self.window.cost(&call);
         let deadline = Some(deadline_of(&call, member, now));
-        let grant = self.window.admit(call.flow(), cost, is_urgent, member);
+        let grant = self.window.admit(&call, cost, is_urgent, member);
         let memory = if matches!(grant, Grant::None) {
             let item = Queued { id, cost, bytes: CALL_BYTES + bytes };
             Some(self.enqueue(&call, item, user, member)?)
@@ -410,7 +410,7 @@ impl<C: Call> Admission<C> {
         }
         self.stretch.forget(id);
         let write = self.writes.get_mut(&id)?;
-        if matches!(write.grant, Grant::Window(_) | Grant::Urgent) {
+        if matches!(write.grant, Grant::Window(_) | Grant::LongRange(_) | Grant::Urgent) {
             write.grant = self.window.doubt(write.grant, write.call.flow());
             let call = write.call.key();
             self.place(call, id, Place::Doubt);

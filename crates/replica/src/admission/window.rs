@@ -36,6 +36,8 @@ pub(super) enum Grant {
     None,
     /// This much of the window.
     Window(u32),
+    /// The same, for a write with a long range.
+    LongRange(u32),
     /// A place among the urgent writes.
     Urgent,
     /// It is in doubt, and counts with this much against its own connection.
@@ -45,8 +47,9 @@ pub(super) enum Grant {
 /// The window and the queue of one thread. `T` is a point in time.
 #[derive(Debug)]
 pub(super) struct Window<T> {
-    /// The part of the window that is in use.
+    /// The part of the window that is in use, and how much of that long ranges have.
     in_flight: u64,
+    long_ranges: u64,
     urgent: usize,
     pub(super) queue: FairQueue,
     /// The weight of each connection's writes in doubt. They may be waiting in an overloaded leader, so a connection with more
@@ -60,6 +63,7 @@ impl<T> Default for Window<T> {
     fn default() -> Self {
         Self {
             in_flight: 0,
+            long_ranges: 0,
             urgent: 0,
             queue: FairQueue::default(),
             doubted: FxHashMap::default(),
@@ -91,7 +95,7 @@ impl<T: Time> Window<T> {
     #[inline]
     pub(super) fn admit(
         &mut self,
-        connection: Flow,
+        call: &impl Call,
         cost: u64,
         is_urgent: bool,
         member: &impl Member,
@@ -106,9 +110,9 @@ impl<T: Time> Window<T> {
         let full = member.window();
         let weight = weight(cost, full);
         let fits = self.queue.is_empty()
-            && self.in_flight + weight <= open_part(full, member)
-            && (self.doubted.is_empty() || !self.has_too_much_in_doubt(connection, full));
-        if fits { self.occupy(weight) } else { Grant::None }
+            && self.used_for(call.reach(), full) + weight <= open_part(full, member)
+            && (self.doubted.is_empty() || !self.has_too_much_in_doubt(call.flow(), full));
+        if fits { self.occupy(weight, call.reach()) } else { Grant::None }
     }
 
     #[cold]
@@ -117,9 +121,23 @@ impl<T: Time> Window<T> {
     }
 
     #[inline]
-    fn occupy(&mut self, weight: u64) -> Grant {
+    fn occupy(&mut self, weight: u64, reach: Reach) -> Grant {
         self.in_flight += weight;
-        Grant::Window(weight as u32)
+        if reach != Reach::LongRange {
+            return Grant::Window(weight as u32);
+        }
+        self.long_ranges += weight;
+        Grant::LongRange(weight as u32)
+    }
+
+    /// How much of a window of the size `full` is in use, as a write of this reach finds it. Long ranges may run for seconds, and
+    /// the window may have shrunk meanwhile. So they take no more from other writes than two of the most costly do.
+    #[inline]
+    fn used_for(&self, reach: Reach, full: u64) -> u64 {
+        if self.long_ranges == 0 || reach == Reach::LongRange {
+            return self.in_flight;
+        }
+        self.in_flight - self.long_ranges.saturating_sub(2 * weight(full, full))
     }
 
     /// The id of the next queued write for which a window of the size `full` has room. `call_of` finds the call of an id.
@@ -138,10 +156,10 @@ impl<T: Time> Window<T> {
         };
         // The connection may have shown the time of its ranges while this write has waited.
         let weight = weight(self.cost(call), full);
-        if self.in_flight + weight > open_part(full, member) {
+        if self.used_for(call.reach(), full) + weight > open_part(full, member) {
             return None;
         }
-        Some((self.queue.pop()?.id, self.occupy(weight)))
+        Some((self.queue.pop()?.id, self.occupy(weight, call.reach())))
     }
 
     /// Takes back what a write of this connection was given.
@@ -150,6 +168,10 @@ impl<T: Time> Window<T> {
         match grant {
             Grant::None => {}
             Grant::Window(weight) => self.in_flight -= u64::from(weight),
+            Grant::LongRange(weight) => {
+                self.in_flight -= u64::from(weight);
+                self.long_ranges -= u64::from(weight);
+            }
             Grant::Urgent => self.urgent -= 1,
             Grant::Doubted(weight) => self.end_doubt(weight, connection),
         }
@@ -158,7 +180,10 @@ impl<T: Time> Window<T> {
     /// Takes back what a write in flight was given, and counts it against its connection instead.
     pub(super) fn doubt(&mut self, grant: Grant, connection: Flow) -> Grant {
         self.release(grant, connection);
-        let weight = if let Grant::Window(weight) = grant { weight } else { BASE_COST as u32 };
+        let weight = match grant {
+            Grant::Window(weight) | Grant::LongRange(weight) => weight,
+            _ => BASE_COST as u32,
+        };
         *self.doubted.entry(connection).or_default() += u64::from(weight);
         Grant::Doubted(weight)
     }

@@ -1,6 +1,6 @@
 //! Plays writes through a path with a delay and a bandwidth, in steps of a millisecond.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 
 use super::*;
 
@@ -14,11 +14,14 @@ struct Path {
     bytes_per_second: usize,
     /// How long each write takes in apply.
     apply_time: Duration,
+    /// How long each long range takes after that, on a thread of its own.
+    scan_time: Duration,
     /// The writes on their way, and when their results come.
-    results: VecDeque<(Duration, u64)>,
+    results: BTreeSet<(Duration, u64)>,
     /// When the link and apply have finished what they have got.
     link_free_at: Duration,
     apply_free_at: Duration,
+    scans_free_at: Duration,
     last_id: u64,
     value: Bytes,
 }
@@ -32,9 +35,11 @@ impl Path {
             delay,
             bytes_per_second,
             apply_time: Duration::ZERO,
-            results: VecDeque::new(),
+            scan_time: Duration::ZERO,
+            results: BTreeSet::new(),
             link_free_at: Duration::ZERO,
             apply_free_at: Duration::ZERO,
+            scans_free_at: Duration::ZERO,
             last_id: 0,
             value: vec![0; MB].into(),
         }
@@ -51,20 +56,28 @@ impl Path {
     /// Hands over what may go, lets a millisecond pass, and returns the writes that are applied.
     fn step(&mut self) -> Vec<Put> {
         for id in self.door.end_turn() {
-            let bytes = self.door.admission.get(id).expect("it waits").data.len();
+            let call = self.door.admission.get(id).expect("it waits");
+            let bytes = call.data.len();
             let sending = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
             self.link_free_at = self.link_free_at.max(self.door.now) + sending;
             let committed = self.link_free_at + self.delay;
             self.apply_free_at = self.apply_free_at.max(committed) + self.apply_time;
-            self.results.push_back((self.apply_free_at, id));
+            let mut done = self.apply_free_at;
+            if call.reach == Reach::LongRange {
+                done = self.scans_free_at.max(done) + self.scan_time;
+                self.scans_free_at = done;
+            }
+            self.results.insert((done, id));
         }
         let Door { admission, state, now } = &mut self.door;
         *now += MS;
         let mut applied = Vec::new();
-        while let Some(&(_, id)) = self.results.front().filter(|(at, _)| *at <= *now) {
-            self.results.pop_front();
+        while let Some(&(_, id)) = self.results.first().filter(|(at, _)| *at <= *now) {
+            self.results.pop_first();
             state.apply_time += self.apply_time;
-            applied.extend(admission.take_applied(id, self.apply_time, state, *now));
+            let is_scan = admission.get(id).is_some_and(|it| it.reach == Reach::LongRange);
+            let took = self.apply_time + self.scan_time * u32::from(is_scan);
+            applied.extend(admission.take_applied(id, took, state, *now));
         }
         applied
     }
@@ -132,6 +145,26 @@ fn long_ranges_of_many_connections_wait_for_apply_and_not_for_each_other() {
     let took = path.burst(200, 100, Reach::LongRange);
     // They leave at the pace of the millisecond that is assumed for each, and share one delay.
     assert!(took <= path.delay + 210 * MS, "{took:?}");
+}
+
+#[test]
+fn scans_that_run_beside_apply_always_leave_room_for_small_writes() {
+    for (delay, scan) in [(MS, 250 * MS), (MS, 3 * SECOND), (100 * MS, 3 * SECOND)] {
+        // The small writes begin late, when the scans alone have shaped the window.
+        for quiet in [Duration::ZERO, 10 * SECOND] {
+            let mut path = Path::new(delay, 1000 * MB);
+            path.scan_time = scan;
+            (0..5).for_each(|_| _ = path.add(1, 100, Reach::LongRange));
+            while path.door.now < quiet {
+                path.step().iter().for_each(|_| _ = path.add(1, 100, Reach::LongRange));
+            }
+            let (done, longest) = path.saturate(5, 100, Reach::LongRange, 60 * SECOND);
+            assert!(
+                done > 10 && longest <= delay + 2 * MS,
+                "{longest:?}: {delay:?}, {scan:?}, {quiet:?}"
+            );
+        }
+    }
 }
 
 #[test]
