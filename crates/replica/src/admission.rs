@@ -226,6 +226,11 @@ impl<C: Call> Admission<C> {
         Ok(())
     }
 
+    /// Whether the next range of this connection counts as [`Reach::LongRange`], whatever the store has there.
+    pub fn has_shown_long_ranges(&self, connection: Flow) -> bool {
+        self.window.has_shown_long_ranges(connection)
+    }
+
     /// Makes a write wait in the queue, and returns its memory.
     #[cold]
     fn enqueue(

@@ -144,9 +144,8 @@ impl<T: Time> Stretch<T> {
             path.period.0 = shortest.min(waited);
         } else {
             let found = if now < end + PERIOD { shortest } else { waited };
-            // The stretched windows of other threads and members explain a wait of this length.
-            let is_queue =
-                is_loaded && path.delay > WINDOW_TIME && found <= path.delay * (DELAYS_QUEUED + 1);
+            // This window and those of other threads and members explain a wait of this length.
+            let is_queue = is_loaded && found <= path.delay.max(WINDOW_TIME) * (DELAYS_QUEUED + 1);
             path.delay = if is_queue { path.delay.min(found) } else { found };
             path.period = period;
         }

@@ -199,6 +199,11 @@ impl<T: Time> Window<T> {
         self.queue.resume_all();
     }
 
+    /// Whether the ranges of a connection have taken as long as is assumed for a long one.
+    pub(super) fn has_shown_long_ranges(&self, connection: Flow) -> bool {
+        self.apply_times.get(&connection).is_some_and(|(time, _)| *time >= LONG_RANGE_TIME)
+    }
+
     /// Notes how long a write with a range took to apply. One quick write does not make up for slow ones.
     pub(super) fn on_range_applied(&mut self, connection: Flow, took: Duration, now: T) {
         let (time, at) = self.apply_times.entry(connection).or_insert((took, now));

@@ -196,7 +196,7 @@ pub(crate) fn delete_range(
         Attachment::None
     } else {
         let keys = RangeArgs { key: delete.key, range_end: delete.range_end, ..Default::default() };
-        Attachment::of_range(reactor.link.reader.is_short(&keys))
+        reactor.pending.proposals.range_attachment(call, || reactor.link.reader.is_short(&keys))
     };
     ask::propose_with(reactor, call, OpRef::DeleteRange(request), attachment)
 }

@@ -10,7 +10,7 @@ use super::{Next, Result, answer, ask, decode_for_voter, quota};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::observe::operation;
-use crate::reactor_state::{Attachment, CONSENSUS_IS_FULL, PendingCommand, ReactorState, ReadOp};
+use crate::reactor_state::{CONSENSUS_IS_FULL, PendingCommand, ReactorState, ReadOp};
 
 /// The revocation of a lease with more keys is assumed to take time, like the deletion of a long range.
 const SHORT_LEASE_KEYS_MAX: usize = 128;
@@ -33,7 +33,8 @@ pub(crate) fn revoke(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
     let pb::LeaseRevokeRequest { id } = decode_for_voter(reactor, request)?;
     reactor.observer.begin_request(call, || operation::lease_revoke(id));
     let keys = reactor.link.leases.table().attached(id);
-    let attachment = Attachment::of_range(keys <= SHORT_LEASE_KEYS_MAX);
+    let attachment =
+        reactor.pending.proposals.range_attachment(call, || keys <= SHORT_LEASE_KEYS_MAX);
     ask::propose_with(reactor, call, OpRef::LeaseRevoke(request), attachment)
 }
 

@@ -42,7 +42,10 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     reactor.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
         let attachment = if has_range(&txn) {
-            Attachment::of_range(apply::is_short(&reactor.link.reader, &txn))
+            reactor
+                .pending
+                .proposals
+                .range_attachment(call, || apply::is_short(&reactor.link.reader, &txn))
         } else {
             Attachment::None
         };

@@ -192,13 +192,15 @@ fn a_queue_on_the_way_does_not_stretch_the_window_without_end() {
 }
 
 #[test]
-fn the_queue_of_other_stretched_windows_is_not_taken_for_distance() {
-    let mut path = Path::new(20 * MS, 1000 * MB);
-    path.saturate(500, 100_000, Reach::Keys, 3 * SECOND);
-    path.delay *= 4;
-    for _ in 0..30 {
-        path.saturate(500, 100_000, Reach::Keys, SECOND);
-        assert!(path.door.admission.window.in_flight() <= 3 * WINDOW);
+fn the_queue_of_other_windows_is_not_taken_for_distance() {
+    for (delay, queued, windows_max) in [(MS, 30 * MS, 1), (20 * MS, 80 * MS, 3)] {
+        let mut path = Path::new(delay, 1000 * MB);
+        path.saturate(500, 100_000, Reach::Keys, 3 * SECOND);
+        path.delay = queued;
+        for _ in 0..30 {
+            path.saturate(500, 100_000, Reach::Keys, SECOND);
+            assert!(path.door.admission.window.in_flight() <= windows_max * WINDOW, "{delay:?}");
+        }
     }
 }
 
@@ -237,6 +239,8 @@ fn ranges_that_prove_costly_are_charged_while_they_wait() {
         door.admission.take_applied(id, SECOND, &door.state, door.now);
     }
     assert_eq!(door.end_turn().len(), 2);
+    let shown = |connection| door.admission.has_shown_long_ranges(Flow { client: 1, connection });
+    assert!(shown(1) && !shown(2));
 }
 
 #[test]

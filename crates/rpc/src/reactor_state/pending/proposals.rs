@@ -36,12 +36,6 @@ pub(crate) enum Attachment {
     Login(Box<LoginAttempt>),
 }
 
-impl Attachment {
-    pub(crate) fn of_range(is_short: bool) -> Self {
-        if is_short { Self::KeyRange } else { Self::LongRange }
-    }
-}
-
 /// A call that waits for its proposal to be applied.
 #[derive(Debug)]
 pub(crate) struct PendingProposal {
@@ -166,6 +160,20 @@ impl Proposals {
     /// A new positive lease id. It is unique for the same reasons as the id of a proposal.
     pub(crate) fn next_lease_id(&mut self) -> i64 {
         (self.ids.next_id() & (u64::MAX >> 1)).cast_signed()
+    }
+
+    /// The attachment of a change that visits a range. The store is not asked if the connection has shown long ones, because a flood
+    /// would take much processor time that way before it is refused.
+    pub(crate) fn range_attachment(
+        &self,
+        call: &CallInfo,
+        is_short: impl FnOnce() -> bool,
+    ) -> Attachment {
+        if self.admission.has_shown_long_ranges(call.flow) || !is_short() {
+            Attachment::LongRange
+        } else {
+            Attachment::KeyRange
+        }
     }
 
     /// Proposes a change in the name of `user`. Returns the id under which the reply arrives.
