@@ -184,6 +184,8 @@ impl Burst {
         let count = self.count.min(calls_max);
         self.count = match self.kind {
             Kind::Calls(Call::LargePut) => count.min(bytes_max / LARGE_BYTES),
+            // etcd checks all passwords at once. With hundreds, its heartbeats are so late that it loses the leadership.
+            Kind::Calls(Call::Login) if self.member == LEADER => count.min(100),
             // Each of them reads all keys.
             Kind::Calls(Call::Compaction) => count / 50,
             Kind::Calls(_) | Kind::Watchers => count,
