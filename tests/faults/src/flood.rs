@@ -108,7 +108,12 @@ async fn play(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, String> {
     let mut injections = Vec::new();
     for member in &stalled {
         let pid = cluster.server(*member)?.pid();
-        injections.push(Injection::start(pid, "fsync,fdatasync", &fault)?);
+        injections.push(Injection::on_threads(
+            pid,
+            &["disk", "commit"],
+            "fsync,fdatasync",
+            &fault,
+        )?);
     }
     let end = Instant::now() + STALL;
     let mut floods = JoinSet::new();

@@ -31,9 +31,28 @@ impl Injection {
 
     /// Like [`Injection::start`], for the calls on these files only, unless there is none. Their paths must be canonical.
     pub fn on_files(pid: u32, files: &[PathBuf], calls: &str, fault: &str) -> Result<Self, String> {
-        let mut strace = Command::new("strace")
-            .args(["-f", "-p", &pid.to_string()])
-            .args(files.iter().flat_map(|file| [OsStr::new("-P"), file.as_os_str()]))
+        let mut strace = Command::new("strace");
+        strace.args(["-f", "-p", &pid.to_string()]);
+        strace.args(files.iter().flat_map(|file| [OsStr::new("-P"), file.as_os_str()]));
+        Self::attach(strace, calls, fault)
+    }
+
+    /// Like [`Injection::start`], for the threads with these names only. strace stops a thread at each of its system calls, which
+    /// would hold up a busy one.
+    pub fn on_threads(pid: u32, names: &[&str], calls: &str, fault: &str) -> Result<Self, String> {
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).map_err(|e| e.to_string())?;
+        let mut strace = Command::new("strace");
+        for thread in threads.flatten() {
+            let name = std::fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
+            if names.contains(&name.trim_end()) {
+                strace.arg("-p").arg(thread.file_name());
+            }
+        }
+        Self::attach(strace, calls, fault)
+    }
+
+    fn attach(mut strace: Command, calls: &str, fault: &str) -> Result<Self, String> {
+        let mut strace = strace
             .args(["-e", &format!("trace={calls}"), "-e", &format!("inject={calls}:{fault}")])
             .args(["-o", "/dev/null"])
             .stdin(Stdio::null())
