@@ -94,7 +94,8 @@ pub fn lock(path: &Path) -> Result<File, String> {
     name.push(".lock");
     let take = || {
         path.parent().map(fs::create_dir_all).transpose()?;
-        let file = File::create(&name)?;
+        // The Kubernetes node of the chart's stories can only read the checkout, which is enough for a lock that exists.
+        let file = File::create(&name).or_else(|_| File::open(&name))?;
         file.lock().map(|()| file)
     };
     take().map_err(|e| format!("the lock of {}: {e}", path.display()))
