@@ -8,6 +8,7 @@ mod lag;
 mod refusal;
 pub mod relocation;
 mod report;
+pub mod succession;
 mod survey;
 pub mod takeover;
 
