@@ -33,6 +33,7 @@ pub mod page;
 pub mod path;
 pub mod range;
 pub mod reflection;
+pub mod removal;
 pub mod request;
 pub mod response;
 pub mod schema;

@@ -4,6 +4,7 @@ use api::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
     MemberUpdateRequest,
 };
+use api::removal::RemovalRequest;
 
 use crate::call::Method;
 use crate::client::Client;
@@ -79,6 +80,15 @@ impl Client {
     /// If the cluster refuses it, or the call fails.
     pub async fn member_remove(&self, id: u64) -> Result<MemberRemoveResponse> {
         self.unary(REMOVE, MemberRemoveRequest { id }).await
+    }
+
+    /// Like [`Client::member_remove`], and keeps the member from adding itself again with `--join`. Only `etcdctl` calls this.
+    ///
+    /// # Errors
+    /// If the cluster refuses it, or the call fails.
+    #[doc(hidden)]
+    pub async fn member_remove_for_good(&self, id: u64) -> Result<MemberRemoveResponse> {
+        self.unary(REMOVE, RemovalRequest { id, is_for_good: true }).await
     }
 
     /// Changes the peer URLs of a member.

@@ -6,6 +6,7 @@ use backend::{Backend, Bucket};
 use bytes::Bytes;
 use raft::ConfState;
 
+use crate::bars::BARRED_KEY;
 use crate::persist::{self, RestoreError};
 use crate::proposal::{is_decided, learner_limit};
 use crate::releases::{LAST_ALARM_DECIDES, OLD_ENTRIES_REPLAYED};
@@ -34,6 +35,8 @@ pub struct Cluster {
     version: Option<Version>,
     pub(crate) members: BTreeMap<u64, Member>,
     pub(crate) removed: BTreeSet<u64>,
+    /// See [`Cluster::is_barred`].
+    pub(crate) barred: BTreeSet<String>,
     downgrade: Downgrade,
 }
 
@@ -52,13 +55,15 @@ impl Cluster {
     pub fn restore(backend: &Backend) -> Result<Self, RestoreError> {
         let reader = backend.reader();
         let (members, removed) = persist::load_members(&reader)?;
-        Ok(Self {
+        let mut cluster = Self {
             version: persist::load_version(&reader)?,
             downgrade: persist::load_downgrade(&reader)?,
             members,
             removed,
             ..Self::default()
-        })
+        };
+        cluster.load_bars(&reader)?;
+        Ok(cluster)
     }
 
     /// Sets the ids of this member and of the cluster.
@@ -183,7 +188,11 @@ impl Cluster {
 
     pub(crate) fn put_member(&mut self, member: Member, backend: &mut Backend) {
         persist::save_member(&member, backend);
+        let is_barred = self.is_barred(&member.peer_urls);
         self.members.insert(member.id, member);
+        if is_barred {
+            self.save_bars(backend);
+        }
     }
 
     pub(crate) fn drop_member(&mut self, id: u64, backend: &mut Backend) {
@@ -227,13 +236,14 @@ impl Cluster {
         persist::save_conf_state(&self.conf_state(), backend);
     }
 
-    /// Replaces all members in the backend, including the removed ones, by those of this cluster.
+    /// Replaces all members in the backend, including the removed and the barred ones, by those of this cluster.
     /// This is meant for a snapshot from which a new cluster starts.
     ///
     /// # Errors
     /// If the database is damaged.
     pub fn replace_members(&self, backend: &mut Backend) -> Result<(), RestoreError> {
         persist::trim_members(backend)?;
+        backend.delete(Bucket::Cluster, BARRED_KEY);
         for member in self.members.values() {
             persist::save_member(member, backend);
         }

@@ -4,6 +4,7 @@ use backend::Backend;
 use known_bugs::known_bug;
 use raft::{ConfChange, ConfChangeType};
 
+use crate::bars::FOR_GOOD;
 use crate::member::Context;
 use crate::{Cluster, JsonError, Member, persist};
 
@@ -152,7 +153,14 @@ impl Cluster {
                     persist::save_member(member, backend);
                 }
             }
-            MembershipChange::Removed(id) => self.drop_member(*id, backend),
+            MembershipChange::Removed(id) => {
+                let leaving = self.member(*id).filter(|_| change.context == FOR_GOOD).cloned();
+                self.drop_member(*id, backend);
+                if let Some(member) = leaving {
+                    self.barred.extend(member.peer_urls);
+                    self.save_bars(backend);
+                }
+            }
         }
         Ok(planned)
     }

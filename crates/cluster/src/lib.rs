@@ -10,6 +10,7 @@
 //! from `.snap` files.
 
 mod alarm;
+mod bars;
 mod bootstrap;
 mod cluster;
 mod conf_change;
@@ -29,6 +30,7 @@ mod v2store;
 mod version;
 
 pub use alarm::Alarms;
+pub use bars::removal;
 pub use cluster::{Cluster, Downgrade, MEMBERS_REMOVED_VALUE};
 pub use conf_change::{ConfChangeError, MembershipChange};
 pub use initial::{InitialCluster, parse_urls};

@@ -104,6 +104,7 @@ differences! {
     INVALID_PEER_URL: [NEVER; 3], AvoidOwn, "stops at an update of a member with invalid peer URLs";
     UNIX_PEER_URL: [13, 0, 0], Upgrade, "stops at a peer URL that is the path of a Unix socket";
     LAST_VOTER_REMOVED: [NEVER; 3], AvoidOwn, "stops at the removal of the last voter";
+    NO_BARS: [NEVER; 3], None, "does not note the peer URLs of a voter that a move removes, which no client can read";
     DOWNGRADE_TO_34: [NEVER, 0, 0], AvoidOwn, "stops when the cluster's version is lowered to 3.4";
     OLD_ENTRIES_REPLAYED: [1, NEVER, 4], Avoid, "can stop or miscount when it replays old changes of members at its start";
 }

@@ -1,5 +1,6 @@
 //! The membership over a backend in memory.
 
+mod bars;
 mod initial;
 mod membership;
 mod proposal;

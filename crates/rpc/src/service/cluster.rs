@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use api::etcdserverpb as pb;
+use api::removal::RemovalRequest;
 use api::service::Rpc;
 use api::{Code, Error, Status};
 use bytes::Bytes;
@@ -87,12 +88,8 @@ pub(crate) fn member_remove(
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
-    let pb::MemberRemoveRequest { id } = decode_for_voter(reactor, request)?;
-    let change = ConfChange {
-        change_type: ConfChangeType::RemoveNode,
-        node_id: id,
-        ..ConfChange::default()
-    };
+    let RemovalRequest { id, is_for_good } = decode_for_voter(reactor, request)?;
+    let change = cluster::removal(id, is_for_good);
     if reactor.link.limits.strict_reconfig_check {
         check(&reactor.link.state, &change).inspect_err(|error| {
             warn!(

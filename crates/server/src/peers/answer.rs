@@ -15,10 +15,7 @@ impl PeerRequests {
     /// Answers a request of another member.
     pub(crate) async fn answer(self: Arc<Self>, request: Request, caller: Caller) {
         match request {
-            Request::Members { reply } => {
-                let cluster = self.state.cluster();
-                send(reply, cluster::members_to_json(cluster.members()));
-            }
+            Request::Members { reply } => send(reply, self.state.cluster().to_page()),
             Request::Version { reply } => {
                 let cluster = self.state.cluster_version.read().clone();
                 let storage = self.state.storage_version.read().clone();
