@@ -4,6 +4,7 @@
 //! says how far that has come, and each stage can be repeated after a crash.
 
 mod rebuild;
+mod rehearsal;
 
 use std::io;
 use std::path::PathBuf;
@@ -19,8 +20,6 @@ use crate::heal::Files;
 const RECORD: &str = "takeover";
 /// The file with the last time at which the member was known to be current, in seconds since 1970.
 const CURRENT_AT: &str = "standby-current-at";
-/// The room for a new log and its next segment.
-const LOG_BYTES: u64 = 2 * 64_000_000;
 
 /// Why a takeover cannot be recorded or carried out.
 #[derive(Debug, thiserror::Error)]
@@ -46,9 +45,21 @@ pub enum Error {
     /// The record cannot be decoded.
     #[error("{} is damaged. If the takeover was complete, remove that file", .0.display())]
     Record(PathBuf),
-    /// The disk lacks this many free bytes.
-    #[error("it needs {0} free bytes, since the old files are kept")]
-    NoRoom(u64),
+    /// The disk of this folder lacks this many free bytes.
+    #[error("{} needs {} free bytes, since the old files are kept", .0.display(), .1)]
+    NoRoom(PathBuf, u64),
+    /// This file or folder cannot be written to.
+    #[error("cannot write to {}: {}", .0.display(), .1)]
+    Unwritable(PathBuf, io::Error),
+    /// The files in this folder cannot be moved aside, because it is a mount point or a link to another disk.
+    #[error(
+        "{} is on another disk than the folder member, which is to keep its old files. Mount a disk for the log outside of that folder, and name it in --wal-dir",
+        .0.display()
+    )]
+    OtherDisk(PathBuf),
+    /// The data directory has been exchanged under the running member.
+    #[error("{} is not the database that the member runs on. Put its data directory back", .0.display())]
+    OtherDatabase(PathBuf),
     /// The database is locked.
     #[error("another process uses the data directory")]
     InUse,
@@ -77,19 +88,6 @@ struct Record {
 pub struct StandbyFiles<D>(pub Files<D>);
 
 impl<D: Disk> StandbyFiles<D> {
-    /// Checks that the new files fit beside the old ones.
-    ///
-    /// # Errors
-    /// If they do not, or the disk fails.
-    pub fn check_room(&self) -> Result<(), Error> {
-        let Files { disk, member_dir, .. } = &self.0;
-        let needed = disk.open(&self.0.database_path(), Open::Read)?.len()? + LOG_BYTES;
-        match disk.free_bytes(member_dir) {
-            Some(free) if free < needed => Err(Error::NoRoom(needed)),
-            _ => Ok(()),
-        }
-    }
-
     /// Records a plan that the member has accepted. The database's file must have its kept revision if this is the source.
     ///
     /// # Errors
@@ -162,11 +160,10 @@ impl<D: Disk> StandbyFiles<D> {
     }
 
     fn load(&self) -> Result<Option<Record>, Error> {
-        let path = self.0.member_dir.join(RECORD);
-        // A data directory that cannot be examined fails later in the start, with etcd's error.
-        if !self.0.disk.exists(&path).unwrap_or(false) {
+        if !has_record(&self.0) {
             return Ok(None);
         }
+        let path = self.0.member_dir.join(RECORD);
         let bytes = self.0.read(&path)?.unwrap_or_default();
         let record = serde_json::from_slice::<Record>(&bytes).ok();
         record.filter(|record| record.plan.is_valid()).map(Some).ok_or(Error::Record(path))
@@ -176,6 +173,11 @@ impl<D: Disk> StandbyFiles<D> {
         let json = serde_json::to_vec(record).expect("numbers and text can be written");
         Ok(self.0.replace(&self.0.member_dir.join(RECORD), &json)?)
     }
+}
+
+/// Whether the member has ever accepted a takeover. A data directory that cannot be examined fails later in the start, with etcd's error.
+pub(crate) fn has_record<D: Disk>(files: &Files<D>) -> bool {
+    files.disk.exists(&files.member_dir.join(RECORD)).unwrap_or(false)
 }
 
 fn aside_name(plan: &Plan) -> String {

@@ -5,3 +5,4 @@ mod heal;
 mod invariants;
 mod members;
 mod scripts;
+mod standby;
