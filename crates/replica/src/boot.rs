@@ -1,72 +1,123 @@
-//! Restores what a member needs to start from the files that it has left on disk.
+//! The start of a member, from its directory to the parts with which it runs. The server and the simulator both take these steps:
+//!
+//! 1. [`prepare`] makes the folders, and [`Opened::open`] opens and locks the database.
+//! 2. [`Opened::read_log`] tells whether the member has run before.
+//! 3. If it has, [`Opened::resume`] continues from its [`State`]. Otherwise the caller finds a [`Beginning`] for [`Opened::begin`].
+//! 4. The caller restores apply and raft from what is [`Loaded`], and then writes what is [`Forced`].
+//!
+//! Between the steps the server logs, checks versions and asks other members.
 
+mod first_start;
 mod force;
+mod restart;
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use backend::{Backend, Committer};
-use cluster::{Cluster, Correction, LoggedMembers};
-use known_bugs::known_bug;
+use cluster::Cluster;
 use platform::{Disk, File, Open};
-use raft::{ConfChange, ConfState, Entry, EntryId, EntryType, SnapshotMetadata};
+use raft::ConfState;
 use wal::snap::Snapshotter;
-use wal::{SnapshotRecord, Wal};
+use wal::{Metadata, Wal};
 
-pub use self::force::{ForceError, Forced, force_new_cluster};
+pub use self::first_start::Beginning;
+pub use self::force::{ForceError, Forced, check_force};
+pub use self::restart::State;
 use crate::Boot;
+use crate::heal::{self, Files, Start};
 
 /// The size of a database without a commit, on a system with the largest pages.
 const UNUSED_BYTES_MAX: u64 = 4 << 16;
+/// The permissions of the folders and files that etcd makes.
+const DIR_MODE: u32 = 0o700;
+const FILE_MODE: u32 = 0o600;
 
-/// The paths of a member's files.
+/// The settings on which a start depends.
 #[derive(Clone, Debug)]
-pub struct Paths {
-    /// The database.
-    pub db: PathBuf,
-    /// The directory of log segments.
-    pub wal_dir: PathBuf,
+pub struct Options {
+    /// Those of the database.
+    pub backend: backend::Options,
+    /// Those of the log.
+    pub log: wal::Options,
+    /// `--max-learners`.
+    pub max_learners: usize,
 }
 
-/// The restored parts of a member.
+/// A data directory whose database is locked, so that no other process uses it.
 #[derive(Debug)]
-pub struct Restart<D: Disk> {
-    /// The database, which may come from a snapshot.
+pub struct Opened<D: Disk> {
+    /// The database. [`Opened::read_log`] may replace it by that of a snapshot.
+    pub backend: Backend,
+    /// Writes the database file.
+    pub committer: Committer<D>,
+    /// The folder of the snapshots.
+    pub snapshotter: Snapshotter<D>,
+    /// What was wrong with the database of an interrupted first start, if it was created anew.
+    pub discarded: Option<bolt::Error>,
+    /// The ids in the log, once one has been read.
+    pub logged_ids: Option<Metadata>,
+    /// Whether an incomplete record at the end of the log was cut off.
+    pub is_repaired: bool,
+    log: Option<Wal<D>>,
+    files: Files<D>,
+    options: Options,
+}
+
+/// The open files of a member, and where they are.
+#[derive(Debug)]
+pub struct Storage<D: Disk> {
+    /// The database.
     pub backend: Backend,
     /// Writes the database file.
     pub committer: Committer<D>,
     /// The log, opened for appending after its last entry.
     pub log: Wal<D>,
-    /// The ids of the member and the cluster that the log belongs to.
-    pub metadata: wal::Metadata,
-    /// The last hard state in the log.
-    pub hard_state: raft::HardState,
-    /// Whether an incomplete record at the end of the log was cut off.
-    pub is_repaired: bool,
-    /// The newest snapshot recorded in the log.
-    pub snapshot: SnapshotMetadata,
-    /// The state to continue from. `None` if the first start ended before its first entry was on
-    /// disk; then the member must start as a new one, with this log.
-    pub state: Option<State>,
+    /// The folder of the snapshots.
+    pub snapshotter: Snapshotter<D>,
+    /// The folder of the log.
+    pub wal_dir: PathBuf,
+    /// The path of the database.
+    pub db: PathBuf,
 }
 
-/// The state of a member that has been started before.
+/// The parts of a member that come from its data directory.
 #[derive(Debug)]
-pub struct State {
-    /// Whether the last snapshot or the log has keys of the API v2, which are not kept.
-    pub has_v2_keys: bool,
-    /// The members.
+pub struct Loaded<D: Disk> {
+    /// Its id.
+    pub member_id: u64,
+    /// The members at the last applied entry.
     pub cluster: Cluster,
-    /// Corrections of member rows that an old release had stored wrongly.
-    pub corrections: Vec<Correction>,
-    /// Raft's configuration at the last applied entry. It is taken from the stored members, as in etcd since 3.7.
-    pub conf_state: ConfState,
+    /// Its files.
+    pub storage: Storage<D>,
     /// The argument for [`crate::Replica::new`].
     pub boot: Boot,
+    /// Raft's configuration at the last applied entry. It is taken from the stored members, as in etcd since 3.7.
+    pub conf_state: ConfState,
+    /// The index of the newest snapshot that is recorded in the log.
+    pub snapshot_index: u64,
+    /// The changes of `--force-new-cluster`, which are written to the log once nothing else can refuse the start.
+    pub forced: Option<Forced>,
+    /// The other members that the flags or the running cluster name, with their peer URLs.
+    pub peers: Vec<(u64, Vec<String>)>,
 }
 
-/// Why a member cannot start. The messages name the file.
+/// Why a member cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// A folder cannot be created or written to.
+    #[error("{operation} {}: {source}", path.display())]
+    Folder {
+        /// What was attempted.
+        operation: &'static str,
+        /// The folder, or a file in it.
+        path: PathBuf,
+        /// The error of the disk.
+        source: io::Error,
+    },
+    /// The database of an interrupted first start cannot be removed.
+    #[error("cannot remove the unused database: {0}")]
+    Discard(io::Error),
     /// The log or a snapshot file cannot be read.
     #[error(transparent)]
     Log(#[from] wal::Error),
@@ -79,136 +130,136 @@ pub enum Error {
     /// The database is older than the snapshot, and the database of the snapshot is missing.
     #[error("failed to find database snapshot file ({0})")]
     NoDatabase(wal::Error),
+    /// The member has no log, although its database shows that it has run.
+    #[error("no log in {}, but the database {} has applied index {applied}", wal_dir.display(), db.display())]
+    LostLog {
+        /// The folder of the log.
+        wal_dir: PathBuf,
+        /// The database.
+        db: PathBuf,
+        /// The last entry that the database has applied.
+        applied: u64,
+    },
+    /// An interrupted first start has left a log with other ids.
+    #[error(
+        "the first start with the log in {} was interrupted, and was that of member {:x} of cluster {:x}, not of {:x} of {:x}, as the flags say",
+        wal_dir.display(), logged.node_id, logged.cluster_id, wanted.node_id, wanted.cluster_id
+    )]
+    OtherLog {
+        /// The folder of the log.
+        wal_dir: PathBuf,
+        /// The ids in the log.
+        logged: Metadata,
+        /// The ids of this start.
+        wanted: Metadata,
+    },
+    /// Self-healing has admitted the member under the first id, but the flags give the second.
+    #[error(
+        "self-heal: the cluster knows this member as {0:x}, not as {1:x}. Check --initial-cluster-token, and use --initial-cluster-state=existing for a member that was added"
+    )]
+    OtherId(u64, u64),
+    /// The cluster has more learners than `--max-learners` permits.
+    #[error("{}", cluster::ConfChangeError::TooManyLearners)]
+    TooManyLearners,
+    /// `--force-new-cluster` is refused.
+    #[error(transparent)]
+    Force(#[from] ForceError),
 }
 
-/// A member has no log, although its database shows that it has run.
-#[derive(Debug, thiserror::Error)]
-#[error("no log in {}, but the database {} has applied index {applied}", wal_dir.display(), db.display())]
-pub struct LostLog {
-    wal_dir: PathBuf,
-    db: PathBuf,
-    applied: u64,
-}
-
-/// Whether a database that has failed to open with `error` may be created anew. If it is damaged and tiny, and there is no log,
-/// the first start was interrupted before the database was ever used.
-///
-/// # Errors
-/// If the log's directory cannot be listed.
-pub fn is_unused_database<D: Disk>(
-    disk: &D,
-    paths: &Paths,
-    error: &bolt::Error,
-) -> Result<bool, wal::Error> {
-    if !matches!(error, bolt::Error::Damaged(_)) || wal::exists(disk, &paths.wal_dir)? {
-        return Ok(false);
-    }
-    let len = disk.open(&paths.db, Open::Read).and_then(|file| file.len());
-    Ok(len.is_ok_and(|len| len <= UNUSED_BYTES_MAX))
-}
-
-/// Checks that a member without a log may start as a new one.
-///
-/// # Errors
-/// If its database has applied an entry.
-pub fn check_first_start(backend: &Backend, paths: &Paths) -> Result<(), LostLog> {
-    match backend.consistent_index().index {
-        0 => Ok(()),
-        applied => Err(LostLog { wal_dir: paths.wal_dir.clone(), db: paths.db.clone(), applied }),
-    }
-}
-
-/// Opens the log at the newest snapshot recorded in it. If the database is older than this snapshot, the member crashed after
-/// recording a leader's snapshot and before installing its database, which is done now. The `.snap` files are only used to
-/// correct the members in databases of old releases.
+/// Creates the folders that are missing, and checks that all can be written to. A forced start that could not serve is refused first.
 ///
 /// # Errors
 /// See [`Error`].
-pub fn restart<D: Disk>(
-    disk: &D,
-    snapshotter: &Snapshotter<D>,
-    paths: &Paths,
-    (mut backend, mut committer): (Backend, Committer<D>),
-    log_options: wal::Options,
-) -> Result<Restart<D>, Error> {
-    let record = wal::valid_snapshots(disk, &paths.wal_dir)?.pop().unwrap_or_default();
-    let is_behind = backend.consistent_index().index < record.index && !known_bug!("13922");
-    let newer = is_behind.then(|| snapshotter.db_path(record.index));
-    let newer = newer.transpose().map_err(Error::NoDatabase)?;
-    // Opening syncs the log. A killed process may have left the record unsynced, and the database must not get ahead of it.
-    let (log, replay) = Wal::open(disk.clone(), &paths.wal_dir, &record, log_options)?;
-    if let Some(path) = newer {
-        backend = committer.install(&path, backend.options().clone())?;
+pub fn prepare<D: Disk>(files: &Files<D>, start: &Start) -> Result<(), Error> {
+    if matches!(start, Start::Forced) {
+        check_force(files)?;
     }
-    let applied = backend.consistent_index().index;
-    let has_begun = applied > 0 || record.index > 0 || !replay.hard_state.is_empty();
-    let state = if has_begun {
-        let mut cluster = Cluster::restore(&backend)?;
-        cluster.set_ids(replay.metadata.node_id, replay.metadata.cluster_id);
-        let mut corrections = Vec::new();
-        let mut has_v2_keys = false;
-        if LoggedMembers::count_in(&backend.reader())?
-            && let Some(logged) = logged_members(snapshotter, &record, &replay.entries, applied)?
-        {
-            corrections = cluster.correct(&logged, &mut backend)?;
-            has_v2_keys = logged.has_v2_keys()
-                || replay.entries.iter().any(|entry| apply::legacy::writes_v2_key(&entry.data));
-        }
-        let conf_state = cluster.conf_state();
-        let boot = Boot::Restart {
-            hard_state: replay.hard_state,
-            before_first: EntryId { term: record.term, index: record.index },
-            entries: replay.entries,
-            conf_state: conf_state.clone(),
-            applied,
-        };
-        Some(State { cluster, corrections, has_v2_keys, conf_state, boot })
-    } else {
-        None
-    };
-    let conf_state = record.conf_state.unwrap_or_default();
-    Ok(Restart {
-        backend,
-        committer,
-        log,
-        metadata: replay.metadata,
-        hard_state: replay.hard_state,
-        is_repaired: replay.is_repaired,
-        snapshot: SnapshotMetadata { conf_state, index: record.index, term: record.term },
-        state,
-    })
+    let snap_dir = files.snap_dir();
+    let dirs = files.member_dir.parent().into_iter().chain([&*snap_dir, &*files.wal_dir]);
+    for dir in dirs {
+        make_dir(&files.disk, dir)?;
+    }
+    Ok(())
 }
 
-/// The members at the last applied entry, according to the snapshot and the log. `None` if it is unknown who was a member
-/// when the snapshot was taken: releases before 3.5 store this only in the `.snap` file.
-fn logged_members<D: Disk>(
-    snapshotter: &Snapshotter<D>,
-    record: &SnapshotRecord,
-    entries: &[Entry],
-    applied: u64,
-) -> Result<Option<LoggedMembers>, wal::Error> {
-    let mut logged = if record.index == 0 {
-        LoggedMembers::default()
-    } else {
-        let file = match snapshotter.load_newest_available(std::slice::from_ref(record)) {
-            Ok(file) => Some(file),
-            Err(wal::Error::NoSnapshot) => None,
-            Err(err) => return Err(err),
-        };
-        let in_file = file.as_ref().map(|file| &file.metadata.conf_state);
-        let Some(conf_state) = record.conf_state.as_ref().or(in_file) else { return Ok(None) };
-        LoggedMembers::new(conf_state, file.as_ref().map_or(&[], |file| &file.data))
-    };
-    for entry in entries.iter().take_while(|entry| entry.index <= applied) {
-        if entry.entry_type == EntryType::ConfChange
-            && let Ok(change) = ConfChange::decode(entry.data.clone())
-        {
-            logged.change(&change);
-        } else if entry.entry_type == EntryType::Normal
-            && let Some((id, attributes)) = apply::legacy::published(&entry.data)
-        {
-            logged.publish(id, attributes);
-        }
+fn make_dir<D: Disk>(disk: &D, dir: &Path) -> Result<(), Error> {
+    let cannot_make = |source| Error::Folder { operation: "mkdir", path: dir.to_owned(), source };
+    if !disk.exists(dir).map_err(cannot_make)? {
+        disk.create_dir_all(dir, DIR_MODE).map_err(cannot_make)?;
     }
-    Ok(Some(logged))
+    let path = dir.join(".touch");
+    let touched = disk.open(&path, Open::Truncate(FILE_MODE)).and_then(|_| disk.remove(&path));
+    touched.map_err(|source| Error::Folder { operation: "open", path, source })
+}
+
+impl<D: Disk> Opened<D> {
+    /// Opens the database through `disk`, which may be another handle than that of the log. One that an interrupted first start has left
+    /// damaged is created anew.
+    ///
+    /// # Errors
+    /// See [`Error`]. If another process has locked the database, the call may be repeated.
+    pub fn open(files: &Files<D>, disk: &D, options: &Options) -> Result<Self, Error> {
+        let db = files.database_path();
+        let open = || Backend::open(disk.clone(), &db, options.backend.clone());
+        let ((backend, committer), discarded) = match open() {
+            Err(backend::Error::Bolt(error)) if is_unused_database(files, &error)? => {
+                disk.remove(&db).map_err(Error::Discard)?;
+                (open()?, Some(error))
+            }
+            other => (other?, None),
+        };
+        Ok(Self {
+            backend,
+            committer,
+            snapshotter: Snapshotter::new(files.disk.clone(), &files.snap_dir()),
+            discarded,
+            logged_ids: None,
+            is_repaired: false,
+            log: None,
+            files: files.clone(),
+            options: options.clone(),
+        })
+    }
+
+    /// Creates the log with these ids, unless one has been read.
+    fn into_storage(self, ids: &Metadata) -> Result<Storage<D>, Error> {
+        let Self { backend, committer, snapshotter, log, files, options, .. } = self;
+        let db = files.database_path();
+        let log = match log {
+            Some(log) => log,
+            None => Wal::create(files.disk, &files.wal_dir, ids, options.log)?,
+        };
+        Ok(Storage { backend, committer, log, snapshotter, wal_dir: files.wal_dir, db })
+    }
+}
+
+/// If the database is damaged and tiny, and there is no log, the first start was interrupted before the database was ever used.
+fn is_unused_database<D: Disk>(files: &Files<D>, error: &bolt::Error) -> Result<bool, wal::Error> {
+    if !matches!(error, bolt::Error::Damaged(_)) || wal::exists(&files.disk, &files.wal_dir)? {
+        return Ok(false);
+    }
+    let len = files.disk.open(&files.database_path(), Open::Read).and_then(|file| file.len());
+    Ok(len.is_ok_and(|len| len <= UNUSED_BYTES_MAX))
+}
+
+/// Whether a member with this `--max-learners` may run in the cluster.
+pub fn accepts_learners(cluster: &Cluster, max_learners: usize) -> bool {
+    cluster.members().filter(|member| member.is_learner).count() <= max_learners
+}
+
+/// Checks all pages of the sealed database, for a member with `--self-heal`. One that gets no other data is not checked.
+///
+/// # Errors
+/// The first damage that was found.
+pub fn check_pages(start: &Start, database: &backend::Reader) -> Result<(), String> {
+    match start {
+        Start::Damaged(_) | Start::Forced => Ok(()),
+        _ => heal::check_pages(database),
+    }
+}
+
+/// The members except `local`, with their peer URLs.
+fn others(cluster: &Cluster, local: u64) -> Vec<(u64, Vec<String>)> {
+    let others = cluster.members().filter(|member| member.id != local);
+    others.map(|member| (member.id, member.peer_urls.clone())).collect()
 }

@@ -4,7 +4,6 @@
 pub(crate) mod announce;
 pub(crate) mod data_dir;
 pub(crate) mod discovery;
-mod force_new_cluster;
 mod join;
 pub(crate) mod resolve;
 pub(crate) mod restore;

@@ -1,15 +1,23 @@
 //! `--force-new-cluster`: one member forms a new cluster alone, with the data that it has.
+//!
+//! That works only for a member which is a voter once the committed entries are applied, or which its log does not list yet.
+//!
+//! DIFF(etcd): for any other member etcd changes the log, too, and then panics at each start because no voter is left.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use backend::Backend;
 use bytes::Bytes;
+use cluster::{Cluster, Member};
 use platform::Disk;
-use raft::{
-    ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, HardState,
-};
+use raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
+use raft::{ConfChange, Entry, EntryType, HardState};
 use wal::Wal;
+use wal::snap::Snapshotter;
 
-use crate::Boot;
+use super::restart::{State, newer_database};
+use crate::heal::Files;
+use crate::standby;
 
 /// The peer URL of a member that its own log does not know, as in etcd.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
@@ -33,6 +41,21 @@ pub enum ForceError {
         /// What is wrong with it.
         source: raft::DecodeError,
     },
+    /// The member has no vote.
+    #[error(
+        "--force-new-cluster needs a voter, but this member is a standby or another learner. Remove the flag. If no voter is left, start this member with --standby, and run `etcdctl standby takeover`"
+    )]
+    Learner,
+    /// The member's id cannot be used again.
+    #[error(
+        "--force-new-cluster needs a voter, but this member was removed from its cluster. Force one that is still a voter, or restore this member's file member/snap/db with `etcdutl snapshot restore --skip-hash-check`"
+    )]
+    Removed,
+    /// The member has not caught up with its own addition, and cannot or must not add itself.
+    #[error(
+        "--force-new-cluster needs a voter, but this member has not received the data of its cluster yet. Remove the flag, and force another member. If a takeover is unfinished, run `etcdctl standby takeover` again"
+    )]
+    NoData,
 }
 
 /// What must be written to the log before the member may go on alone.
@@ -40,6 +63,8 @@ pub enum ForceError {
 pub struct Forced {
     hard_state: HardState,
     entries: Vec<Entry>,
+    /// Whether the member is not listed in its own data.
+    adds_member: bool,
 }
 
 impl Forced {
@@ -59,77 +84,112 @@ impl Forced {
     }
 }
 
-/// Drops uncommitted entries, and appends committed entries that remove all members but `local`. Only `boot` changes here,
-/// not the log. A first start stays as it is, and gives `None`.
+/// Tells whether a forced start is refused, without changing a file. Files that cannot be read now are left to the start itself.
 ///
 /// # Errors
 /// See [`ForceError`].
-pub fn force_new_cluster(local: u64, boot: &mut Boot) -> Result<Option<Forced>, ForceError> {
-    let Boot::Restart { hard_state, before_first, entries, conf_state, applied } = boot else {
-        return Ok(None);
-    };
+pub fn check_force<D: Disk>(files: &Files<D>) -> Result<(), ForceError> {
+    let Some(mut state) = read_state(files) else { return Ok(()) };
+    // A standby that follows a takeover begins without data, and would serve an empty cluster under the new id.
+    if force_new_cluster(&mut state)?.adds_member && standby::has_record(files) {
+        return Err(ForceError::NoData);
+    }
+    Ok(())
+}
+
+fn read_state<D: Disk>(files: &Files<D>) -> Option<State> {
+    let Files { disk, wal_dir, .. } = files;
+    let record = wal::valid_snapshots(disk, wal_dir).ok()?.pop().unwrap_or_default();
+    let snapshotter = Snapshotter::new(disk.clone(), &files.snap_dir());
+    let db = files.database_path();
+    // Opening would create a database that is missing.
+    if !disk.exists(&db).ok()? {
+        return None;
+    }
+    let (mut backend, _lock) =
+        Backend::open(disk.clone(), &db, backend::Options::default()).ok()?;
+    if let Some(path) = newer_database(&backend, &snapshotter, &record).ok()? {
+        backend = Backend::open(disk.clone(), &path, backend::Options::default()).ok()?.0;
+    }
+    let replay = wal::open_for_read(disk, wal_dir, &record).ok()?;
+    State::restore(&mut backend, &snapshotter, &record, replay).ok()?
+}
+
+/// Drops uncommitted entries, and appends committed entries that remove all other members. Only `state` changes here, not the log.
+pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError> {
+    let State { cluster, hard_state, snapshot, entries, applied, .. } = state;
     let commit = hard_state.commit.max(*applied);
-    let last = entries.last().map_or(before_first.index, |entry| entry.index);
+    let last = entries.last().map_or(snapshot.index, |entry| entry.index);
     if commit > last {
         return Err(ForceError::CommitBeyondLog { commit, last });
     }
     entries.retain(|entry| entry.index <= commit);
-    let mut members: BTreeSet<u64> =
-        conf_state.voters.iter().chain(&conf_state.learners).copied().collect();
-    for entry in entries.iter().filter(|entry| entry.index > *applied) {
-        for ConfChangeSingle { change_type, node_id } in changes(entry)? {
-            match change_type {
-                ConfChangeType::AddNode | ConfChangeType::AddLearnerNode => {
-                    members.insert(node_id);
-                }
-                ConfChangeType::RemoveNode => {
-                    members.remove(&node_id);
-                }
-                ConfChangeType::UpdateNode => {}
-            }
-        }
-    }
-    let last = entries.last().map_or(before_first.index, |entry| entry.index);
-    let mut forced = Vec::new();
-    for change in removals(&members, local) {
-        forced.push(Entry {
-            term: hard_state.term,
-            index: last + 1 + forced.len() as u64,
-            entry_type: EntryType::ConfChange,
-            data: change.encode_to_vec().into(),
-        });
-    }
+    let members = members_after(cluster, entries.iter().filter(|entry| entry.index > *applied))?;
+    let last = entries.last().map_or(snapshot.index, |entry| entry.index);
+    let as_entry = |(change, index): (ConfChange, u64)| Entry {
+        term: hard_state.term,
+        index,
+        entry_type: EntryType::ConfChange,
+        data: change.encode_to_vec().into(),
+    };
+    let changes = removals(&members, cluster.local_id())?;
+    let forced: Vec<Entry> = changes.into_iter().zip(last + 1..).map(as_entry).collect();
     hard_state.commit = last + forced.len() as u64;
     entries.extend(forced.iter().cloned());
-    Ok(Some(Forced { hard_state: *hard_state, entries: forced }))
+    let adds_member = !members.contains_key(&cluster.local_id());
+    Ok(Forced { hard_state: *hard_state, entries: forced, adds_member })
 }
 
-fn changes(entry: &Entry) -> Result<Vec<ConfChangeSingle>, ForceError> {
-    let change = match entry.entry_type {
-        EntryType::Normal => return Ok(Vec::new()),
-        EntryType::ConfChange => {
-            ConfChange::decode(entry.data.clone()).map(|change| change.to_v2())
+/// The members once these entries are applied. An addition that apply will refuse counts, too, which only leads to a needless removal.
+fn members_after<'a>(
+    cluster: &Cluster,
+    entries: impl Iterator<Item = &'a Entry>,
+) -> Result<BTreeMap<u64, Member>, ForceError> {
+    let mut members: BTreeMap<_, _> = cluster.members().map(|it| (it.id, it.clone())).collect();
+    let mut is_removed = cluster.is_removed(cluster.local_id());
+    // Apply skips joint changes.
+    for entry in entries.filter(|entry| entry.entry_type == EntryType::ConfChange) {
+        let undecodable = |source| ForceError::Undecodable { index: entry.index, source };
+        let change = ConfChange::decode(entry.data.clone()).map_err(undecodable)?;
+        let id = change.node_id;
+        let described = Member { id, ..Member::from_json(&change.context).unwrap_or_default() };
+        let leaves_voter = members.values().any(|member| member.id != id && !member.is_learner);
+        match change.change_type {
+            AddNode => members.entry(id).or_insert(described).is_learner = false,
+            AddLearnerNode => {
+                members.entry(id).or_insert(Member { is_learner: true, ..described });
+            }
+            UpdateNode => {
+                members.entry(id).and_modify(|member| member.peer_urls = described.peer_urls);
+            }
+            RemoveNode if leaves_voter => {
+                is_removed |= members.remove(&id).is_some() && id == cluster.local_id();
+            }
+            RemoveNode => {}
         }
-        EntryType::ConfChangeV2 => ConfChangeV2::decode(entry.data.clone()),
-    };
-    match change {
-        Ok(change) => Ok(change.changes),
-        Err(source) => Err(ForceError::Undecodable { index: entry.index, source }),
     }
+    if is_removed { Err(ForceError::Removed) } else { Ok(members) }
 }
 
-/// The configuration changes after which `local` is the only member.
-fn removals(members: &BTreeSet<u64>, local: u64) -> Vec<ConfChange> {
+/// The configuration changes after which `local` is the only member, and a voter.
+fn removals(members: &BTreeMap<u64, Member>, local: u64) -> Result<Vec<ConfChange>, ForceError> {
     let change =
         |change_type, node_id, context| ConfChange { change_type, node_id, context, id: 0 };
+    let has_default_url = |it: &Member| it.peer_urls.iter().any(|url| url == DEFAULT_PEER_URL);
     let mut all = Vec::new();
-    if !members.contains(&local) {
-        // This comes first, because a configuration is never empty.
-        let peer_urls = vec![DEFAULT_PEER_URL.to_owned()];
-        let member = cluster::Member { id: local, peer_urls, ..cluster::Member::default() };
-        all.push(change(ConfChangeType::AddNode, local, Bytes::from(member.to_json())));
+    match members.get(&local) {
+        Some(member) if member.is_learner => return Err(ForceError::Learner),
+        Some(_) => {}
+        // Apply would refuse the addition.
+        None if members.values().any(has_default_url) => return Err(ForceError::NoData),
+        None => {
+            // This comes first, because a configuration is never empty.
+            let peer_urls = vec![DEFAULT_PEER_URL.to_owned()];
+            let member = Member { id: local, peer_urls, ..Member::default() };
+            all.push(change(AddNode, local, Bytes::from(member.to_json())));
+        }
     }
-    let others = members.iter().filter(|id| **id != local);
-    all.extend(others.map(|id| change(ConfChangeType::RemoveNode, *id, Bytes::new())));
-    all
+    let others = members.keys().filter(|id| **id != local);
+    all.extend(others.map(|id| change(RemoveNode, *id, Bytes::new())));
+    Ok(all)
 }

@@ -10,11 +10,15 @@ use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryId, EntryType, HardState, Snapshot,
     SnapshotMetadata,
 };
-use replica::{Boot, boot};
+use replica::Boot;
+use replica::boot::{self, Beginning, ForceError, Loaded, Opened};
+use replica::heal::{Files, Start};
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
-const SNAP_DIR: &str = "/snap";
+const SNAP_DIR: &str = "/data/member/snap";
+const WAL_DIR: &str = "/wal";
+const DB: &str = "/data/member/snap/db";
 const LOCAL: u64 = 1;
 
 struct Fixture {
@@ -38,17 +42,22 @@ fn entry(index: u64, change: Option<ConfChange>) -> Entry {
     Entry { term: 1, index, entry_type, data: data.unwrap_or_default().into() }
 }
 
-fn paths() -> boot::Paths {
-    boot::Paths { db: Path::new(SNAP_DIR).join("db"), wal_dir: PathBuf::from("/wal") }
+fn files(disk: &MemDisk) -> Files<MemDisk> {
+    Files { disk: disk.clone(), member_dir: "/data/member".into(), wal_dir: WAL_DIR.into() }
 }
 
-fn open(disk: &MemDisk) -> (Backend, Committer<MemDisk>) {
-    let options = backend::Options {
+fn options() -> boot::Options {
+    let backend = backend::Options {
         map_bytes: 16 << 20,
         alloc_bytes: 64 << 10,
         ..backend::Options::default()
     };
-    Backend::open(disk.clone(), &paths().db, options).expect("a database")
+    let log = wal::Options { segment_bytes: 64 << 10, ..wal::Options::default() };
+    boot::Options { backend, log, max_learners: 1 }
+}
+
+fn open(disk: &MemDisk) -> Opened<MemDisk> {
+    Opened::open(&files(disk), disk, &options()).expect("a database")
 }
 
 impl Fixture {
@@ -56,14 +65,14 @@ impl Fixture {
     fn new(members: &[Member], applied: u64) -> Self {
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new(SNAP_DIR), 0o700).expect("no fault");
-        let (mut backend, committer) = open(&disk);
+        let Opened { mut backend, committer, .. } = open(&disk);
         let cluster = Cluster::from_members(9, members.iter().cloned());
         cluster.replace_members(&mut backend).expect("stored");
         save_storage_version(Some(Version::new(3, 7, 0)), &mut backend);
         backend.set_consistent_index(applied, 1);
         let metadata = wal::Metadata { node_id: LOCAL, cluster_id: 9 };
-        let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::default() };
-        let log = Wal::create(disk.clone(), &paths().wal_dir, &metadata, options).expect("a log");
+        let log = Wal::create(disk.clone(), Path::new(WAL_DIR), &metadata, options().log);
+        let log = log.expect("a log");
         Self { disk, backend, committer, log }
     }
 
@@ -72,21 +81,21 @@ impl Fixture {
         self.log.save(&hard_state, entries, true).expect("saved");
     }
 
-    fn restart(mut self) -> boot::State {
+    fn stop(mut self) -> MemDisk {
         if let Some(batch) = self.backend.freeze() {
             self.committer.commit(batch).expect("committed");
         }
-        drop((self.backend, self.committer, self.log));
-        restart(&self.disk, None).expect("a member").state.expect("it has begun")
+        self.disk
+    }
+
+    fn restart(self) -> Loaded<MemDisk> {
+        restart(open(&self.stop()), &Start::Ordinary).expect("a member")
     }
 }
 
-fn restart(disk: &MemDisk, fault: Option<Fault>) -> Option<boot::Restart<MemDisk>> {
-    let snapshotter = Snapshotter::new(disk.clone(), Path::new(SNAP_DIR));
-    let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::default() };
-    let database = open(disk);
-    disk.set_fault(fault);
-    boot::restart(disk, &snapshotter, &paths(), database, options).ok()
+fn restart(mut opened: Opened<MemDisk>, start: &Start) -> Result<Loaded<MemDisk>, boot::Error> {
+    let state = opened.read_log()?.expect("it has begun");
+    opened.resume(state, start)
 }
 
 /// The disk of a member that was killed before the log with a leader's snapshot at index 5 was synced.
@@ -97,7 +106,7 @@ fn killed_at_snapshot() -> MemDisk {
     committer.commit(backend.freeze().expect("a batch")).expect("committed");
     drop((backend, committer));
     let received = Path::new(SNAP_DIR).join("0000000000000005.snap.db");
-    disk.rename(&paths().db, &received).expect("renamed");
+    disk.rename(Path::new(DB), &received).expect("renamed");
     drop(open(&disk));
     let record = SnapshotRecord { index: 5, term: 1, conf_state: Some(voters(&[1])) };
     log.save_snapshot(&record).expect("recorded");
@@ -112,11 +121,14 @@ fn killed_at_snapshot() -> MemDisk {
 fn a_power_failure_during_a_restart_never_leaves_the_database_ahead_of_the_log() {
     for after in 0.. {
         let disk = killed_at_snapshot();
-        let first = restart(&disk, Some(Fault { after, error: ErrorKind::Other }));
-        let finished_at = first.map(|it| it.backend.consistent_index().index);
-        let again = restart(&disk.crashed_with(Survival::Nothing, |_| 0), None).expect("a member");
-        let applied = again.backend.consistent_index().index;
-        assert_eq!(applied, again.snapshot.index, "after {after} operations");
+        let opened = open(&disk);
+        disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
+        let first = restart(opened, &Start::Ordinary).ok();
+        let finished_at = first.map(|it| it.storage.backend.consistent_index().index);
+        let crashed = disk.crashed_with(Survival::Nothing, |_| 0);
+        let again = restart(open(&crashed), &Start::Ordinary).expect("a member");
+        let applied = again.storage.backend.consistent_index().index;
+        assert_eq!(applied, again.snapshot_index, "after {after} operations");
         if let Some(index) = finished_at {
             return assert_eq!((index, applied), (5, 5));
         }
@@ -183,9 +195,11 @@ fn members_of_old_releases_are_corrected() {
         if !has_file {
             snapshotter.purge(0, 5).expect("purged");
         }
-        let state = fixture.restart();
+        let mut opened = open(&fixture.stop());
+        let state = opened.read_log().expect("a log").expect("it has begun");
         assert_eq!(state.corrections, [Correction::Promoted(2), Correction::Removed(member(3))]);
-        assert_eq!(state.conf_state, voters(&[1, 2]));
+        let loaded = opened.resume(state, &Start::Ordinary).expect("a member");
+        assert_eq!(loaded.conf_state, voters(&[1, 2]));
     }
 }
 
@@ -194,41 +208,75 @@ fn a_damaged_database_counts_as_unused_only_if_it_is_tiny_and_has_no_log() {
     for (bytes, has_log, is_unused) in
         [(256 << 10, false, true), (260 << 10, false, false), (256 << 10, true, false)]
     {
-        let disk = Fixture::new(&[member(1)], 0).disk;
+        let disk = Fixture::new(&[member(1)], 0).stop();
         if !has_log {
-            disk.remove_dir_all(&paths().wal_dir).expect("removed");
+            disk.remove_dir_all(Path::new(WAL_DIR)).expect("removed");
         }
-        let paths = boot::Paths { db: Path::new(SNAP_DIR).join("damaged"), ..paths() };
-        let file = disk.open(&paths.db, Open::Create(0o600)).expect("a file");
+        disk.remove(Path::new(DB)).expect("removed");
+        let file = disk.open(Path::new(DB), Open::Create(0o600)).expect("a file");
         file.write_all_at(&vec![0xa5; bytes], 0).expect("written");
-        let error = bolt::open_read_only(&disk, &paths.db).expect_err("damage");
-        let found = boot::is_unused_database(&disk, &paths, &error).expect("no fault");
-        assert_eq!(found, is_unused, "{bytes} bytes, {has_log}: {error}");
+        let opened = Opened::open(&files(&disk), &disk, &options());
+        let found = opened.map(|opened| opened.discarded.is_some()).ok();
+        assert_eq!(found, is_unused.then_some(true), "{bytes} bytes, {has_log}");
     }
 }
 
-/// The start of a member that has applied entry 1 of three, with these voters.
-fn restarting(ids: &[u64], commit: u64) -> Boot {
-    Boot::Restart {
-        hard_state: HardState { term: 1, vote: 0, commit },
-        before_first: EntryId::default(),
-        entries: (1..=3).map(|index| entry(index, None)).collect(),
-        conf_state: voters(ids),
-        applied: 1,
-    }
+#[test]
+fn an_interrupted_first_start_is_repeated_only_under_its_ids() {
+    let cluster = Cluster::from_members(9, [member(1), member(2)]);
+    let disk = MemDisk::new();
+    let begin = |local, start: Start| {
+        boot::prepare(&files(&disk), &start)?;
+        let mut opened = open(&disk);
+        assert!(opened.read_log()?.is_none());
+        opened.begin(Beginning::found(&cluster, local), &start).map(|loaded| loaded.member_id)
+    };
+    assert!(matches!(begin(1, Start::First(2)), Err(boot::Error::OtherId(2, 1))));
+    assert!(matches!(begin(1, Start::Ordinary), Ok(1)));
+    assert!(matches!(begin(2, Start::Ordinary), Err(boot::Error::OtherLog { .. })));
+    assert!(matches!(begin(1, Start::Ordinary), Ok(1)));
+}
+
+fn learner(id: u64) -> Member {
+    Member { is_learner: true, ..member(id) }
+}
+
+/// The disk of a member that has applied the first of three entries. The second may be a change about itself.
+fn survivor(members: &[Member], change: Option<ConfChangeType>, commit: u64) -> MemDisk {
+    let context = member(LOCAL).to_json().into();
+    let change =
+        change.map(|change_type| ConfChange { change_type, node_id: LOCAL, context, id: 0 });
+    let mut fixture = Fixture::new(members, 1);
+    fixture.entries(&[entry(1, None), entry(2, change), entry(3, None)], commit);
+    fixture.stop()
+}
+
+fn contents(disk: &MemDisk) -> Vec<(PathBuf, Vec<u8>)> {
+    let read = |(path, len): (PathBuf, u64)| {
+        let mut bytes = vec![0; len as usize];
+        let file = disk.open(&path, Open::Read).expect("a file");
+        file.read_exact_at(&mut bytes, 0).expect("its bytes");
+        (path, bytes)
+    };
+    disk.files(Path::new("/")).into_iter().map(read).collect()
 }
 
 #[test]
 fn a_forced_start_drops_uncommitted_entries_and_leaves_only_its_member() {
     use ConfChangeType::{AddNode, RemoveNode};
-    for (ids, expected) in [
-        ([LOCAL, 2], vec![(3, RemoveNode, 2)]),
-        ([2, 3], vec![(3, AddNode, LOCAL), (4, RemoveNode, 2), (5, RemoveNode, 3)]),
+    for (members, change, expected) in [
+        (vec![member(LOCAL), member(2)], None, vec![(3, RemoveNode, 2)]),
+        (vec![member(2)], None, vec![(3, AddNode, LOCAL), (4, RemoveNode, 2)]),
+        // The promotion is committed, but not applied.
+        (vec![learner(LOCAL), member(2)], Some(AddNode), vec![(3, RemoveNode, 2)]),
+        // Apply refuses to remove the last voter.
+        (vec![member(LOCAL), learner(2)], Some(RemoveNode), vec![(3, RemoveNode, 2)]),
     ] {
-        let mut start = restarting(&ids, 2);
-        let forced = boot::force_new_cluster(LOCAL, &mut start).expect("a sound log");
-        let Boot::Restart { entries, .. } = start else { panic!("begins") };
-        assert_eq!(forced.expect("a restart").commit(), entries.len() as u64);
+        let disk = survivor(&members, change, 2);
+        boot::prepare(&files(&disk), &Start::Forced).expect("no refusal");
+        let loaded = restart(open(&disk), &Start::Forced).expect("a member");
+        let Boot::Restart { entries, .. } = loaded.boot else { panic!("begins") };
+        assert_eq!(loaded.forced.expect("changes").commit(), entries.len() as u64);
         let changes = entries[2..].iter().map(|entry| {
             let change = ConfChange::decode(entry.data.clone()).expect("a change");
             (entry.index, change.change_type, change.node_id)
@@ -238,7 +286,48 @@ fn a_forced_start_drops_uncommitted_entries_and_leaves_only_its_member() {
 }
 
 #[test]
-fn a_forced_start_refuses_a_log_that_lacks_committed_entries() {
-    let error = boot::force_new_cluster(LOCAL, &mut restarting(&[LOCAL], 4)).expect_err("a gap");
-    assert_eq!(error.to_string(), "adjusted commit index 4 exceeds the last WAL entry index 3");
+fn a_forced_start_that_could_not_serve_is_refused_before_any_file_changes() {
+    use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
+    let local = Member { peer_urls: vec!["http://localhost:2380".to_owned()], ..member(2) };
+    let gap = "adjusted commit index 4 exceeds the last WAL entry index 3";
+    for (members, change, commit, reason) in [
+        (vec![learner(LOCAL), member(2)], None, 2, "another learner"),
+        // The promotion is not committed.
+        (vec![learner(LOCAL), member(2)], Some(AddNode), 1, "another learner"),
+        (vec![member(2)], Some(AddLearnerNode), 2, "another learner"),
+        (vec![member(LOCAL), member(2)], Some(RemoveNode), 2, "was removed"),
+        (vec![local], None, 2, "has not received the data"),
+        (vec![member(LOCAL)], None, 4, gap),
+    ] {
+        let disk = survivor(&members, change, commit);
+        let before = contents(&disk);
+        let early = boot::prepare(&files(&disk), &Start::Forced).expect_err(reason).to_string();
+        assert!(early.contains(reason), "{early}");
+        assert!(contents(&disk) == before, "{reason}");
+        // The first check is left out if another process has the database at that moment.
+        let late = restart(open(&disk), &Start::Forced).expect_err(reason);
+        assert_eq!(late.to_string(), early);
+    }
+}
+
+#[test]
+fn a_member_whose_removal_is_applied_is_not_forced() {
+    let members = [member(LOCAL), member(2)];
+    let mut fixture = Fixture::new(&members, 1);
+    fixture.entries(&[entry(1, None)], 1);
+    let change_type = ConfChangeType::RemoveNode;
+    let removal = ConfChange { change_type, node_id: LOCAL, ..ConfChange::default() };
+    let mut cluster = Cluster::from_members(9, members);
+    cluster.apply_conf_change(&removal, &mut fixture.backend).expect("a removal");
+    assert!(matches!(boot::check_force(&files(&fixture.stop())), Err(ForceError::Removed)));
+}
+
+#[test]
+fn a_standby_that_waits_for_the_data_of_a_takeover_is_not_forced() {
+    let mut fixture = Fixture::new(&[], 0);
+    fixture.entries(&[], 0);
+    let disk = fixture.stop();
+    boot::check_force(&files(&disk)).expect("etcd would serve");
+    disk.open(Path::new("/data/member/takeover"), Open::Create(0o600)).expect("a record");
+    assert!(matches!(boot::check_force(&files(&disk)), Err(ForceError::NoData)));
 }

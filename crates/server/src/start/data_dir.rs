@@ -1,7 +1,7 @@
-//! Opens a data directory, new or old, and makes the parts of a member from it.
+//! Takes the steps of [`replica::boot`] with the member's settings, and logs them.
 
-mod database;
 mod first_start;
+mod lock;
 mod restart;
 
 use std::path::Path;
@@ -9,41 +9,17 @@ use std::time::Instant;
 
 use backend::{AUTH_REVISION_KEY, Bucket};
 use bytes::Bytes;
-use cluster::Cluster;
 use gotext::std_duration;
-use platform::{Disk, Open};
-use raft::ConfState;
-use replica::Boot;
-use replica::boot::{Forced, Paths, check_first_start};
-use replica::heal::Start;
-use tracing::info;
+use platform::Disk;
+pub(crate) use replica::boot::Loaded;
+use replica::boot::{self, Beginning, ForceError, Opened};
+use replica::heal::{Files, Start};
+use tracing::{error, info, warn};
 use transport::Tls;
-use wal::Wal;
-use wal::snap::Snapshotter;
 
 use super::version_check;
-use crate::storage::{Storage, defrag};
+use crate::storage::defrag;
 use crate::{Config, LaunchError};
-
-/// Permissions of directories that etcd makes.
-const DIR_MODE: u32 = 0o700;
-/// Permissions of files that it makes.
-const FILE_MODE: u32 = 0o600;
-
-/// The parts of a member that come from its data directory.
-#[derive(Debug)]
-pub(crate) struct Loaded<D: Disk> {
-    pub(crate) member_id: u64,
-    pub(crate) cluster: Cluster,
-    pub(crate) storage: Storage<D>,
-    pub(crate) boot: Boot,
-    pub(crate) conf_state: ConfState,
-    pub(crate) snapshot_index: u64,
-    /// The changes of `--force-new-cluster`, which are written to the log once nothing else can refuse the start.
-    pub(crate) forced: Option<Forced>,
-    /// The other members that the flags or the running cluster name, with their peer URLs.
-    pub(crate) peers: Vec<(u64, Vec<String>)>,
-}
 
 /// Opens the data directory, or creates it. The database may be opened through a disk of its own, because another
 /// thread writes to it.
@@ -54,62 +30,93 @@ pub(crate) fn load<D: Disk>(
     tls: &Tls,
     start: &Start,
 ) -> Result<Loaded<D>, LaunchError> {
-    let snap_dir = config.data_dir().join("member/snap");
-    let wal_dir = config.wal_dir();
-    make_dir(disk, &config.data_dir())?;
-    make_dir(disk, &snap_dir)?;
-    make_dir(disk, &wal_dir)?;
-    let snapshotter = Snapshotter::new(disk.clone(), &snap_dir);
-    let paths = Paths { db: snap_dir.join("db"), wal_dir };
-    let Paths { db, wal_dir } = &paths;
-    let begun = Instant::now();
-    let (mut backend, mut committer) = database::open(backend_disk, &paths, config)?;
-    let took = begun.elapsed();
-    version_check::check_database(&backend.reader(), db)?;
-    // The database is locked, so from here on no other process uses the directory.
-    for name in snapshotter.remove_orphans()? {
-        info!(path = %snap_dir.join(&name).display(), "removed orphaned temporary file");
+    let member_dir = config.data_dir().join("member");
+    let files = Files { disk: disk.clone(), member_dir, wal_dir: config.wal_dir() };
+    let db = files.database_path();
+    let failed = |err| launch_error(err, &db);
+    boot::prepare(&files, start).map_err(failed)?;
+    let mut opened = open_database(&files, backend_disk, config)?;
+    let state = opened.read_log().map_err(failed)?;
+    if opened.is_repaired {
+        warn!(path = %files.wal_dir.display(), "repaired the torn tail of the log");
     }
-    let has_log = wal::exists(disk, wal_dir)?;
+    if let Some(state) = state {
+        return restart::resume(opened, state, start, &db);
+    }
+    let beginning = match Beginning::admitted(start) {
+        Some(beginning) => beginning,
+        None => first_start::by_flags(config, tls)?,
+    };
+    let is_repeated = opened.logged_ids.is_some();
+    let loaded = opened.begin(beginning, start).map_err(failed)?;
+    if is_repeated {
+        warn!(path = %files.wal_dir.display(), "resuming an interrupted first start");
+    }
+    info!(
+        "local-member-id" = format!("{:x}", loaded.member_id),
+        "cluster-id" = format!("{:x}", loaded.cluster.id()),
+        "starting local member"
+    );
+    Ok(loaded)
+}
+
+fn open_database<D: Disk>(
+    files: &Files<D>,
+    disk: &D,
+    config: &Config,
+) -> Result<Opened<D>, LaunchError> {
+    let db = files.database_path();
+    let options = boot::Options {
+        backend: backend::Options {
+            batch_interval: config.backend_batch_interval,
+            batch_limit: config.backend_batch_limit,
+            ..backend::Options::default()
+        },
+        log: wal::Options { unsafe_no_fsync: config.unsafe_no_fsync, ..wal::Options::default() },
+        max_learners: config.max_learners,
+    };
+    let begun = Instant::now();
+    let opened = lock::wait(&db, || Opened::open(files, disk, &options));
+    let mut opened = opened.map_err(|err| launch_error(err, &db))?;
+    let took = begun.elapsed();
+    let Opened { backend, committer, snapshotter, discarded, .. } = &mut opened;
+    if let Some(err) = discarded {
+        warn!(path = %db.display(), error = %err, "removing the database of an interrupted first start");
+    }
+    version_check::check_database(&backend.reader(), &db)?;
+    for name in snapshotter.remove_orphans()? {
+        info!(path = %db.with_file_name(&name).display(), "removed orphaned temporary file");
+    }
     info!(path = %db.display(), took = std_duration(took), "opened backend db");
     info!(index = backend.consistent_index().index, "restore consistentIndex");
-    let threshold = config.bootstrap_defrag_threshold_bytes;
-    defrag::at_start(&mut backend, &mut committer, threshold)?;
+    defrag::at_start(backend, committer, config.bootstrap_defrag_threshold_bytes)?;
     if backend.reader().get(Bucket::Auth, AUTH_REVISION_KEY)?.is_none() {
         // etcd's auth store begins at revision 1 even while authentication is off.
         let first = Bytes::copy_from_slice(&1_u64.to_be_bytes());
         backend.put(Bucket::Auth, AUTH_REVISION_KEY, first);
     }
-    if has_log {
-        return restart::restart(
-            disk,
-            config,
-            snapshotter,
-            paths,
-            (backend, committer),
-            tls,
-            start,
+    Ok(opened)
+}
+
+/// Converts an error, and logs the line that etcd has for it.
+fn launch_error(err: boot::Error, db: &Path) -> LaunchError {
+    use boot::Error as E;
+    if let E::Force(ForceError::CommitBeyondLog { commit, last }) = err {
+        error!(
+            "adjusted-commit-index" = commit,
+            "last-wal-entry-index" = last,
+            "adjusted commit index is ahead of the last WAL entry"
         );
     }
-    check_first_start(&backend, &paths).map_err(|err| LaunchError::Log(err.to_string()))?;
-    let Paths { db, wal_dir } = paths;
-    let beginning = first_start::begin(config, tls, start)?;
-    let log = Wal::create(disk.clone(), &wal_dir, &beginning.metadata, wal_options(config))?;
-    let storage = Storage { backend, committer, log, snapshotter, wal_dir, db };
-    Ok(first_start::start(config, storage, beginning))
-}
-
-/// Creates a folder if it is missing, and checks that it can be written to.
-fn make_dir<D: Disk>(disk: &D, path: &Path) -> Result<(), LaunchError> {
-    let cannot_make = |err| LaunchError::data_dir("mkdir", path, err);
-    if !disk.exists(path).map_err(cannot_make)? {
-        disk.create_dir_all(path, DIR_MODE).map_err(cannot_make)?;
+    match err {
+        E::Folder { operation, path, source } => LaunchError::data_dir(operation, &path, source),
+        E::Discard(source) => LaunchError::disk("remove", db, source),
+        E::Log(err) => err.into(),
+        E::Backend(err) => err.into(),
+        E::State(err) => LaunchError::database(db, &err),
+        E::NoDatabase(_) => LaunchError::Database(format!("{}: {err}", db.display())),
+        E::LostLog { .. } | E::OtherLog { .. } | E::Force(_) => LaunchError::Log(err.to_string()),
+        E::OtherId(..) => LaunchError::Join(err.to_string()),
+        E::TooManyLearners => LaunchError::TooManyLearners,
     }
-    let probe = path.join(".touch");
-    let touched = disk.open(&probe, Open::Truncate(FILE_MODE)).and_then(|_| disk.remove(&probe));
-    touched.map_err(|err| LaunchError::data_dir("open", &probe, err))
-}
-
-fn wal_options(config: &Config) -> wal::Options {
-    wal::Options { unsafe_no_fsync: config.unsafe_no_fsync, ..wal::Options::default() }
 }

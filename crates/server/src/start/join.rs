@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster::{Cluster, InitialCluster, Member, Version};
 use daemon::log::List;
 use replica::TimeLimits;
+use replica::boot::{Beginning, accepts_learners};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
@@ -21,21 +22,12 @@ use crate::{Config, LaunchError, VERSION};
 /// The least time that a member has to return the list of members, which is etcd's.
 const MEMBERS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
-/// The place of a new member in a running cluster.
-#[derive(Debug)]
-pub(crate) struct Place {
-    pub(crate) member_id: u64,
-    pub(crate) cluster_id: u64,
-    /// The other members with their peer URLs.
-    pub(crate) others: Vec<(u64, Vec<String>)>,
-}
-
 /// Gets the ids of the cluster and of this member from the other members, and checks that this member may join.
 pub(crate) fn join(
     config: &Config,
     initial: &InitialCluster,
     tls: &Tls,
-) -> Result<Place, LaunchError> {
+) -> Result<Beginning, LaunchError> {
     initial.verify_join(&config.name)?;
     let mut cluster = Cluster::bootstrap(initial, &config.initial_cluster_token)?;
     let urls = urls_of_others(&cluster, &config.name);
@@ -53,13 +45,10 @@ pub(crate) fn join(
     if !block_on(is_compatible(&cluster, local, pages())).map_err(LaunchError::resources)? {
         return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
     }
-    check_learners(config, &existing)?;
-    let others = existing.members().filter(|member| member.id != local);
-    Ok(Place {
-        member_id: local,
-        cluster_id: existing.id(),
-        others: others.map(|member| (member.id, member.peer_urls.clone())).collect(),
-    })
+    if !accepts_learners(&existing, config.max_learners) {
+        return Err(LaunchError::TooManyLearners);
+    }
+    Ok(Beginning::join(&existing, local))
 }
 
 /// Says in plain words how the members of the running cluster differ from those that the flags name.
@@ -87,15 +76,6 @@ pub(crate) fn is_bootstrapped(cluster: &Cluster, name: &str, tls: &Tls) -> bool 
         return false;
     };
     existing.member(local.id).is_some_and(|member| !member.client_urls.is_empty())
-}
-
-/// Refuses a cluster with more learners than the configuration permits.
-pub(crate) fn check_learners(config: &Config, cluster: &Cluster) -> Result<(), LaunchError> {
-    let learners = cluster.members().filter(|member| member.is_learner).count();
-    if learners > config.max_learners {
-        return Err(LaunchError::TooManyLearners);
-    }
-    Ok(())
 }
 
 fn urls_of_others(cluster: &Cluster, name: &str) -> Vec<String> {

@@ -7,7 +7,7 @@ use backend::Committer;
 use cluster::Version;
 use mvcc::watch::Hub;
 use platform::{Clock, Disk};
-use replica::boot::Forced;
+use replica::boot::{Forced, Loaded, Storage, check_pages};
 use replica::heal::Start;
 use replica::{Boot, LogWriter, Replica};
 use rpc::{RequestIds, SERVER_REACTOR};
@@ -15,13 +15,11 @@ use tracing::info;
 use transport::Tls;
 
 use super::announce;
-use super::data_dir::Loaded;
 use crate::LaunchError;
 use crate::config::options;
 use crate::config::version_hold::VersionHold;
 use crate::monitors::corruption;
 use crate::shared::Shared;
-use crate::storage::Storage;
 use crate::storage::seal::seal;
 
 /// The parts of a member, ready to be given to their threads.
@@ -51,8 +49,8 @@ pub(crate) fn restore<D: Disk>(
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
     let Storage { mut backend, mut committer, log, snapshotter, wal_dir, db } = storage;
     seal(&mut backend, &mut committer)?;
-    if config.self_heal && !matches!(start, Start::Damaged(_) | Start::Forced) {
-        replica::heal::check_pages(&backend.reader()).map_err(LaunchError::Database)?;
+    if config.self_heal {
+        check_pages(start, &backend.reader()).map_err(LaunchError::Database)?;
     }
     let first_request_id = RequestIds::new(member_id, SERVER_REACTOR, clock.unix_time()).next_id();
     // With several members, the version is raised once the versions of all of them are known.

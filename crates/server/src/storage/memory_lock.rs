@@ -6,9 +6,8 @@ use std::io;
 use std::path::PathBuf;
 
 use platform::{Disk, File as _, Map as _, Open, OsDisk, OsMap};
+use replica::boot::Storage;
 use tracing::warn;
-
-use super::Storage;
 
 const HINT: &str = "--memory-mlock needs a limit for locked memory above the size of the database (ulimit -l, LimitMEMLOCK), or CAP_IPC_LOCK";
 

@@ -6,14 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use apply::Applier;
-use backend::{Backend, Committer};
-use cluster::Cluster;
-use platform::{Disk, MemDisk};
+use platform::MemDisk;
 use raft::Peer;
+use replica::heal::{Files, Start};
 use replica::lazy::{Untold, Unwritten};
 use replica::{Boot, LogWriter, Replica, TimeLimits, boot};
-use wal::Wal;
-use wal::snap::Snapshotter;
 
 use super::renewals::Renewals;
 use super::{Death, Leadership, Process, SERVER_REACTOR, disk_error, invariants};
@@ -127,68 +124,25 @@ impl Process {
         seed: u64,
         now: Duration,
     ) -> Result<Self, Death> {
-        let snap_dir = Path::new("/data/member/snap");
-        let wal_dir = Path::new("/data/member/wal").to_owned();
-        for dir in [Path::new("/data"), snap_dir] {
-            if !disk.exists(dir).map_err(disk_error)? {
-                disk.create_dir_all(dir, 0o700).map_err(disk_error)?;
-            }
-        }
-        let snapshotter = Snapshotter::new(disk.clone(), snap_dir);
-        snapshotter.remove_orphans().map_err(disk_error)?;
-        let paths = boot::Paths { db: snap_dir.join("db"), wal_dir: wal_dir.clone() };
-        let has_log = wal::exists(disk, &wal_dir).map_err(disk_error)?;
-        let findings =
-            if has_log { invariants::in_directory(disk, snap_dir, &wal_dir) } else { Vec::new() };
-        let (backend, committer) = open_backend(disk, &paths, settings)?;
-        let log_options =
-            wal::Options { segment_bytes: settings.segment_bytes, ..wal::Options::default() };
-        let found = |identity: &Identity| -> Result<Start, Death> {
-            let mut cluster = Cluster::from_members(identity.metadata.cluster_id, []);
-            cluster.set_ids(identity.metadata.node_id, identity.metadata.cluster_id);
-            let boot = match identity.founders.iter().any(|it| it.id == identity.metadata.node_id) {
-                true => Boot::New(identity.founders.clone()),
-                false => Boot::Join,
-            };
-            Ok(Start { cluster, conf_state: raft::ConfState::default(), boot, snapshot_index: 0 })
+        let files = Files {
+            disk: disk.clone(),
+            member_dir: "/data/member".into(),
+            wal_dir: "/data/member/wal".into(),
         };
-        let (mut backend, mut committer, mut log, mut start) = if has_log {
-            let opened =
-                boot::restart(disk, &snapshotter, &paths, (backend, committer), log_options)
-                    .map_err(disk_error)?;
-            if manner == Manner::Strict && opened.metadata != identity.metadata {
-                return Err(Death::Disk("the log of another member".to_owned()));
-            }
-            identity.metadata = opened.metadata;
-            let start = match opened.state {
-                None => found(&identity)?,
-                Some(state) => Start {
-                    cluster: state.cluster,
-                    conf_state: state.conf_state,
-                    boot: state.boot,
-                    snapshot_index: opened.snapshot.index,
-                },
-            };
-            (opened.backend, opened.committer, opened.log, start)
-        } else {
-            boot::check_first_start(&backend, &paths).map_err(disk_error)?;
-            let log = Wal::create(disk.clone(), &wal_dir, &identity.metadata, log_options)
-                .map_err(disk_error)?;
-            (backend, committer, log, found(&identity)?)
+        let findings = match wal::exists(disk, &files.wal_dir).map_err(disk_error)? {
+            true => invariants::in_directory(disk, Path::new("/data/member/snap"), &files.wal_dir),
+            false => Vec::new(),
         };
-        start.cluster.set_max_learners(settings.max_learners);
-        let forced = match manner {
-            Manner::Forced => boot::force_new_cluster(identity.metadata.node_id, &mut start.boot)
-                .map_err(|err| Death::Refused(err.to_string()))?,
-            Manner::Strict | Manner::AsLogged => None,
-        };
+        let loaded = load(manner, &files, &mut identity, settings)?;
+        let boot::Storage { mut backend, mut committer, mut log, snapshotter, wal_dir, .. } =
+            loaded.storage;
         committer.seal(&mut backend, |_| ()).map_err(disk_error)?;
         let (applier, hub) = Applier::restore(
             backend,
             apply_options(&identity, settings, seed),
-            start.cluster,
-            start.conf_state,
-            start.snapshot_index,
+            loaded.cluster,
+            loaded.conf_state,
+            loaded.snapshot_index,
             now,
         )
         .map_err(disk_error)?;
@@ -209,8 +163,8 @@ impl Process {
             seed,
             log_level: None,
         };
-        let replica = Replica::new(options, start.boot).map_err(disk_error)?;
-        if let Some(forced) = forced {
+        let replica = Replica::new(options, loaded.boot).map_err(disk_error)?;
+        if let Some(forced) = loaded.forced {
             forced.write(&mut log).map_err(disk_error)?;
         }
         Ok(Self {
@@ -248,37 +202,46 @@ impl Process {
     }
 }
 
-/// The state with which a member starts.
-struct Start {
-    cluster: Cluster,
-    conf_state: raft::ConfState,
-    boot: Boot,
-    snapshot_index: u64,
-}
-
-/// Opens the database. One that an interrupted first start has left damaged is created anew.
-fn open_backend(
-    disk: &MemDisk,
-    paths: &boot::Paths,
+/// Takes the steps of [`boot`]. The identity gets the ids in the log, if there is one.
+fn load(
+    manner: Manner,
+    files: &Files<MemDisk>,
+    identity: &mut Identity,
     settings: &Settings,
-) -> Result<(Backend, Committer<MemDisk>), Death> {
-    let db = &paths.db;
-    let options = backend::Options {
-        batch_interval: settings.batch_interval,
-        batch_limit: settings.batch_limit,
-        map_bytes: 64 << 20,
-        alloc_bytes: 64 << 10,
-        ..backend::Options::default()
+) -> Result<boot::Loaded<MemDisk>, Death> {
+    let failed = |err: boot::Error| match err {
+        boot::Error::Force(_) | boot::Error::TooManyLearners => Death::Refused(err.to_string()),
+        _ => disk_error(err),
     };
-    match Backend::open(disk.clone(), db, options.clone()) {
-        Err(backend::Error::Bolt(err))
-            if boot::is_unused_database(disk, paths, &err).map_err(disk_error)? =>
-        {
-            disk.remove(db).map_err(disk_error)?;
-            Backend::open(disk.clone(), db, options).map_err(disk_error)
-        }
-        other => other.map_err(disk_error),
+    let options = boot::Options {
+        backend: backend::Options {
+            batch_interval: settings.batch_interval,
+            batch_limit: settings.batch_limit,
+            map_bytes: 64 << 20,
+            alloc_bytes: 64 << 10,
+            ..backend::Options::default()
+        },
+        log: wal::Options { segment_bytes: settings.segment_bytes, ..wal::Options::default() },
+        max_learners: settings.max_learners,
+    };
+    let start = if manner == Manner::Forced { Start::Forced } else { Start::Ordinary };
+    boot::prepare(files, &start).map_err(failed)?;
+    let mut opened = boot::Opened::open(files, &files.disk, &options).map_err(failed)?;
+    opened.snapshotter.remove_orphans().map_err(disk_error)?;
+    let state = opened.read_log().map_err(failed)?;
+    let ids = opened.logged_ids.unwrap_or(identity.metadata);
+    if manner == Manner::Strict && ids != identity.metadata {
+        return Err(Death::Disk("the log of another member".to_owned()));
     }
+    identity.metadata = ids;
+    if let Some(state) = state {
+        return opened.resume(state, &start).map_err(failed);
+    }
+    let boot = match identity.founders.iter().any(|founder| founder.id == ids.node_id) {
+        true => Boot::New(identity.founders.clone()),
+        false => Boot::Join,
+    };
+    opened.begin(boot::Beginning { ids, boot, peers: Vec::new() }, &start).map_err(failed)
 }
 
 fn apply_options(identity: &Identity, settings: &Settings, seed: u64) -> apply::Options {

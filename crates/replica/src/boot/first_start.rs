@@ -1,0 +1,75 @@
+//! The first start of a member, whose log is empty: it founds a cluster with others, or joins one that runs.
+
+use cluster::{Cluster, Member};
+use platform::Disk;
+use raft::{ConfState, Peer};
+use wal::Metadata;
+
+use super::{Error, Loaded, Opened, others};
+use crate::Boot;
+use crate::heal::Start;
+
+/// How a member without a log begins.
+#[derive(Debug)]
+pub struct Beginning {
+    /// Its id, and that of the cluster.
+    pub ids: Metadata,
+    /// [`Boot::New`] or [`Boot::Join`].
+    pub boot: Boot,
+    /// The other members, with their peer URLs.
+    pub peers: Vec<(u64, Vec<String>)>,
+}
+
+impl Beginning {
+    /// The member `local` founds this cluster.
+    pub fn found(cluster: &Cluster, local: u64) -> Self {
+        let founder = |member: &Member| Peer { id: member.id, context: member.to_json().into() };
+        let boot = Boot::New(cluster.members().map(founder).collect());
+        Self { boot, ..Self::join(cluster, local) }
+    }
+
+    /// The member `local` joins this cluster.
+    pub fn join(cluster: &Cluster, local: u64) -> Self {
+        let ids = Metadata { node_id: local, cluster_id: cluster.id() };
+        Self { ids, boot: Boot::Join, peers: others(cluster, local) }
+    }
+
+    /// The beginning that self-healing has decided on. `None` if the flags decide.
+    pub fn admitted(start: &Start) -> Option<Self> {
+        let Start::Successor(cluster) = start else { return None };
+        Some(Self::join(cluster, cluster.local_id()))
+    }
+}
+
+impl<D: Disk> Opened<D> {
+    /// Starts a member for which [`Opened::read_log`] has found no state. A first start that has ended before anything was in the log
+    /// is repeated: without the entries that add the founders, none of them could ever be elected.
+    ///
+    /// # Errors
+    /// If the ids are not those of the log, or not those that self-healing has admitted, or if the disk fails.
+    pub fn begin(self, beginning: Beginning, start: &Start) -> Result<Loaded<D>, Error> {
+        let Beginning { ids, boot, peers } = beginning;
+        if let Start::First(listed) = start
+            && *listed != ids.node_id
+        {
+            return Err(Error::OtherId(*listed, ids.node_id));
+        }
+        if let Some(logged) = self.logged_ids.filter(|logged| *logged != ids) {
+            return Err(Error::OtherLog { wal_dir: self.files.wal_dir, logged, wanted: ids });
+        }
+        // Members are added by the entries of the log, here as always.
+        let mut cluster = Cluster::from_members(ids.cluster_id, []);
+        cluster.set_ids(ids.node_id, ids.cluster_id);
+        cluster.set_max_learners(self.options.max_learners);
+        Ok(Loaded {
+            member_id: ids.node_id,
+            cluster,
+            storage: self.into_storage(&ids)?,
+            boot,
+            conf_state: ConfState::default(),
+            snapshot_index: 0,
+            forced: None,
+            peers,
+        })
+    }
+}

@@ -1,0 +1,196 @@
+//! The start of a member that has run before.
+
+use std::path::PathBuf;
+
+use backend::Backend;
+use cluster::{Cluster, Correction, LoggedMembers, Version};
+use known_bugs::known_bug;
+use platform::Disk;
+use raft::{ConfChange, Entry, EntryId, EntryType, HardState};
+use wal::snap::Snapshotter;
+use wal::{Metadata, Replay, SnapshotRecord, Wal};
+
+use super::{Error, Loaded, Opened, accepts_learners, force, others};
+use crate::Boot;
+use crate::heal::Start;
+
+/// The state of a member that has been started before.
+#[derive(Debug)]
+pub struct State {
+    /// Whether the last snapshot or the log has keys of the API v2, which are not kept.
+    pub has_v2_keys: bool,
+    /// The members at the last applied entry, with the ids from the log.
+    pub cluster: Cluster,
+    /// Corrections of member rows that an old release had stored wrongly.
+    pub corrections: Vec<Correction>,
+    /// The last hard state in the log.
+    pub hard_state: HardState,
+    /// The last entry that the newest snapshot covers.
+    pub(super) snapshot: EntryId,
+    /// The entries after it.
+    pub(super) entries: Vec<Entry>,
+    /// The last entry that the database has applied.
+    pub(super) applied: u64,
+}
+
+impl<D: Disk> Opened<D> {
+    /// Opens the log at the newest snapshot recorded in it. Returns `None` if there is no log, or if the first start has ended before its
+    /// first entry was on disk.
+    ///
+    /// If the database is older than the snapshot, the member has crashed after recording a leader's snapshot and before installing its
+    /// database, which is done now.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn read_log(&mut self) -> Result<Option<State>, Error> {
+        let disk = &self.files.disk;
+        let wal_dir = &self.files.wal_dir;
+        if !wal::exists(disk, wal_dir)? {
+            let db = self.files.database_path();
+            return match self.backend.consistent_index().index {
+                0 => Ok(None),
+                applied => Err(Error::LostLog { wal_dir: wal_dir.clone(), db, applied }),
+            };
+        }
+        let record = wal::valid_snapshots(disk, wal_dir)?.pop().unwrap_or_default();
+        let newer = newer_database(&self.backend, &self.snapshotter, &record)?;
+        // Opening syncs the log. A killed process may have left the record unsynced, and the database must not get ahead of it.
+        let (log, replay) = Wal::open(disk.clone(), wal_dir, &record, self.options.log)?;
+        if let Some(path) = newer {
+            self.backend = self.committer.install(&path, self.backend.options().clone())?;
+        }
+        self.log = Some(log);
+        self.logged_ids = Some(replay.metadata);
+        self.is_repaired = replay.is_repaired;
+        State::restore(&mut self.backend, &self.snapshotter, &record, replay)
+    }
+
+    /// Starts a member with the state that [`Opened::read_log`] has found.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn resume(mut self, mut state: State, start: &Start) -> Result<Loaded<D>, Error> {
+        if !accepts_learners(&state.cluster, self.options.max_learners) {
+            return Err(Error::TooManyLearners);
+        }
+        let is_forced = matches!(start, Start::Forced);
+        let forced = is_forced.then(|| force::force_new_cluster(&mut state)).transpose()?;
+        let State { mut cluster, hard_state, snapshot, entries, applied, .. } = state;
+        cluster.set_max_learners(self.options.max_learners);
+        follow_cluster_version(&cluster, &mut self.backend)?;
+        let ids = Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
+        let peers = match start {
+            // A successor may not have applied the entries that add the present members.
+            Start::Successor(known) if cluster.member(ids.node_id).is_none() => {
+                others(known, ids.node_id)
+            }
+            _ => Vec::new(),
+        };
+        let conf_state = cluster.conf_state();
+        let boot = Boot::Restart {
+            hard_state,
+            before_first: snapshot,
+            entries,
+            conf_state: conf_state.clone(),
+            applied,
+        };
+        Ok(Loaded {
+            member_id: ids.node_id,
+            cluster,
+            storage: self.into_storage(&ids)?,
+            boot,
+            conf_state,
+            snapshot_index: snapshot.index,
+            forced,
+            peers,
+        })
+    }
+}
+
+/// The path of the snapshot's database, if the member's own is older.
+pub(super) fn newer_database<D: Disk>(
+    backend: &Backend,
+    snapshotter: &Snapshotter<D>,
+    record: &SnapshotRecord,
+) -> Result<Option<PathBuf>, Error> {
+    let is_behind = backend.consistent_index().index < record.index && !known_bug!("13922");
+    is_behind.then(|| snapshotter.db_path(record.index)).transpose().map_err(Error::NoDatabase)
+}
+
+impl State {
+    /// Changes the database only in memory. The `.snap` files are only used to correct the members in databases of old releases.
+    pub(super) fn restore<D: Disk>(
+        backend: &mut Backend,
+        snapshotter: &Snapshotter<D>,
+        record: &SnapshotRecord,
+        replay: Replay,
+    ) -> Result<Option<Self>, Error> {
+        let Replay { metadata, hard_state, entries, .. } = replay;
+        let applied = backend.consistent_index().index;
+        if applied == 0 && record.index == 0 && hard_state.is_empty() {
+            return Ok(None);
+        }
+        let mut cluster = Cluster::restore(backend)?;
+        cluster.set_ids(metadata.node_id, metadata.cluster_id);
+        let mut corrections = Vec::new();
+        let mut has_v2_keys = false;
+        if LoggedMembers::count_in(&backend.reader())?
+            && let Some(logged) = logged_members(snapshotter, record, &entries, applied)?
+        {
+            corrections = cluster.correct(&logged, backend)?;
+            has_v2_keys = logged.has_v2_keys()
+                || entries.iter().any(|entry| apply::legacy::writes_v2_key(&entry.data));
+        }
+        let snapshot = EntryId { term: record.term, index: record.index };
+        Ok(Some(Self { has_v2_keys, cluster, corrections, hard_state, snapshot, entries, applied }))
+    }
+}
+
+/// Sets the database's storage version to that of the cluster. etcd writes it some time after the cluster's version,
+/// and may have stopped in between.
+fn follow_cluster_version(
+    cluster: &Cluster,
+    backend: &mut Backend,
+) -> Result<(), cluster::RestoreError> {
+    let decided = cluster.version().filter(|version| *version > Version::CLUSTER_MIN);
+    if let Some(version) = decided.map(Version::storage)
+        && version != cluster::load_storage_version(&backend.reader())?
+    {
+        cluster::save_storage_version(version, backend);
+    }
+    Ok(())
+}
+
+/// The members at the last applied entry, according to the snapshot and the log. `None` if it is unknown who was a member
+/// when the snapshot was taken: releases before 3.5 store this only in the `.snap` file.
+fn logged_members<D: Disk>(
+    snapshotter: &Snapshotter<D>,
+    record: &SnapshotRecord,
+    entries: &[Entry],
+    applied: u64,
+) -> Result<Option<LoggedMembers>, wal::Error> {
+    let mut logged = if record.index == 0 {
+        LoggedMembers::default()
+    } else {
+        let file = match snapshotter.load_newest_available(std::slice::from_ref(record)) {
+            Ok(file) => Some(file),
+            Err(wal::Error::NoSnapshot) => None,
+            Err(err) => return Err(err),
+        };
+        let in_file = file.as_ref().map(|file| &file.metadata.conf_state);
+        let Some(conf_state) = record.conf_state.as_ref().or(in_file) else { return Ok(None) };
+        LoggedMembers::new(conf_state, file.as_ref().map_or(&[], |file| &file.data))
+    };
+    for entry in entries.iter().take_while(|entry| entry.index <= applied) {
+        if entry.entry_type == EntryType::ConfChange
+            && let Ok(change) = ConfChange::decode(entry.data.clone())
+        {
+            logged.change(&change);
+        } else if entry.entry_type == EntryType::Normal
+            && let Some((id, attributes)) = apply::legacy::published(&entry.data)
+        {
+            logged.publish(id, attributes);
+        }
+    }
+    Ok(Some(logged))
+}
