@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::thread;
 
@@ -19,6 +20,7 @@ use tracing::{info, warn};
 
 use crate::commandline::{self, Place};
 use crate::options::{self, Note};
+use crate::restart::Restarter;
 use crate::{file, size};
 
 /// The most requests that wait. Further ones are told to try again.
@@ -36,6 +38,8 @@ pub(crate) struct LiveSettings {
     /// The configuration file, if the settings came from one.
     pub(crate) file: Option<String>,
     pub(crate) member: Reconfigurer,
+    /// Set if the program may restart itself.
+    pub(crate) restarter: Option<Arc<Restarter>>,
 }
 
 /// The names of settings and their new values, neither of which has been checked.
@@ -193,6 +197,9 @@ impl LiveSettings {
         }
         self.check_quota(&config, permit)?;
         self.member.reconfigure_with(&config, &extra)?;
+        if let Some(restarter) = &self.restarter {
+            restarter.note_values(values.clone());
+        }
         self.values = values;
         // The lines about the change are written with the more talkative of the two levels.
         server::log::set_level(log.level.max(server::log::level()));

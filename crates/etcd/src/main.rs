@@ -20,6 +20,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread;
 use std::time::Duration;
@@ -61,6 +62,7 @@ const EXIT_PANIC: i32 = 2;
 fn main() -> ExitCode {
     tune_allocator();
     platform::raise_descriptor_limit();
+    let handed_over = restart::take_options().map(|options| Request::Run(Box::new(options)));
     #[cfg(feature = "failpoints")]
     if let Err(err) = start_failpoints() {
         println!("{err}");
@@ -83,7 +85,7 @@ fn main() -> ExitCode {
     if arguments.first().is_some_and(|word| word == "check-config") {
         return check_config::main(&arguments[1..], environment);
     }
-    match options::read(&arguments, &environment) {
+    match handed_over.map_or_else(|| options::read(&arguments, &environment), Ok) {
         Ok(Request::Version) => {
             print!("{}", help::version());
             ExitCode::SUCCESS
@@ -155,7 +157,7 @@ fn read_process() -> Result<(Vec<String>, Environment), String> {
 }
 
 fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
-    let Some((signals, immediate_exit)) = prepare_process(program, &mut options) else {
+    let Some((signals, immediate_exit, restarter)) = prepare_process(program, &mut options) else {
         return ExitCode::FAILURE;
     };
     options.log_notes();
@@ -163,6 +165,10 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     info!(args = ?List::new(secrets::hide_in_line(line)), "Running: ");
     if let Some(why) = options.invalid.take().or(platform::Resources::check_variable().err()) {
         warn!(error = why.as_str(), "failed to verify flags");
+        return ExitCode::FAILURE;
+    }
+    if let Err(error) = restart::guard(&mut options) {
+        error!(level = "fatal", error, "failed to restart");
         return ExitCode::FAILURE;
     }
     let (events, event_queue) = mpsc::channel();
@@ -190,8 +196,11 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
             return ExitCode::from(err.exit_code());
         }
     };
-    let live_settings =
-        LiveSettings { values: options.values, file: options.file, member: member.reconfigurer() };
+    if let Some(restarter) = &restarter {
+        restarter.note_directory();
+    }
+    let Options { values, file, .. } = options;
+    let live_settings = LiveSettings { values, file, member: member.reconfigurer(), restarter };
     if let Err(err) = live_settings.serve(settings_requests) {
         warn!(error = %err, "cannot start a thread; settings cannot change until a restart");
     }
@@ -202,33 +211,37 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
 }
 
 /// Opens the log, and installs the handlers for panics and signals. Returns `None` after a failure, which it has reported.
-fn prepare_process(program: &str, options: &mut Options) -> Option<(Signals, ImmediateExit)> {
+fn prepare_process(
+    program: &str,
+    options: &mut Options,
+) -> Option<(Signals, ImmediateExit, Option<Arc<Restarter>>)> {
+    // This comes first, because a restart holds signals back until then, and opening the log may block.
+    let caught = signals::catch(options.file.is_some());
     if let Err(err) = open_log(program, options) {
         eprintln!("cannot open the log: {err}");
         return None;
     }
-    let heals = options.config.self_heal && !options.extra.self_heal_dry_run();
-    let restarts = heals || options.extra.standby();
-    // The operator has asked for a new cluster at one start, not at each that the member makes itself.
-    options.config.force_new_cluster &= !(restarts && restart::has_restarted());
-    match restarts.then(Restarter::start).transpose() {
-        Ok(restarter) => end_on_panic(restarter, heals),
-        Err(err) => {
-            error!(level = "fatal", error = %err, "cannot prepare for restarts");
-            return None;
-        }
-    }
-    let caught = match signals::catch(options.file.is_some()) {
+    let (signals, exit) = match caught {
         Ok(caught) => caught,
         Err(err) => {
             error!(level = "fatal", error = %err, "cannot wait for signals");
             return None;
         }
     };
+    let heals = options.config.self_heal && !options.extra.self_heal_dry_run();
+    let restarts = heals || options.extra.standby();
+    let restarter = match restarts.then(|| Restarter::start(options, exit.clone())).transpose() {
+        Ok(restarter) => restarter.map(Arc::new),
+        Err(err) => {
+            error!(level = "fatal", error = %err, "cannot prepare for restarts");
+            return None;
+        }
+    };
+    end_on_panic(restarter.clone(), heals);
     if let Err(err) = server::log::report_bus_errors() {
         warn!(error = %err, "cannot catch SIGBUS; it will end the member without a line in the log");
     }
-    Some(caught)
+    Some((signals, exit, restarter))
 }
 
 /// Passes each signal to the thread that handles it. A fatal one ends the process at once.
@@ -308,7 +321,7 @@ enum Event {
 
 /// Makes a panic in any thread write its message and stack trace to the log, and end the process with Go's exit code.
 /// With a `restarter`, the program starts again instead: for a takeover, and after any panic if it `heals`.
-fn end_on_panic(restarter: Option<Restarter>, heals: bool) {
+fn end_on_panic(restarter: Option<Arc<Restarter>>, heals: bool) {
     std::panic::set_hook(Box::new(move |panic| {
         let takes_over = panic.payload().is::<server::RestartToTakeOver>();
         if !takes_over && !panic.payload().is::<server::RestartToHeal>() {

@@ -19,6 +19,7 @@ use server::{Config, DebugPages};
 use settings::{Declaration, Destination, ExtraSettings, Given, Source, Values, table};
 
 use crate::commandline::{self, UsageError};
+use crate::restart::DirectoryId;
 pub(crate) use note::Note;
 pub(crate) use security::join_names;
 
@@ -41,6 +42,8 @@ pub(crate) struct Options {
     pub(crate) values: Values,
     /// The configuration file, if the settings came from one.
     pub(crate) file: Option<String>,
+    /// The data directory that the member had before the program restarted itself.
+    pub(crate) former_directory: Option<DirectoryId>,
     /// Whether the log also goes to systemd's journal.
     pub(crate) uses_journal: bool,
     /// Lines to log once the log is open.
@@ -63,6 +66,13 @@ pub(crate) enum Refusal {
 }
 
 impl Options {
+    /// The options for values that have been read before.
+    pub(crate) fn of(values: Values, file: Option<String>) -> Self {
+        let mut options = Self { file, ..Self::default() };
+        options.fill(&values, Vec::new());
+        Self { values, ..options }
+    }
+
     /// Logs the notes about settings.
     pub(crate) fn log_notes(&self) {
         for note in &self.notes {

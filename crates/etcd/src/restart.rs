@@ -1,16 +1,23 @@
 //! Restarts the program in its own process after a panic, so that `--self-heal` and a takeover need no supervisor.
 //!
-//! Storage code panics at a damaged page. The start checks all data, and so finds out whether damage was the cause.
+//! Storage code panics at a damaged page. The start checks all data, and so finds out whether damage was the cause. The other threads
+//! cannot be stopped in order after a panic, so the program is replaced. It then reads no setting and no pipe again, since those may have
+//! changed or be empty. They are handed over instead.
 
-use std::os::unix::process::CommandExt;
-use std::process::Command;
-use std::sync::{Mutex, PoisonError};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use std::{env, io};
+use std::{env, fs, io, process};
 
+use platform::Program;
+use server::tls;
+use settings::{Given, Source, Values};
 use tracing::{error, warn};
 
 use crate::EXIT_PANIC;
+use crate::options::Options;
+use crate::signals::ImmediateExit;
 
 /// The environment variable that counts the restarts after short runs.
 const COUNT_VARIABLE: &str = "QUORATE_RESTARTS";
@@ -19,43 +26,180 @@ const SHORT_RUN: Duration = Duration::from_secs(60);
 /// The most restarts in a row after short runs. Repeated replacements stay below this, because their pauses grow.
 const COUNT_MAX: u32 = 8;
 
-/// Restarts the program with the arguments of its start.
+/// The device and the inode of a directory.
+pub(crate) type DirectoryId = (u64, u64);
+/// The name of a setting, its text, and its key and line if it is from the configuration file.
+type Row = (String, String, Option<(String, usize)>);
+/// What the restarted program gets, as JSON: the settings, the path of their file, the data directory, and the contents of pipes.
+type Handover = (Vec<Row>, Option<String>, Option<DirectoryId>, Vec<(PathBuf, Vec<u8>)>);
+
+/// Restarts the program with the settings that it runs with.
 #[derive(Debug)]
 pub(crate) struct Restarter {
+    program: Program,
     /// A second thread that panics waits for this lock until the program is replaced.
-    command: Mutex<Command>,
+    current: Mutex<Current>,
+    file: Option<String>,
+    data_dir: PathBuf,
+    /// These options keep the contents of all pipes with certificates or keys.
+    pipes: tls::Options,
+    exit: ImmediateExit,
     started: Instant,
 }
 
+/// What changes while the program runs.
+#[derive(Debug)]
+struct Current {
+    values: Values,
+    directory: Option<DirectoryId>,
+}
+
 impl Restarter {
-    pub(crate) fn start() -> io::Result<Self> {
-        let mut command = Command::new(env::current_exe()?);
-        let mut arguments = env::args_os();
-        command.arg0(arguments.next().unwrap_or_default()).args(arguments);
-        Ok(Self { command: Mutex::new(command), started: Instant::now() })
+    pub(crate) fn start(options: &Options, exit: ImmediateExit) -> io::Result<Self> {
+        let data_dir = options.config.data_dir();
+        let current = Current { values: options.values.clone(), directory: identify(&data_dir) };
+        Ok(Self {
+            program: Program::find()?,
+            current: Mutex::new(current),
+            file: options.file.clone(),
+            data_dir,
+            pipes: options.config.client_tls.clone(),
+            exit,
+            started: Instant::now(),
+        })
+    }
+
+    /// Notes the data directory, which the launch may have created.
+    pub(crate) fn note_directory(&self) {
+        self.current().directory = identify(&self.data_dir);
+    }
+
+    /// Notes settings that have changed.
+    pub(crate) fn note_values(&self, values: Values) {
+        self.current().values = values;
+    }
+
+    fn current(&self) -> MutexGuard<'_, Current> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Restarts the program, or ends it. The lines in the log begin with `feature`.
     pub(crate) fn restart(&self, feature: &str) -> ! {
-        let mut command = self.command.lock().unwrap_or_else(PoisonError::into_inner);
-        let error = exec(&mut command, self.started.elapsed(), feature);
+        let current = self.current();
+        if let Some(signal) = self.exit.enable() {
+            warn!(signal = signal.name(), "{feature}: ending instead of a restart");
+            let _ = signal.raise();
+            process::exit(0);
+        }
+        let error = self.replace_program(&current, feature);
         error!(level = "fatal", error, "{feature}: failed to restart");
-        std::process::exit(EXIT_PANIC);
+        process::exit(EXIT_PANIC);
+    }
+
+    /// Returns only if the program is not replaced, with the reason.
+    fn replace_program(&self, current: &Current, feature: &str) -> String {
+        let count = env::var(COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
+        let count = count.filter(|_| self.started.elapsed() < SHORT_RUN).unwrap_or(0);
+        if count >= COUNT_MAX {
+            return format!("{count} restarts in a row have not helped; see the errors above");
+        }
+        warn!("{feature}: restarting");
+        let rows = current.values.0.iter().map(to_row).collect();
+        let handover: Handover =
+            (rows, self.file.clone(), current.directory, self.pipes.piped_files());
+        let count = (count + 1).to_string();
+        match serde_json::to_vec(&handover) {
+            Ok(bytes) => self.program.restart((COUNT_VARIABLE, &count), &bytes).to_string(),
+            Err(error) => error.to_string(),
+        }
     }
 }
 
-/// Whether a [`Restarter`] has started this program.
-pub(crate) fn has_restarted() -> bool {
-    env::var_os(COUNT_VARIABLE).is_some()
+/// The options that a [`Restarter`] has handed over to this program; `None` after any other start.
+pub(crate) fn take_options() -> Option<Options> {
+    let taken = Program::take_handover().transpose()?;
+    Some(taken.and_then(|bytes| to_options(&bytes)).unwrap_or_else(|error| {
+        let why = format!("cannot take the settings over after a restart: {error}");
+        Options { invalid: Some(why), ..Options::default() }
+    }))
 }
 
-/// Replaces the program. Returns only if it does not, with the reason.
-fn exec(command: &mut Command, uptime: Duration, feature: &str) -> String {
-    let count = env::var(COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
-    let count = count.filter(|_| uptime < SHORT_RUN).unwrap_or(0);
-    if count >= COUNT_MAX {
-        return format!("{count} restarts in a row have not helped; see the errors above");
+fn to_options(bytes: &[u8]) -> io::Result<Options> {
+    let (rows, file, directory, pipes): Handover = serde_json::from_slice(bytes)?;
+    let given = rows.into_iter().map(from_row).collect::<Option<_>>();
+    let mut options = Options::of(Values(given.ok_or(io::ErrorKind::InvalidData)?), file);
+    options.former_directory = directory;
+    for (path, contents) in pipes {
+        options.config.client_tls.add_piped_file(path, contents);
     }
-    warn!("{feature}: restarting");
-    command.env(COUNT_VARIABLE, (count + 1).to_string()).exec().to_string()
+    Ok(options)
+}
+
+fn to_row(given: &Given) -> Row {
+    let place = match &given.source {
+        Source::File { key, line } => Some((key.clone(), *line)),
+        Source::CommandLine | Source::Variable => None,
+    };
+    (given.setting.name.to_owned(), given.text.clone(), place)
+}
+
+fn from_row((name, text, place): Row) -> Option<Given> {
+    let source = place.map_or(Source::CommandLine, |(key, line)| Source::File { key, line });
+    Some(Given { setting: settings::find(&name)?, text, source })
+}
+
+/// Keeps a restarted program from making a new cluster, and from using another data directory. This does not count on the handover,
+/// because an earlier release that was replaced on the disk restarts as this one without any.
+pub(crate) fn guard(options: &mut Options) -> Result<(), String> {
+    if env::var_os(COUNT_VARIABLE).is_none() {
+        return Ok(());
+    }
+    // The operator has asked for a new cluster at one start, not at each that the member makes itself.
+    options.config.force_new_cluster = false;
+    options.config.initial_cluster_existing = true;
+    let path = options.config.data_dir();
+    if is_own_directory(&path, options.former_directory, options.config.self_heal) {
+        return Ok(());
+    }
+    Err(format!(
+        "the program has restarted itself, as {COUNT_VARIABLE} shows, but {} is not the data directory that it had. Check that path and its volume, and start the member again",
+        path.display()
+    ))
+}
+
+/// Whether a member has run in this directory, and it is the `former` one if that is known.
+fn is_own_directory(path: &Path, former: Option<DirectoryId>, heals: bool) -> bool {
+    // Self-healing creates a directory again that was deleted under the member.
+    let is_emptied = heals && !path.join("member/snap/db").exists();
+    let is_same = |former: DirectoryId| {
+        identify(path).is_some_and(|id| id == former || (is_emptied && id.0 == former.0))
+    };
+    path.join("member").is_dir() && former.is_none_or(is_same)
+}
+
+fn identify(directory: &Path) -> Option<DirectoryId> {
+    fs::metadata(directory).ok().map(|found| (found.dev(), found.ino()))
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::Scratch;
+
+    use super::*;
+
+    #[test]
+    fn only_an_emptied_directory_on_the_same_disk_stands_for_the_former_one() {
+        let scratch = Scratch::new("restart-directory");
+        let data = scratch.data();
+        assert!(!is_own_directory(&data, None, true));
+        fs::create_dir_all(data.join("member/snap")).expect("a folder");
+        let (device, inode) = identify(&data).expect("a folder");
+        let other = Some((device, inode + 1));
+        assert!(is_own_directory(&data, other, true));
+        assert!(!is_own_directory(&data, other, false));
+        assert!(!is_own_directory(&data, Some((device + 1, inode)), true));
+        fs::write(data.join("member/snap/db"), "").expect("a file");
+        assert!(!is_own_directory(&data, other, true));
+        assert!(is_own_directory(&data, Some((device, inode)), false));
+    }
 }

@@ -8,7 +8,7 @@
 
 use std::io;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Once};
 
 use platform::signals::FAULT;
@@ -35,19 +35,36 @@ pub(crate) struct Signals(iterator::Signals);
 
 /// Whether SIGTERM and SIGINT end the process at once.
 #[derive(Clone, Debug)]
-pub(crate) struct ImmediateExit(Arc<AtomicBool>, Arc<Once>);
+pub(crate) struct ImmediateExit {
+    is_enabled: Arc<AtomicBool>,
+    /// Keeps later calls from disabling it again.
+    disabling: Arc<Once>,
+    /// The last of the two signals that has arrived, or 0.
+    received: Arc<AtomicUsize>,
+}
 
 impl ImmediateExit {
     /// Called when a member is running, which has to be stopped gracefully. Only the first call counts.
     pub(crate) fn disable(&self) {
-        self.1.call_once(|| self.0.store(false, Ordering::Relaxed));
+        self.disabling.call_once(|| self.is_enabled.store(false, Ordering::Relaxed));
+    }
+
+    /// Called before a restart, which would forget a signal that has been caught. Returns one that has arrived already.
+    pub(crate) fn enable(&self) -> Option<Signal> {
+        self.disable();
+        self.is_enabled.store(true, Ordering::SeqCst);
+        let received = self.received.load(Ordering::SeqCst);
+        (received != 0).then_some(Signal(received as i32))
     }
 }
 
 /// Installs the handlers for all signals. SIGHUP ends the process unless it `reloads` its settings.
 pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
     let is_immediate = Arc::new(AtomicBool::new(true));
+    let received = Arc::new(AtomicUsize::new(0));
     for signal in [SIGINT, SIGTERM] {
+        // This comes first, so that a signal is either seen by `enable` or finds the flag set.
+        flag::register_usize(signal, Arc::clone(&received), signal as usize)?;
         // In this order, the first signal after the start sets the flag, and only the second one finds it set.
         if is_first_process() {
             flag::register_conditional_shutdown(signal, 0, Arc::clone(&is_immediate))?;
@@ -62,7 +79,9 @@ pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
     }
     let awaited = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
     let signals = iterator::Signals::new(awaited)?;
-    Ok((Signals(signals), ImmediateExit(is_immediate, Arc::new(Once::new()))))
+    platform::Program::accept_signals();
+    let disabling = Arc::new(Once::new());
+    Ok((Signals(signals), ImmediateExit { is_enabled: is_immediate, disabling, received }))
 }
 
 impl Signals {

@@ -27,6 +27,8 @@ mod layered;
 mod mem;
 mod os;
 mod process;
+#[cfg(unix)]
+mod program;
 mod resources;
 #[cfg(unix)]
 pub mod signals;
@@ -56,6 +58,8 @@ pub use os::{OsDisk, OsFile, OsMap};
 pub use process::{ProcessStart, end_with_parent, process_scope, process_state};
 #[cfg(unix)]
 pub use process::{host_name, raise_descriptor_limit};
+#[cfg(unix)]
+pub use program::Program;
 pub use resources::Resources;
 pub use size::parse_size;
 #[cfg(unix)]

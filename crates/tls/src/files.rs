@@ -83,6 +83,21 @@ impl Options {
         self.pipes = other.pipes.clone();
     }
 
+    /// The paths and contents of the pipes and devices that were read, for a program that restarts itself. The contents may be keys.
+    #[must_use]
+    pub fn piped_files(&self) -> Vec<(PathBuf, Vec<u8>)> {
+        let pipes = self.pipes.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = |pipe: &Pipe| Some((pipe.path.clone(), pipe.contents.as_ref()?.to_vec()));
+        pipes.iter().filter_map(file).collect()
+    }
+
+    /// Takes one of the [`Options::piped_files`] of an earlier run, so that the pipe is not read again.
+    pub fn add_piped_file(&mut self, path: PathBuf, contents: Vec<u8>) {
+        let id = fs::metadata(&path).ok().and_then(|file| Inode::of(&file)).map(|inode| inode.id);
+        let mut pipes = self.pipes.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pipes.push(Pipe { path, id, contents: Some(Arc::new(contents)) });
+    }
+
     /// Reads a file with certificates or a key as [`Acceptor`](crate::Acceptor) and [`Connector`](crate::Connector) do. If
     /// it is a pipe, they still get its contents afterwards.
     ///

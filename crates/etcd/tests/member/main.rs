@@ -34,6 +34,7 @@ mod prefix_quotas;
 mod process;
 mod quota;
 mod redundancy;
+mod restarts;
 mod settings;
 mod several_members;
 mod signals;

@@ -1,0 +1,148 @@
+//! The restarts that the program makes itself, and starts with `--force-new-cluster` that could not serve.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{fs, thread};
+
+use api::etcdserverpb as pb;
+use rustix::fs::{CWD, Mode, mkfifoat};
+use testkit::etcd::{Cluster, Launch, refused};
+use testkit::{KillOnDrop, Scratch, eventually, must, program};
+
+const SECRET: &str =
+    "a-key-for-tokens-that-is-long-enough-for-any-method-and-that-no-other-process-sees";
+
+/// A voter with one key, which has added the learner 1.
+fn with_learner(name: &str, flags: &[&'static str]) -> Cluster {
+    let cluster = Cluster::start(name, 1, &[&["--strict-reconfig-check=false"], flags].concat());
+    cluster.put(0, "kept");
+    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
+    let add = || cluster.server(0).client().call("Cluster/MemberAdd", &request).ok();
+    let _: pb::MemberAddResponse = eventually("a learner", add);
+    cluster
+}
+
+fn standby(cluster: &Cluster) -> Launch {
+    cluster.launch(1, 2, "existing").flags(&["--standby"])
+}
+
+fn takeover(cluster: &Cluster) -> Command {
+    let mut command = Command::new(program("etcdctl"));
+    command.env_clear().stdin(Stdio::null()).args(["--endpoints", &cluster.endpoint(1)]);
+    command.args(["--command-timeout=30s", "--dial-timeout=30s", "standby", "takeover", "--yes"]);
+    command
+}
+
+fn take_over(cluster: &Cluster) {
+    let output = takeover(cluster).output().expect("etcdctl runs");
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(cluster.server(1).client().get(b"kept"), Ok(Some("v".into())));
+}
+
+/// Makes a named pipe that gives this text to its first reader.
+fn offer(path: PathBuf, text: String) {
+    mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR).expect("a named pipe");
+    thread::spawn(move || fs::write(path, text));
+}
+
+#[test]
+fn a_restart_needs_neither_the_program_nor_the_pipes_of_the_first_start() {
+    let mut cluster = with_learner("restart-gone", &[]);
+    let scratch = cluster.scratch.clone();
+    let peer = cluster.peer_url(1);
+    let client = cluster.endpoint(1);
+    let config = format!(
+        "name: n1\nstandby: true\ndata-dir: n1\nauth-token: jwt,sign-method=HS256,priv-key=key\n\
+         listen-peer-urls: {peer}\ninitial-advertise-peer-urls: {peer}\n\
+         listen-client-urls: {client}\nadvertise-client-urls: {client}\n\
+         initial-cluster: n0={},n1={peer}\ninitial-cluster-state: existing\n",
+        cluster.peer_url(0)
+    );
+    offer(scratch.join("config"), config);
+    offer(scratch.join("key"), SECRET.to_owned());
+    // A copy could not be executed while a child of another test has it open for writing.
+    fs::hard_link(program("etcd"), scratch.join("renamed")).expect("a link");
+    let launch = Launch::bare(scratch.path()).under(&["sh", "-c", r#"exec ./renamed "$@""#]);
+    cluster.insert(1, launch.flags(&["--config-file=config"]).start());
+    for name in ["config", "key", "renamed"] {
+        fs::remove_file(scratch.join(name)).expect("removed");
+    }
+    fs::write(scratch.join("config"), "name: [").expect("an invalid file");
+    cluster.take(0).kill();
+
+    take_over(&cluster);
+    let about = |name: &str| {
+        fs::read_to_string(format!("/proc/{}/{name}", cluster.server(1).pid())).expect("a process")
+    };
+    assert_eq!(about("comm"), "renamed\n");
+    assert!(!about("environ").contains(SECRET) && !about("environ").contains(&peer));
+    assert_eq!(cluster.take(1).terminate().signal(), Some(15));
+}
+
+#[test]
+fn a_signal_ends_a_standby_that_has_accepted_a_takeover() {
+    let mut cluster = with_learner("restart-signal", &[]);
+    cluster.insert(1, standby(&cluster).start());
+    cluster.take(0).kill();
+    let command = must(KillOnDrop::spawn(takeover(&cluster).stdout(Stdio::null())));
+    let record = cluster.data(1).join("member/takeover");
+    eventually("the record", || record.exists().then_some(()));
+    assert_eq!(cluster.take(1).terminate().signal(), Some(15));
+    drop(command);
+
+    cluster.insert(1, standby(&cluster).start());
+    take_over(&cluster);
+}
+
+#[test]
+fn a_restarted_program_founds_no_cluster() {
+    let scratch = Scratch::new("restart-empty");
+    let launch = Launch::new(&scratch.data()).env("QUORATE_RESTARTS", "1");
+    assert!(refused(&launch.end()).contains("is not the data directory that it had"));
+    assert!(!scratch.data().exists());
+    fs::create_dir_all(scratch.data().join("member")).expect("a folder");
+    assert!(refused(&launch.end()).contains("cannot fetch cluster info"));
+}
+
+#[test]
+fn a_standby_whose_data_directory_was_exchanged_refuses_a_takeover() {
+    let mut cluster = with_learner("restart-swapped", &[]);
+    cluster.insert(1, standby(&cluster).start());
+    cluster.take(0).kill();
+    fs::rename(cluster.data(1), cluster.scratch.join("original")).expect("moved");
+    fs::rename(cluster.data(0), cluster.data(1)).expect("moved");
+    let output = takeover(&cluster).output().expect("etcdctl runs");
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(text.contains("is not the database that the member runs on"), "{output:?}");
+    assert!(!cluster.data(1).join("member/takeover").exists());
+}
+
+fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut all = BTreeMap::new();
+    for entry in fs::read_dir(folder).expect("a folder") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            all.extend(contents(&path));
+        } else {
+            all.insert(path.clone(), fs::read(path).expect("a file"));
+        }
+    }
+    all
+}
+
+#[test]
+fn a_learner_refuses_a_forced_start_and_takes_over_instead() {
+    let mut cluster = with_learner("restart-forced", &["--self-heal"]);
+    cluster.insert(1, standby(&cluster).start());
+    cluster.stop(1);
+    cluster.take(0).kill();
+    let before = contents(&cluster.data(1));
+    for flag in ["--self-heal=false", "--standby=false", "--standby"] {
+        let end = standby(&cluster).flags(&["--force-new-cluster", flag]).end();
+        assert!(refused(&end).contains("etcdctl standby takeover"), "{flag}");
+        assert!(contents(&cluster.data(1)) == before, "a file has changed with {flag}");
+    }
+    cluster.insert(1, standby(&cluster).start());
+    take_over(&cluster);
+}

@@ -1,0 +1,181 @@
+//! Starts the running program again in its own process, and hands bytes over to it.
+//!
+//! The bytes may be secret, so they wait in the buffers of socket pairs. Unlike a variable, a file or a pipe, those have no path at which
+//! another process could read them.
+
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd as _, FromRawFd as _, RawFd};
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{self, Command};
+use std::{env, fs, ptr};
+
+use rustix::io::{FdFlags, fcntl_setfd};
+
+/// The variable with the id of the process and the descriptors of the sockets. The id tells it from one that was copied or inherited.
+const HANDOVER: &str = "QUORATE_HANDOVER";
+/// On Linux this path leads to the running program, even after its file has been removed.
+const RUNNING: &str = "/proc/self/exe";
+
+/// The name of a process as `ps` and `pkill` know it, padded with zeros.
+type Name = [u8; 16];
+
+/// The program that this process runs.
+#[derive(Debug)]
+pub struct Program {
+    path: PathBuf,
+    /// The device and the inode that the path had at the start.
+    id: Option<(u64, u64)>,
+    name: Name,
+}
+
+impl Program {
+    /// Notes the program's file and the name of the process. The main thread must call this.
+    ///
+    /// # Errors
+    /// If the system does not tell the path.
+    pub fn find() -> io::Result<Self> {
+        let path = env::current_exe()?;
+        Ok(Self { id: file_id(&path), path, name: name() })
+    }
+
+    /// Replaces the program by itself, with the same arguments and one more variable. It finds `bytes` with [`Program::take_handover`],
+    /// and gets no signal until it calls [`Program::accept_signals`].
+    ///
+    /// Returns only if that fails. Except on Linux, it fails if the program's file has been removed or replaced.
+    pub fn restart(&self, (variable, value): (&str, &str), bytes: &[u8]) -> io::Error {
+        let path = match file_id(&self.path) {
+            // The path comes first, because security profiles and emulators go by it.
+            id if id.is_some() && id == self.id => self.path.as_path(),
+            _ if crate::is_linux() => Path::new(RUNNING),
+            _ => return io::Error::other("the program was removed or replaced; start it again"),
+        };
+        let sockets = match fill_sockets(&[&self.name[..], bytes].concat()) {
+            Ok(sockets) => sockets,
+            Err(error) => return error,
+        };
+        let mut numbers = vec![process::id().to_string()];
+        numbers.extend(sockets.iter().map(|socket| socket.as_raw_fd().to_string()));
+        let mut arguments = env::args_os();
+        let mut command = Command::new(path);
+        command.arg0(arguments.next().unwrap_or_default()).args(arguments);
+        command.env(variable, value).env(HANDOVER, numbers.join(" "));
+        // Until it has its handlers, the program would die of harmless signals, or lose SIGTERM as the first process of a container.
+        mask_signals(libc::SIG_BLOCK);
+        command.exec()
+    }
+
+    /// Returns the bytes of [`Program::restart`], and gives the process its name back. `None` after any other start. The main thread
+    /// must call this, and only once.
+    ///
+    /// # Errors
+    /// If the bytes cannot be read.
+    pub fn take_handover() -> io::Result<Option<Vec<u8>>> {
+        let text = env::var(HANDOVER).unwrap_or_default();
+        let Some(numbers) = text.strip_prefix(&format!("{} ", process::id())) else {
+            return Ok(None);
+        };
+        let mut all = Vec::new();
+        for number in numbers.split(' ') {
+            inherited(number.parse().map_err(io::Error::other)?)?.read_to_end(&mut all)?;
+        }
+        let (name, bytes) = all.split_first_chunk().ok_or(ErrorKind::UnexpectedEof)?;
+        set_name(name);
+        Ok(Some(bytes.to_vec()))
+    }
+
+    /// Lets this thread get all signals, including those that have arrived during a restart.
+    pub fn accept_signals() {
+        mask_signals(libc::SIG_UNBLOCK);
+    }
+}
+
+fn file_id(path: &Path) -> Option<(u64, u64)> {
+    fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
+}
+
+/// Writes the bytes into as many sockets as they need. These stay open when the program is replaced.
+fn fill_sockets(mut bytes: &[u8]) -> io::Result<Vec<UnixStream>> {
+    let mut readers = Vec::new();
+    while !bytes.is_empty() {
+        let (reader, mut writer) = UnixStream::pair()?;
+        writer.set_nonblocking(true)?;
+        let written = writer.write(bytes)?;
+        bytes = &bytes[written..];
+        fcntl_setfd(&reader, FdFlags::empty())?;
+        readers.push(reader);
+    }
+    Ok(readers)
+}
+
+fn inherited(descriptor: RawFd) -> io::Result<UnixStream> {
+    // SAFETY: the call only reads the flags of the descriptor, and fails if that is not open.
+    if descriptor <= libc::STDERR_FILENO || unsafe { libc::fcntl(descriptor, libc::F_GETFD) } != 0 {
+        return Err(io::Error::other(format!("descriptor {descriptor} was not inherited")));
+    }
+    // SAFETY: the descriptor is open, and has no other owner, since all that this program opens itself have the flag FD_CLOEXEC.
+    Ok(unsafe { UnixStream::from_raw_fd(descriptor) })
+}
+
+fn mask_signals(how: libc::c_int) {
+    let mut all = MaybeUninit::uninit();
+    // SAFETY: the first call initialises the set, and the second only reads it.
+    unsafe {
+        libc::sigfillset(all.as_mut_ptr());
+        libc::pthread_sigmask(how, all.as_ptr(), ptr::null_mut());
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn name() -> Name {
+    let mut name = Name::default();
+    // SAFETY: the call writes at most 16 bytes.
+    unsafe { libc::prctl(libc::PR_GET_NAME, name.as_mut_ptr()) };
+    name
+}
+
+/// Linux names a process after the path that was executed, which may be `exe` or the target of a link.
+#[cfg(target_os = "linux")]
+fn set_name(name: &Name) {
+    if name[0] != 0 {
+        // SAFETY: the call reads at most 16 bytes.
+        unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) };
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn name() -> Name {
+    Name::default()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn set_name(_name: &Name) {}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::IntoRawFd as _;
+
+    use super::*;
+
+    #[test]
+    fn more_bytes_than_a_socket_holds_are_handed_over_in_order() {
+        let bytes: Vec<u8> = (0..3_000_000_u32).map(|number| (number % 251) as u8).collect();
+        let mut found = Vec::new();
+        for socket in fill_sockets(&bytes).expect("sockets") {
+            let mut socket = inherited(socket.into_raw_fd()).expect("it would be inherited");
+            socket.read_to_end(&mut found).expect("its writer is closed");
+        }
+        assert!(found == bytes);
+    }
+
+    #[test]
+    fn a_descriptor_that_has_an_owner_is_not_taken() {
+        let (own, _other) = UnixStream::pair().expect("sockets");
+        for descriptor in [-1, 0, own.as_raw_fd()] {
+            inherited(descriptor).expect_err("a refusal");
+        }
+    }
+}
