@@ -166,6 +166,9 @@ impl Applier {
                 Ok(())
             }
             Err(err) => {
+                if matches!(err, cluster::ConfChangeError::TooManyLearners) {
+                    out.refused_learners.push(change.node_id);
+                }
                 // Raft must see every change, but this one must have no effect.
                 change.node_id = 0;
                 Err(err)

@@ -169,6 +169,8 @@ pub struct Output {
     pub defragment: bool,
     /// Committed entries that were skipped because this release cannot read them.
     pub skipped: Vec<Skipped>,
+    /// The ids of the learners whose committed addition this member's `--max-learners` has refused. Other members may have accepted it.
+    pub refused_learners: Vec<u64>,
     /// The new state for permission checks, if users or roles have changed or authentication was
     /// switched on or off.
     pub auth: Option<auth::Reader>,

@@ -153,6 +153,23 @@ fn every_kind_of_request_has_the_expected_outcome() {
 }
 
 #[test]
+fn a_learner_beyond_the_members_own_limit_is_reported() {
+    let mut member = Member::new();
+    for (id, refused) in [(2, vec![]), (2, vec![]), (3, vec![3])] {
+        let peer_urls = vec![format!("http://m{id}:2380")];
+        let learner = cluster::Member { id, peer_urls, is_learner: true, ..Default::default() };
+        let change = raft::ConfChange {
+            change_type: raft::ConfChangeType::AddLearnerNode,
+            node_id: id,
+            context: learner.to_json().into(),
+            id: OTHER,
+        };
+        let out = member.entry(EntryType::ConfChange, change.encode_to_vec());
+        assert_eq!(out.refused_learners, refused);
+    }
+}
+
+#[test]
 fn old_and_unreadable_entries_have_no_effect() {
     // PUT /1/key with all fields, as releases with the v2 API write it.
     let v2 = b"\x08\x07\x12\x03PUT\x1a\x06/1/key\x22\x05value\x28\x00\x32\x00\x38\x00\x48\x00";

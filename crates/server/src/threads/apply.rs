@@ -16,7 +16,7 @@ use replica::Event;
 use replica::lazy::Untold;
 use rpc::{Inbox, PEER_REACTOR, ReactorMessage, RequestIds, SERVER_REACTOR, SharedTask, Token};
 use tokio::sync::mpsc;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use self::slow_entries::Stopwatch;
 use super::commit::CommitInput;
@@ -231,6 +231,14 @@ impl ApplyStage {
         self.hand_to_commit(out);
         for apply::Skipped { index, reason } in out.skipped.drain(..) {
             warn!(index, reason, "skipped a committed entry that this release can't read");
+        }
+        for id in out.refused_learners.drain(..) {
+            error!(
+                "learner-id" = cluster::hex(id),
+                "max-learners" = self.applier.cluster().max_learners(),
+                advice = "if the other members list this learner, this member's list is wrong from now on. Give it their --max-learners, remove it with `etcdctl member remove`, and add it again with an empty data directory",
+                "skipped the committed addition of a learner, because it exceeds this member's --max-learners"
+            );
         }
         let now = self.clock.monotonic();
         self.publisher.publish(&self.applier, now);
