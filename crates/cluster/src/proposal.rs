@@ -76,23 +76,30 @@ pub(crate) fn is_decided(version: Option<Version>) -> bool {
     version >= Some(Version::STORAGE_MIN)
 }
 
-/// Checks that all members accept another learner. `limit` is the caller's [`learner_limit`], and `others` are the other
-/// members, with their releases as far as those are known. etcd does not tell its limit, so it counts as the default of one.
+/// Checks that all members accept another learner. `max_learners` is the caller's flag, and `others` are the other members, with
+/// their releases as far as those are known. etcd does not tell its limit, so it counts as the default of one.
+///
+/// A learner of an unknown release does not count, so that a site with standbys may be down while a voter is replaced. If it refuses
+/// the change later, only its own list is wrong, and no quorum depends on that. Until the version is decided, it may be etcd 3.5.
 ///
 /// # Errors
 /// If a member may refuse the learner.
 pub fn check_room_for_learner<'a>(
-    limit: usize,
+    version: Option<Version>,
+    max_learners: usize,
     others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
 ) -> Result<(), ProposalError> {
     let learners = others.clone().filter(|(member, _)| member.is_learner).count();
-    if learners >= limit {
+    if learners >= learner_limit(version, max_learners) {
         return Err(ProposalError::NoRoom);
     }
     if learners == 0 || known_bug!("second-learner") {
         return Ok(());
     }
-    first_in_doubt(others, learners + 1).map_or(Ok(()), |id| Err(ProposalError::NoRoomAt(id)))
+    let counted = others.filter(|(member, release)| {
+        !member.is_learner || release.is_some() || !is_decided(version)
+    });
+    first_in_doubt(counted, learners + 1).map_or(Ok(()), |id| Err(ProposalError::NoRoomAt(id)))
 }
 
 /// The first member that runs or has started, and is not known to be quorate with room for this many learners.
@@ -154,10 +161,8 @@ impl Cluster {
             // This member counts, too, because it may be a standby.
             let own = Some(PeerRelease::Quorate { max_learners: self.max_learners() });
             let local = self.member(self.local_id).map(|member| (member, own));
-            return check_room_for_learner(
-                self.learner_limit(),
-                self.others(releases).chain(local),
-            );
+            let members = self.others(releases).chain(local);
+            return check_room_for_learner(self.version(), self.max_learners(), members);
         }
         self.member(change.node_id).ok_or(ProposalError::NotFound)?;
         // A learner with a wrong URL keeps a new cluster from getting its version, so the members' releases count then.
@@ -175,7 +180,7 @@ impl Cluster {
         &self,
         releases: &BTreeMap<u64, PeerRelease>,
     ) -> Result<(), ProposalError> {
-        check_room_for_learner(self.learner_limit(), self.others(releases))
+        check_room_for_learner(self.version(), self.max_learners(), self.others(releases))
     }
 
     /// Whether this member is the only one with a vote. etcd stops at an entry that removes it.

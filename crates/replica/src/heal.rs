@@ -31,6 +31,7 @@
 //! | foreign | having a history that contradicts this member's |
 //! | holdings | the data in the files of a stopped member |
 //! | stamp | the checksum of a term's first request, which tells two terms of the same number apart |
+//! | stranger | a process that dials a member in its clearance, and that no list of members has |
 //! | vacancy | the place of a member that has removed itself, which is kept for its successor |
 
 mod audit;

@@ -162,6 +162,7 @@ impl World {
             name: self.sites[site].identity.name.clone(),
             peer_urls: vec![url(home)],
             is_founder: home < self.plan.members && is_founder,
+            is_standby: false,
             others: others
                 .map(|it| Member { peer_urls: vec![url(it)], ..Member::default() })
                 .collect(),

@@ -82,6 +82,28 @@ fn a_second_learner_is_proposed_only_if_all_members_have_room() {
 }
 
 #[test]
+fn a_learner_that_is_down_holds_up_another_only_if_it_is_known_or_may_be_etcd_3_5() {
+    for minor in VERSIONS {
+        let mut backend = backend();
+        let standby = Member { is_learner: true, ..member(3, "c") };
+        let mut cluster = cluster_of(&[member(1, "a"), member(2, "b"), standby], &mut backend);
+        cluster.set_max_learners(2);
+        if let Some(minor) = minor {
+            cluster.set_version(Version::new(3, minor, 0), &mut backend);
+        }
+        for (known, has_room) in
+            [(None, minor > Some(5)), (Some(ETCD), false), (Some(quorate(1)), false)]
+        {
+            let mut releases = BTreeMap::from([(2, quorate(2))]);
+            releases.extend(known.map(|release| (3, release)));
+            let checked = cluster.check_proposal(&add(&learner(4)), &releases);
+            assert_eq!(checked.is_ok(), has_room, "{minor:?} {known:?}");
+            assert_eq!(cluster.check_room_for_learner(&releases), checked);
+        }
+    }
+}
+
+#[test]
 fn a_learner_without_room_stays_out_of_the_log_also_if_a_standby_is_asked() {
     for local in [1, 3] {
         let mut full = cluster(Some(7), 1, &[3]);

@@ -1,6 +1,7 @@
 //! Tests of `--self-heal` and `AutoPromoteLearners`. `tests/faults` has those under load.
 
 mod join;
+mod sites;
 
 use std::fs;
 

@@ -4,12 +4,14 @@ mod first_start;
 mod join;
 mod proof;
 mod repair;
+mod sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster::standby::succession::succeeds;
 use cluster::{Cluster, Member, PeerRelease, Version};
 use known_bugs::known_bug;
 use platform::Disk;
@@ -35,6 +37,8 @@ pub struct Applicant {
     pub peer_urls: Vec<String>,
     /// Whether it would found a cluster: `--initial-cluster-state=new`.
     pub is_founder: bool,
+    /// Whether it has `--standby`. If it joins, it then stays a learner.
+    pub is_standby: bool,
     /// The other members of the initial cluster. Only their URLs are used.
     pub others: Vec<Member>,
     /// Its `--max-learners`.
@@ -56,6 +60,17 @@ pub enum Answer {
     Current(Cluster),
 }
 
+impl Answer {
+    fn cluster(&self) -> Option<&Cluster> {
+        match self {
+            Self::Empty => None,
+            Self::Restored(cluster) | Self::Stale(cluster) | Self::Current(cluster) => {
+                Some(cluster)
+            }
+        }
+    }
+}
+
 /// The answers to one round of questions.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
@@ -65,8 +80,14 @@ pub struct Round {
     pub answers: BTreeMap<String, Answer>,
     /// By URL, what members say about [`Clearance::revision_to_compare`], if there is one.
     pub witnesses: BTreeMap<String, Witness>,
+    /// The URLs whose answer has said that another cluster has taken over from the sender's.
+    pub superseded_urls: BTreeSet<String>,
+    /// The URLs at which a clearance runs whose [`Clearance::cluster_id`] is 0, and that does not give [`Answer::Empty`].
+    pub waiting_urls: BTreeSet<String>,
     /// The URLs at which quorate runs, if [`Clearance::needs_releases`].
     pub quorate_urls: BTreeSet<String>,
+    /// Those of them at which it runs with `--standby`.
+    pub standby_urls: BTreeSet<String>,
     /// The highest cluster version that a member has reported, if [`Clearance::needs_releases`].
     pub cluster_version: Option<Version>,
 }
@@ -138,6 +159,12 @@ pub struct Clearance<D> {
     learned_urls: BTreeSet<String>,
     /// For each member that has dialed this process, the id that it wanted to reach.
     dialed_ids: BTreeMap<u64, u64>,
+    /// The first peer URL of each of these members.
+    caller_urls: BTreeMap<u64, String>,
+    /// The URLs that are asked only because their members have dialed this process.
+    stranger_urls: BTreeSet<String>,
+    /// The cluster ids in all answers so far.
+    seen_cluster_ids: BTreeSet<u64>,
 }
 
 impl<D: Disk> Clearance<D> {
@@ -184,6 +211,11 @@ impl<D: Disk> Clearance<D> {
             files.save(&journal)?;
         }
         let mut holdings = Holdings::read(&files, &journal.notes.history)?;
+        // A follower of a takeover has no journal until it has served.
+        let logged_id = holdings.as_ref().map_or(0, |it| it.cluster_id);
+        if journal.cluster_id == 0 || succeeds(logged_id, journal.cluster_id) {
+            journal.cluster_id = logged_id;
+        }
         let unverified_copy = if journal.notes.is_provisional { holdings.take() } else { None };
         let file = bolt::open_to_mend(&files.disk, &files.database_path()).ok();
         let has_log = holdings.as_ref().is_some_and(|it| it.log.is_some());
@@ -202,6 +234,9 @@ impl<D: Disk> Clearance<D> {
             needed_since: None,
             learned_urls: BTreeSet::new(),
             dialed_ids: BTreeMap::new(),
+            caller_urls: BTreeMap::new(),
+            stranger_urls: BTreeSet::new(),
+            seen_cluster_ids: BTreeSet::new(),
         })
     }
 
@@ -220,8 +255,10 @@ impl<D: Disk> Clearance<D> {
         const CALLERS_MAX: usize = 256;
         if self.dialed_ids.len() == CALLERS_MAX {
             self.dialed_ids.clear();
+            self.caller_urls.clear();
         }
         self.dialed_ids.insert(from, to);
+        self.caller_urls.extend(peer_urls.first().map(|url| (from, url.clone())));
         // The cluster has grown since this member founded it alone.
         if !self.knows_others() {
             self.applicant.others.push(Member { peer_urls, ..Member::default() });
@@ -230,11 +267,16 @@ impl<D: Disk> Clearance<D> {
 
     /// Whether the flags, the journal or a caller have named another member.
     pub fn knows_others(&self) -> bool {
-        self.urls().iter().any(|url| !self.applicant.peer_urls.contains(url))
+        self.named_urls().iter().any(|url| !self.applicant.peer_urls.contains(url))
     }
 
     /// The peer URLs to ask. The member's own are among them, since another process may run under its name.
     pub fn urls(&self) -> BTreeSet<String> {
+        &self.named_urls() | &self.stranger_urls
+    }
+
+    /// Those of [`Clearance::urls`] that the flags, the journal or an answer name.
+    fn named_urls(&self) -> BTreeSet<String> {
         let known = self.applicant.others.iter().chain(&self.journal.members);
         let others = known.flat_map(|member| &member.peer_urls).chain(&self.learned_urls);
         let own = &self.applicant.peer_urls;
@@ -276,6 +318,7 @@ impl<D: Disk> Clearance<D> {
         if let Stage::Yielding { id } = self.journal.stage {
             return self.yield_backup(id);
         }
+        let round = &self.sift(round);
         let step = self.decide(round)?;
         // The others may lose their data, too, so each step of a replacement needs a proof of its own.
         let uses_up_proof = matches!(
@@ -355,13 +398,15 @@ impl<D: Disk> Clearance<D> {
     }
 
     fn decide(&mut self, round: &Round) -> io::Result<Step> {
-        let lists = round.answers.values().filter_map(|answer| self.list_in(answer));
-        self.learned_urls = lists.flat_map(Cluster::peer_urls).collect();
+        let has_unasked = self.learn_urls(round);
         for url in &self.applicant.peer_urls {
             let answer = round.answers.get(url).filter(|_| !known_bug!("heal-copy"));
             if answer.is_some_and(|answer| self.list_in(answer).is_some()) {
                 return Ok(Step::Refuse(Refusal::Running(url.clone())));
             }
+        }
+        if let Some(obstacle) = self.obstacle_to_choice(round, has_unasked) {
+            return Ok(Step::Wait(obstacle));
         }
         let contact = self.contact(round);
         if let Some(step) = self.compare_histories(round, contact.as_ref())? {
@@ -377,11 +422,7 @@ impl<D: Disk> Clearance<D> {
 
     /// The members in an answer, unless they are of another cluster or the sender knows none yet.
     fn list_in<'a>(&self, answer: &'a Answer) -> Option<&'a Cluster> {
-        let (Answer::Restored(cluster) | Answer::Stale(cluster) | Answer::Current(cluster)) =
-            answer
-        else {
-            return None;
-        };
+        let cluster = answer.cluster()?;
         let own_id = self.journal.cluster_id;
         let is_ours = own_id == 0 || own_id == cluster.id();
         (is_ours && cluster.members().len() > 0).then_some(cluster)
@@ -424,6 +465,9 @@ impl<D: Disk> Clearance<D> {
         }
         let cluster = contact.cluster;
         let listed = cluster.members().find(|member| self.is_local(member));
+        if listed.is_none() && cluster.is_barred(&self.applicant.peer_urls) {
+            return Ok(Step::Refuse(Refusal::Barred));
+        }
         let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
         let vacancy = self.vacancy(round);
         let was_unlisted = self.is_unlisted;
@@ -447,6 +491,9 @@ impl<D: Disk> Clearance<D> {
         }
         if !self.has_quorum(cluster, round, |_, _| true) {
             return Ok(Step::Wait(Obstacle::NoQuorum));
+        }
+        if !is_replacing && let Some(obstacle) = self.obstacle_to_return(cluster, listed, round) {
+            return Ok(Step::Wait(obstacle));
         }
         if !self.is_proven {
             return Ok(Step::Wait(Obstacle::Unproven));
@@ -504,17 +551,21 @@ impl<D: Disk> Clearance<D> {
         let max_learners = self.applicant.max_learners;
         let others = cluster.members().filter(|member| !self.is_local(member)).map(|member| {
             let is_quorate = member.peer_urls.iter().any(|url| round.quorate_urls.contains(url));
-            (member, is_quorate.then_some(PeerRelease::Quorate { max_learners }))
+            let has_answered = member.peer_urls.iter().any(|url| round.answers.contains_key(url));
+            let release = is_quorate.then_some(PeerRelease::Quorate { max_learners });
+            (member, release.or(has_answered.then_some(PeerRelease::Unnamed)))
         });
-        let limit = cluster::learner_limit(round.cluster_version, max_learners);
-        cluster::check_room_for_learner(limit, others).is_ok()
+        cluster::check_room_for_learner(round.cluster_version, max_learners, others).is_ok()
     }
 
     /// The place that a current member keeps for this one's successor.
     fn vacancy(&self, round: &Round) -> Option<Vacancy> {
         let urls = self.own_urls();
-        let current = round.witnesses.values().filter(|witness| witness.is_current);
-        current.filter_map(|it| it.testimony.as_ref()?.history.vacancies.find(&urls)).next()
+        let mut current = round.witnesses.iter().filter(|(url, witness)| {
+            let list = round.answers.get(*url).and_then(|answer| self.list_in(answer));
+            witness.is_current && list.is_some()
+        });
+        current.find_map(|(_, it)| it.testimony.as_ref()?.history.vacancies.find(&urls))
     }
 
     /// The member's URLs as the cluster has last listed them, or else as the flags give them.

@@ -23,6 +23,8 @@ pub(super) struct Holdings {
     /// The log, if it can be read to its end and has all entries of the history. Then the member has forgotten
     /// no vote and no entry that it has acknowledged.
     pub(super) log: Option<IntactLog>,
+    /// The id of the cluster in the log, also in a damaged one; 0 if that cannot be read.
+    pub(super) cluster_id: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -95,6 +97,8 @@ impl Holdings {
         let after = snapshot.map_or(applied, |it| EntryId { index: it.index, term: it.term });
         let has_requests = record_log(&mut self.history, files, after);
         self.has_unapplied = has_requests || snapshot.is_some();
+        let read = wal::read_until_damage(&files.disk, &files.wal_dir, after.index);
+        self.cluster_id = read.map_or(0, |(log, _)| log.metadata.cluster_id);
     }
 }
 

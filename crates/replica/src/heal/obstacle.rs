@@ -61,7 +61,7 @@ pub enum Obstacle {
     /// The cluster takes no further learner.
     #[error(
         "this member has to return as a learner, but the cluster has as many as --max-learners permits, or has one and \
-         a member that is etcd or does not answer. Unless another member is healing or joining, promote or remove a learner"
+         a member that is etcd, or a voter that does not answer. Unless another member is healing or joining, promote or remove a learner"
     )]
     NoRoom,
     /// The other members do not dial this process.
@@ -75,6 +75,31 @@ pub enum Obstacle {
         "the cluster does not list this member; asking whether it has removed itself to be replaced"
     )]
     Unlisted,
+    /// The member has yet to hear all that its answers and calls lead to.
+    #[error("asking further members whether they are in the same cluster")]
+    Unasked,
+    /// The member does not know its cluster, and the answers show several.
+    #[error(
+        "this member has no data, and its peers are in two clusters, as after a takeover. It joins neither. Correct \
+         --initial-cluster so that it names only members of the right cluster. If that cluster still lists members that have \
+         left for the other, remove them with `etcdctl member remove`"
+    )]
+    TwoClusters,
+    /// Another cluster has taken over from the one that answers.
+    #[error(
+        "a takeover has left the cluster that this member has reached, so it does not go back there. Empty its data directory, \
+         and correct --initial-cluster so that it names only members of the new cluster; if it was left out, add it there \
+         with `etcdctl member add`. If the takeover was a drill, stop the new cluster, remove its members from the old one, and \
+         add them again"
+    )]
+    TakenOver,
+    /// A member that may have taken over together with this one does not answer.
+    #[error(
+        "this member has no data, and cannot tell whether it has taken over together with the members that do not answer. Start \
+         them, or remove them with `etcdctl member remove` if they are gone for good. If there was a takeover, correct \
+         --initial-cluster so that it names only members of the new cluster"
+    )]
+    SilentPartner,
     /// Replacements have followed each other closely.
     #[error("pausing before another replacement; check this member's disk and the leader's")]
     Pause,
@@ -119,6 +144,12 @@ pub enum Refusal {
          it with another --join-incarnation; in the Helm chart, delete its pod"
     )]
     Removed,
+    /// Its URLs are [barred](cluster::Cluster::is_barred).
+    #[error(
+        "a move or a takeover has removed this member for good, so it does not add itself. To bring it back, run \
+         `etcdctl member add`, and start it with an empty data directory and the flags that are printed"
+    )]
+    Barred,
     /// It would join under the name of a member with these other URLs.
     #[error(
         "the cluster already has a member of this name, at {0:?}. Correct --name or --initial-advertise-peer-urls, or give \

@@ -20,6 +20,11 @@ impl Role {
         [Self::Voter, Self::Learner].into_iter().find(|role| role.id(id & SERIAL) == id)
     }
 
+    /// The role of the member that replaces `old`.
+    pub(super) fn after(old: &Member) -> Self {
+        if old.is_learner { Self::of(old.id).unwrap_or(Self::Learner) } else { Self::Voter }
+    }
+
     fn id(self, serial: u64) -> u64 {
         let role = match self {
             Self::Voter => "voter",
@@ -31,8 +36,7 @@ impl Role {
 
 /// The id of the member that replaces `old`.
 pub(super) fn id_after(old: &Member) -> u64 {
-    let role = if old.is_learner { Role::of(old.id).unwrap_or(Role::Learner) } else { Role::Voter };
-    role.id(member_id(&old.peer_urls, &old.id_text()) & SERIAL)
+    Role::after(old).id(member_id(&old.peer_urls, &old.id_text()) & SERIAL)
 }
 
 /// The id of a member that joins by itself. It has no predecessor, but verifies its data and takes its role as a successor does.

@@ -1,6 +1,8 @@
 //! Decisions of self-healing, given the answers of other members. Member 1 is the local one, and the others run etcd, so they
 //! give no testimony.
 
+mod sites;
+
 use std::time::Duration;
 
 use cluster::{Cluster, Member};
@@ -62,6 +64,7 @@ fn clearance_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> 
         name: format!("m{id}"),
         peer_urls: vec![url(id)],
         is_founder: false,
+        is_standby: false,
         others: (1..=3).filter(|other| *other != id).map(member).collect(),
         max_learners,
         patience: PATIENCE,
@@ -181,6 +184,8 @@ fn a_member_becomes_a_second_learner_only_among_members_of_quorate() {
             ..Round::default()
         };
         assert!(clearance.needs_releases(&round));
+        // The flags do not name the learner.
+        assert!(matches!(clearance.step(&round), Ok(Step::Wait(Obstacle::Unasked))));
         match clearance.step(&round).expect("a step") {
             Step::Propose { .. } => assert!(has_room),
             step => assert!(!has_room && matches!(step, Step::Wait(Obstacle::NoRoom)), "{step:?}"),
@@ -345,12 +350,12 @@ fn join(
         name: "m4".to_owned(),
         peer_urls: vec![url(at)],
         is_founder,
+        is_standby: false,
         others: vec![member(1)],
         max_learners: 1,
         patience: PATIENCE,
     };
     let join = Join {
-        is_standby: false,
         incarnation: String::new(),
         is_wanted: true,
         seed: at,

@@ -76,7 +76,9 @@ impl Auditor {
         }
         let cluster = self.requests.state.cluster();
         let mut mender = Mender::new(bolt::ReadTx::clone(&reader.backend().snapshot()));
-        let others = cluster.members().filter(|member| member.id != cluster.local_id());
+        // Learners come last, since they may be in a site that is distant or down.
+        let members = cluster.voters().chain(cluster.members().filter(|member| member.is_learner));
+        let others = members.filter(|member| member.id != cluster.local_id());
         for url in others.flat_map(|member| &member.peer_urls) {
             let ask = |question| {
                 let inquiry = self.inquiry.clone();

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use transport::{Declined, Donor, Tls};
 
-use super::inquiry::{EMPTY, Inquiry, Replies, WAITING};
+use super::inquiry::{EMPTY, HEALING, Inquiry, Replies, WAITING};
 use super::{disk_error, log_mended};
 use crate::peers::donor::Data;
 use crate::ports::connection_limit::ConnectionLimits;
@@ -64,18 +64,22 @@ pub(super) fn admit(
     let _probes = extra.join().then(|| ProbePort::open(config)).transpose()?;
     let has_journal = OsDisk.exists(&files.journal_path()).map_err(failed)?;
     let mut clearance =
-        Clearance::new(files.clone(), applicant(config, has_journal)?).map_err(failed)?;
+        Clearance::new(files.clone(), applicant(config, extra, has_journal)?).map_err(failed)?;
     if extra.join() {
         clearance = clearance.with_join(join_options(config, extra));
     }
-    let text = if clearance.is_empty_founder() { EMPTY } else { WAITING };
+    let cluster_id = clearance.cluster_id();
+    let text = match cluster_id {
+        0 if clearance.is_empty_founder() => EMPTY,
+        0 => WAITING,
+        _ => HEALING,
+    };
     let runtime = new_runtime()?;
     let stopper = Stopper::new().map_err(LaunchError::resources)?;
     let handle = runtime.handle().clone();
     let port_tls = tls.clone();
     let limit = ConnectionLimits::by_descriptors(config)?.peers;
     let (called, mut calls) = mpsc::channel(CALLS_MAX);
-    let cluster_id = clearance.cluster_id();
     let donor = clearance.rows().map(|rows| Arc::new(Data { cluster_id, rows }) as Arc<dyn Donor>);
     let acceptor = port.accept(limit, &stopper, move |socket, permit, is_secure| {
         let tls = is_secure.then(|| port_tls.clone());
@@ -122,7 +126,11 @@ fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn applicant(config: &Config, has_journal: bool) -> Result<Applicant, LaunchError> {
+fn applicant(
+    config: &Config,
+    extra: &ExtraSettings,
+    has_journal: bool,
+) -> Result<Applicant, LaunchError> {
     let mut peer_urls: Vec<_> =
         config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     let mut others: Vec<Member> = Vec::new();
@@ -144,6 +152,7 @@ fn applicant(config: &Config, has_journal: bool) -> Result<Applicant, LaunchErro
         name: config.name.clone(),
         peer_urls,
         is_founder: !config.initial_cluster_existing,
+        is_standby: extra.standby(),
         others,
         max_learners: config.max_learners,
         patience: 2 * config.time_limits().short_request(),
@@ -155,7 +164,6 @@ fn join_options(config: &Config, extra: &ExtraSettings) -> Join {
     let is_named = initial.is_ok_and(|initial| initial.verify_join(&config.name).is_ok());
     Join {
         incarnation: extra.join_incarnation(),
-        is_standby: extra.standby(),
         is_wanted: is_named || config.discovery.is_some(),
         seed: OsClock::new().unix_time().as_nanos() as u64,
         token: Some(config.initial_cluster_token.clone()).filter(|token| {
@@ -195,10 +203,10 @@ impl Rounds<'_> {
             let Self { clearance, inquiry, runtime, begun, .. } = &mut self;
             let compared =
                 clearance.revision_to_compare().map(|revision| (revision, database_bytes));
-            let Replies { mut round, failures, hashing } =
+            let Replies { mut round, failures, reached, hashing } =
                 runtime.block_on(inquiry.ask_all(clearance.urls(), compared));
             if clearance.needs_releases(&round) {
-                runtime.block_on(inquiry.ask_for_releases(clearance.urls(), &mut round));
+                runtime.block_on(inquiry.ask_for_releases(reached, &mut round));
             }
             round.elapsed = begun.elapsed();
             while let Ok((from, to, urls)) = calls.try_recv() {
@@ -230,7 +238,7 @@ impl Rounds<'_> {
                         _ => report.waiting(&format!("self-heal: {reason}")),
                     }
                     // The first calls of the others may take a moment.
-                    let is_early = obstacle == Obstacle::NotCalled
+                    let is_early = matches!(obstacle, Obstacle::NotCalled | Obstacle::Unasked)
                         && round.elapsed < self.inquiry.pages.timeout;
                     if !is_early && last_line.is_due(&reason) {
                         let damaged = self.clearance.holes().first().map(mvcc::describe_hole);

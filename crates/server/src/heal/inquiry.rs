@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use api::page::PeerPage;
 use bytes::Bytes;
+use cluster::standby::Contact;
 use cluster::{Cluster, Member, PeerRelease};
 use mvcc::KvHash;
 use platform::OsDisk;
@@ -13,7 +14,7 @@ use replica::TimeLimits;
 use replica::heal::{Answer, PeerHash, Precheck, Round, Testimony, Witness};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use transport::{Call, Download, HashKv, PeerUrl, Tls};
+use transport::{Call, Download, HashKv, PeerUrl, SUCCESSOR_HEADER, Tls};
 
 use crate::peers::pages::{HashRefusal, PageClient, PageError, expect_status};
 
@@ -24,8 +25,10 @@ const FIRST_WRITE: i64 = 2;
 
 /// What a founder without data answers to all requests, with the status 503. Other founders recognize it by this text.
 pub(super) const EMPTY: &str = "this member has no data and waits for the other founders";
-/// What any other member without usable data answers in the same way.
+/// What any other member answers in the same way if it does not know its cluster.
 pub(super) const WAITING: &str = "this member waits to join";
+/// What a member without usable data answers if it knows its cluster.
+pub(super) const HEALING: &str = "this member waits to heal";
 /// Why a URL has no page `/members`.
 const NOT_A_PEER: &str = "status 404: this is not a peer port. Is it the one for clients?";
 
@@ -44,6 +47,8 @@ pub(super) struct Replies {
     pub(super) round: Round,
     /// Why the other URLs gave no answer.
     pub(super) failures: Vec<String>,
+    /// The URLs that have responded, even if only with an error.
+    pub(super) reached: BTreeSet<String>,
     /// The longest time that a member has spent on its hash.
     pub(super) hashing: Duration,
 }
@@ -71,7 +76,8 @@ impl Inquiry {
             asking.spawn(async move {
                 let answer = inquiry.ask(&url).await;
                 let begun = Instant::now();
-                let witness = inquiry.hear_sender(&url, answer.as_ref().ok(), compared).await;
+                let given = answer.as_ref().ok().map(|(answer, _)| answer);
+                let witness = inquiry.hear_sender(&url, given, compared).await;
                 (url, answer, witness, begun.elapsed())
             });
         }
@@ -79,8 +85,17 @@ impl Inquiry {
         for (url, answer, witness, hashing) in asking.join_all().await {
             replies.hashing = replies.hashing.max(hashing);
             replies.round.witnesses.extend(witness.map(|witness| (url.clone(), witness)));
+            if !matches!(answer, Err(PageError::Unreachable(_))) {
+                replies.reached.insert(url.clone());
+            }
+            if matches!(&answer, Err(PageError::Status(503, text)) if text == WAITING) {
+                replies.round.waiting_urls.insert(url.clone());
+            }
             match answer {
-                Ok(answer) => drop(replies.round.answers.insert(url, answer)),
+                Ok((answer, is_superseded)) => {
+                    replies.round.superseded_urls.extend(is_superseded.then(|| url.clone()));
+                    replies.round.answers.insert(url, answer);
+                }
                 Err(PageError::Status(404, _)) => {
                     replies.failures.push(format!("{url}: {NOT_A_PEER}"))
                 }
@@ -90,7 +105,7 @@ impl Inquiry {
         replies
     }
 
-    /// Adds to a round where quorate runs, and the cluster's version.
+    /// Adds to a round where quorate and standbys run, and the cluster's version.
     pub(super) async fn ask_for_releases(&self, urls: BTreeSet<String>, round: &mut Round) {
         let mut asking = JoinSet::new();
         for url in urls {
@@ -98,7 +113,11 @@ impl Inquiry {
             asking.spawn(async move { pages.version(&url).await.map(|it| (url, it)) });
         }
         for (url, page) in asking.join_all().await.into_iter().flatten() {
-            let is_healing = page.status == 503 && [EMPTY, WAITING].contains(&page.text.trim());
+            let is_healing =
+                page.status == 503 && [EMPTY, WAITING, HEALING].contains(&page.text.trim());
+            if !matches!(page.contact, Contact::Silent | Contact::Ordinary) {
+                round.standby_urls.insert(url.clone());
+            }
             if is_healing || matches!(page.release, Some(PeerRelease::Quorate { .. })) {
                 round.quorate_urls.insert(url);
             }
@@ -136,19 +155,32 @@ impl Inquiry {
         Testimony::from_json(&self.pages.get(url, PeerPage::History).await.ok()?.body)
     }
 
-    async fn ask(&self, url: &str) -> Result<Answer, PageError> {
-        let stale = match self.pages.members(url).await {
-            Err(PageError::Status(503, text)) if text == EMPTY => return Ok(Answer::Empty),
+    /// A member's answer, and whether it knows that another cluster has taken over from its own.
+    async fn ask(&self, url: &str) -> Result<(Answer, bool), PageError> {
+        let (stale, is_superseded) = match self.members(url).await {
+            Err(PageError::Status(503, text)) if text == EMPTY => {
+                return Ok((Answer::Empty, false));
+            }
             result => result?,
         };
         // A cluster that is being founded may have no leader, and a read would wait for one.
-        if !stale.members().any(Member::is_published) {
-            return self.ask_for_data(url, stale).await;
-        }
-        if self.pages.catch_up(url).await.is_err() {
-            return Ok(Answer::Stale(stale));
-        }
-        self.pages.members(url).await.map(Answer::Current)
+        let answer = if !stale.members().any(Member::is_published) {
+            self.ask_for_data(url, stale).await?
+        } else if self.pages.catch_up(url).await.is_err() {
+            Answer::Stale(stale)
+        } else {
+            Answer::Current(self.members(url).await?.0)
+        };
+        Ok((answer, is_superseded))
+    }
+
+    /// Like [`PageClient::members`], with the barred URLs, and with whether the member knows of a takeover.
+    async fn members(&self, url: &str) -> Result<(Cluster, bool), PageError> {
+        let page = expect_status(self.pages.get(url, PeerPage::Members).await?, 200)?;
+        let id = page.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
+        let id = id.unwrap_or_default();
+        let id = u64::from_str_radix(id, 16).map_err(|_| PageError::ClusterId(id.to_owned()))?;
+        Ok((Cluster::from_page(id, &page.body)?, page.headers.contains_key(SUCCESSOR_HEADER)))
     }
 
     /// Finds out whether a member of a cluster that has not served has keys all the same.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cluster::{Cluster, InitialCluster, Member, Version};
 use daemon::log::List;
+use platform::OsDisk;
 use replica::TimeLimits;
 use replica::boot::{Beginning, accepts_learners};
 use tokio::task::JoinSet;
@@ -42,6 +43,12 @@ pub(crate) fn join(
         LaunchError::OtherMembers(format!("{}: {err}", describe(&existing)))
     })?;
     let local = cluster.member_by_name(&config.name).expect("verified above").id;
+    // DIFF(etcd): etcd lets a learner return under its id without its log. A standby could so go back to the cluster that its
+    // takeover has left.
+    let has_run = existing.member(local).is_some_and(|it| it.is_learner && it.is_published());
+    if has_run && !wal::exists(&OsDisk, &config.wal_dir())? {
+        return Err(LaunchError::AlreadyBootstrapped(local));
+    }
     if !block_on(is_compatible(&cluster, local, pages())).map_err(LaunchError::resources)? {
         return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
     }

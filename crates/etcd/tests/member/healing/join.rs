@@ -1,6 +1,9 @@
 //! Tests of `--join`. `tests/chart` has those under load.
 
+use std::fs;
+
 use api::etcdserverpb as pb;
+use api::removal::RemovalRequest;
 use testkit::etcd::{Cluster, Launch, refused};
 use testkit::{Scratch, eventually};
 
@@ -47,6 +50,28 @@ fn a_removed_member_returns_only_in_another_incarnation_and_if_it_is_wanted() {
     cluster.insert(1, joining(&cluster, 1, 2, "second").start());
     assert_eq!(cluster.agree(), KEYS);
     assert!(cluster.data(1).join("member/damaged/snap/db").exists());
+}
+
+#[test]
+fn a_member_that_a_move_has_removed_returns_only_when_an_operator_adds_it() {
+    let mut cluster = Cluster::start("join-barred", 1, &["--strict-reconfig-check=false"]);
+    let joining = |cluster: &Cluster, number, incarnation: &str| {
+        joining(cluster, number, number + 1, incarnation).flags(&["--self-heal"])
+    };
+    cluster.insert(1, joining(&cluster, 1, "first").start());
+    let request = RemovalRequest { id: cluster.id(1), is_for_good: true };
+    let _: pb::MemberRemoveResponse = cluster.change(0, "Cluster/MemberRemove", &request);
+    assert_eq!(cluster.take(1).wait().code(), 0);
+    assert!(refused(&joining(&cluster, 1, "second").end()).contains("for good"));
+    fs::remove_dir_all(cluster.data(1)).expect("emptied");
+    assert!(refused(&joining(&cluster, 1, "third").end()).contains("for good"));
+    assert_eq!(cluster.list(0).len(), 1);
+
+    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
+    let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+    let existing = ["--initial-cluster-state=existing"];
+    cluster.insert(1, joining(&cluster, 1, "third").flags(&existing).start());
+    assert_eq!(cluster.list(0).len(), 2);
 }
 
 #[test]

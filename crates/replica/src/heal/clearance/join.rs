@@ -28,8 +28,6 @@ pub struct Join {
     pub seed: u64,
     /// Its `--initial-cluster-token`, unless that is the default.
     pub token: Option<String>,
-    /// Whether it has `--standby`, and so stays a learner.
-    pub is_standby: bool,
 }
 
 impl<D: Disk> Clearance<D> {
@@ -92,14 +90,13 @@ impl<D: Disk> Clearance<D> {
         };
         let is_founder = |member: &Member| member.id == member_id(&member.peer_urls, token);
         !cluster.members().any(is_founder)
-            && (self.applicant.is_founder || has_all_founders(cluster))
+            && (self.applicant.is_founder || !founders(cluster).is_empty())
     }
 
     /// Adds the member as a learner. The caller has checked that the voters have a quorum, all of the member's data, and room.
     pub(super) fn join(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
         let cluster = contact.cluster;
-        let Some(&Join { seed, is_standby, .. }) = self.join.as_ref().filter(|join| join.is_wanted)
-        else {
+        let Some(&Join { seed, .. }) = self.join.as_ref().filter(|join| join.is_wanted) else {
             return Ok(Step::Refuse(Refusal::NotListed));
         };
         if let Some(namesake) = cluster.member_by_name(&self.applicant.name) {
@@ -113,7 +110,7 @@ impl<D: Disk> Clearance<D> {
         if !self.is_joining() && !self.has_quorum(cluster, round, is_heard) {
             return Ok(Step::Wait(Obstacle::Unlisted));
         }
-        let role = if is_standby { Role::Learner } else { Role::Voter };
+        let role = if self.applicant.is_standby { Role::Learner } else { Role::Voter };
         // The id of an earlier start is not tried again, because an operator may have removed it since.
         let new = successor::id_to_join(&self.applicant.peer_urls, seed, role);
         let stage = Stage::Replacing { old: NO_PREDECESSOR, new };
@@ -126,11 +123,12 @@ impl<D: Disk> Clearance<D> {
     }
 }
 
-/// Whether the id of a cluster follows from those of some of its members.
-fn has_all_founders(cluster: &Cluster) -> bool {
+/// The members from whose ids that of the cluster follows. It is empty unless all founders are still members.
+pub(super) fn founders(cluster: &Cluster) -> Vec<u64> {
     let ids: Vec<u64> = cluster.members().map(|member| member.id).take(CANDIDATES_MAX).collect();
-    (1..1_u32 << ids.len()).any(|subset| {
+    let mut subsets = (1..1_u32 << ids.len()).map(|subset| {
         let chosen = ids.iter().zip(0..).filter(|(_, bit)| (subset >> bit) & 1 == 1);
-        cluster_id(chosen.map(|(id, _)| *id)) == cluster.id()
-    })
+        chosen.map(|(id, _)| *id).collect::<Vec<u64>>()
+    });
+    subsets.find(|chosen| cluster_id(chosen.iter().copied()) == cluster.id()).unwrap_or_default()
 }

@@ -71,8 +71,13 @@ impl<D: Disk> Clearance<D> {
         &mut self,
         mut ask: impl FnMut(&str, Bytes) -> Option<Bytes>,
     ) -> io::Result<Vec<Hole>> {
-        let mut urls = self.urls();
+        let mut urls = Vec::from_iter(self.urls());
         urls.retain(|url| !self.applicant.peer_urls.contains(url));
+        // Learners come last, since they may be in a site that is distant or down.
+        let members = &self.journal.members;
+        urls.sort_by_key(|url| {
+            members.iter().any(|it| it.is_learner && it.peer_urls.contains(url))
+        });
         let is_due = self.journal.stage == Stage::Damaged;
         let Some(mender) = self.repair.mender.as_mut().filter(|_| is_due) else {
             return Ok(Vec::new());

@@ -1,0 +1,131 @@
+//! Keeps a member that heals or joins from going back to a cluster that a takeover has left.
+//!
+//! A member without data and journal does not know its cluster, and its flags may name only the first site. So it follows every list
+//! of members before it decides. It also asks the *strangers*: processes that dial it, and that no list has. They can only show that
+//! a takeover has happened, because the old voters go on dialing the members of the new cluster.
+
+use std::collections::BTreeSet;
+
+use cluster::standby::succession::succeeds;
+use cluster::{Cluster, Member};
+use known_bugs::known_bug;
+use platform::Disk;
+
+use super::join::founders;
+use super::{Answer, Clearance, Round};
+use crate::heal::Obstacle;
+use crate::heal::successor::Role;
+
+/// More cluster ids than the answers of sound members show.
+const SEEN_MAX: usize = 256;
+
+impl<D: Disk> Clearance<D> {
+    fn knows_cluster(&self) -> bool {
+        self.journal.cluster_id != 0
+    }
+
+    /// Notes the cluster ids in a round, and returns it without the answers that the member must not act on.
+    pub(super) fn sift(&mut self, round: &Round) -> Round {
+        if self.seen_cluster_ids.len() >= SEEN_MAX {
+            self.seen_cluster_ids.clear();
+        }
+        let lists = round.answers.values().filter_map(Answer::cluster);
+        self.seen_cluster_ids.extend(lists.map(Cluster::id));
+        let mut round = round.clone();
+        if !self.knows_cluster() {
+            round.answers.retain(|url, _| !self.stranger_urls.contains(url));
+            round.witnesses.retain(|url, _| !self.stranger_urls.contains(url));
+        }
+        round
+    }
+
+    /// Takes the URLs for the next round from the answers and the calls. Returns whether there is one that `round` has not asked.
+    pub(super) fn learn_urls(&mut self, round: &Round) -> bool {
+        let asked = self.named_urls();
+        let lists: Vec<&Cluster> =
+            round.answers.values().filter_map(|answer| self.list_in(answer)).collect();
+        self.learned_urls = lists.iter().flat_map(|list| list.peer_urls()).collect();
+        let named = self.named_urls();
+        let mut strangers = BTreeSet::new();
+        // The members in a journal are more recent than the flags, and need no such help.
+        for (id, url) in self.caller_urls.iter().filter(|_| self.journal.members.is_empty()) {
+            let is_listed = lists.iter().any(|list| list.member(*id).is_some());
+            if !is_listed && !named.contains(url) && !self.applicant.peer_urls.contains(url) {
+                strangers.insert(url.clone());
+            }
+        }
+        let has_unasked = named.difference(&asked).any(|url| !round.answers.contains_key(url))
+            || !strangers.is_subset(&self.stranger_urls);
+        self.stranger_urls = strangers;
+        has_unasked
+    }
+
+    /// What keeps a member that does not know its cluster from taking that of the answers for it.
+    pub(super) fn obstacle_to_choice(&self, round: &Round, has_unasked: bool) -> Option<Obstacle> {
+        if self.knows_cluster() || known_bug!("heal-two-clusters") {
+            return None;
+        }
+        // A cluster that has never served, such as that of a restored member, is no rival. A follower of a takeover lists no
+        // members until it has the data.
+        let is_rival =
+            |it: &&Cluster| it.members().len() == 0 || it.members().any(Member::is_published);
+        let rivals = round.answers.values().filter_map(Answer::cluster).filter(is_rival);
+        let ids: BTreeSet<u64> = rivals.map(Cluster::id).collect();
+        if ids.len() > 1 {
+            return Some(Obstacle::TwoClusters);
+        }
+        has_unasked.then_some(Obstacle::Unasked)
+    }
+
+    /// What keeps a member that may be of the second site from getting new data in `cluster`, where it is `listed`. The voters of
+    /// the first site heal regardless, since a takeover may have been a drill.
+    pub(super) fn obstacle_to_return(
+        &self,
+        cluster: &Cluster,
+        listed: Option<&Member>,
+        round: &Round,
+    ) -> Option<Obstacle> {
+        let is_learner = listed.is_some_and(|member| Role::after(member) == Role::Learner);
+        // A move promotes standbys, and may have ended in a takeover. Founders have voted from the start.
+        let has_flag = self.applicant.is_standby && !self.knows_cluster();
+        let founders = if has_flag { founders(cluster) } else { Vec::new() };
+        let may_be_standby = |member: &Member| has_flag && !founders.contains(&member.id);
+        let is_of_first_site = listed.is_some_and(|member| !is_learner && !may_be_standby(member));
+        if is_of_first_site || known_bug!("heal-two-clusters") {
+            return None;
+        }
+        if self.is_superseded(cluster, round) {
+            return Some(Obstacle::TakenOver);
+        }
+        if has_flag && round.elapsed < self.applicant.patience / 2 {
+            // The calls of strangers may still be on their way.
+            return Some(Obstacle::Unasked);
+        }
+        if self.knows_cluster() || listed.is_none() {
+            return None;
+        }
+        // Once a move is complete, all voters have the flag, and the learners are in the other site.
+        let is_moving = cluster.voters().any(|voter| {
+            let has_answered = voter.peer_urls.iter().any(|url| round.answers.contains_key(url));
+            has_answered && !voter.peer_urls.iter().any(|url| round.standby_urls.contains(url))
+        });
+        let may_be_partner = |other: &Member| match other.is_learner {
+            true => is_learner || is_moving,
+            false => may_be_standby(other),
+        };
+        // A member that knows no cluster either has nothing to tell, and may be waiting for this one.
+        let is_heard =
+            |url: &String| round.answers.contains_key(url) || round.waiting_urls.contains(url);
+        let mut others = cluster.members().filter(|it| it.is_started() && !self.is_local(it));
+        let is_in_doubt = others.any(|it| may_be_partner(it) && !it.peer_urls.iter().any(is_heard));
+        is_in_doubt.then_some(Obstacle::SilentPartner)
+    }
+
+    /// Whether another cluster has taken over from this one.
+    fn is_superseded(&self, cluster: &Cluster, round: &Round) -> bool {
+        let mut reporters =
+            round.superseded_urls.iter().filter_map(|url| round.answers.get(url)?.cluster());
+        reporters.any(|theirs| theirs.id() == cluster.id())
+            || self.seen_cluster_ids.iter().any(|id| succeeds(*id, cluster.id()))
+    }
+}

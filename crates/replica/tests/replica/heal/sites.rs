@@ -1,0 +1,181 @@
+//! Healing with two sites. The members 1 to 3 are the first, and the others have `--standby`.
+
+use cluster::standby::succession::successor_id;
+
+use super::*;
+
+const OLD: u64 = 7;
+
+type Ids<'a> = &'a [u64];
+/// The members that answer, and their list.
+type Side<'a> = (Ids<'a>, &'a Cluster);
+
+fn list(id: u64, voters: &[u64], learners: &[u64]) -> Cluster {
+    let learners = learners.iter().map(|id| Member { is_learner: true, ..member(*id) });
+    Cluster::from_members(id, voters.iter().copied().map(member).chain(learners))
+}
+
+fn old() -> Cluster {
+    list(OLD, &[1, 2, 3], &[4, 5, 6])
+}
+
+fn new(voters: &[u64]) -> Cluster {
+    list(successor_id(OLD, 0), voters, &[])
+}
+
+/// A member whose `--initial-cluster` names these others.
+fn applicant(id: u64, named: &[u64]) -> Applicant {
+    Applicant {
+        name: format!("m{id}"),
+        peer_urls: vec![url(id)],
+        is_founder: false,
+        is_standby: id > 3,
+        others: named.iter().copied().map(member).collect(),
+        max_learners: 4,
+        patience: PATIENCE,
+    }
+}
+
+fn emptied(id: u64, named: &[u64]) -> Clearance<MemDisk> {
+    Clearance::new(empty_files(), applicant(id, named)).expect("a clearance")
+}
+
+/// The cluster to which the member `local` makes its first proposal, or else what it waits for. All members of `sides` dial it, and
+/// answer if they are asked.
+fn outcome(
+    mut clearance: Clearance<MemDisk>,
+    local: u64,
+    sides: &[Side<'_>],
+    adjust: impl Fn(&mut Round),
+) -> Result<u64, Obstacle> {
+    let mut last = Obstacle::Unasked;
+    for second in 0..6 {
+        let elapsed = Duration::from_secs(second);
+        let cluster_version = Some(cluster::Version::new(3, 7, 0));
+        let mut round = Round { elapsed, cluster_version, ..Round::default() };
+        let asked = clearance.urls();
+        for &(ids, list) in sides {
+            for &id in ids {
+                clearance.on_call(id, local, vec![url(id)]);
+                if !asked.contains(&url(id)) {
+                    continue;
+                }
+                let has_served = list.members().any(Member::is_published);
+                let answer = if has_served { Answer::Current } else { Answer::Stale };
+                round.answers.insert(url(id), answer(list.clone()));
+                round.witnesses.insert(url(id), witness(has_served, PeerHash::Compacted));
+                round.quorate_urls.insert(url(id));
+                round.standby_urls.extend((id > 3).then(|| url(id)));
+            }
+        }
+        adjust(&mut round);
+        match clearance.step(&round).expect("a step") {
+            Step::Propose { cluster_id, .. } => return Ok(cluster_id),
+            Step::Wait(obstacle) => last = obstacle,
+            step => panic!("{step:?}"),
+        }
+    }
+    Err(last)
+}
+
+/// The outcome for a member that has lost its disk.
+fn heal(id: u64, named: &[u64], sides: &[Side<'_>]) -> Result<u64, Obstacle> {
+    outcome(emptied(id, named), id, sides, |_| {})
+}
+
+fn report_takeover(round: &mut Round) {
+    round.superseded_urls.insert(url(2));
+}
+
+#[test]
+fn a_member_that_sees_two_clusters_joins_neither_until_its_flags_name_one() {
+    let new_list = new(&[4, 5, 6]);
+    let both: [Side<'_>; 2] = [(&[1, 2, 3], &old()), (&[5, 6], &new_list)];
+    assert_eq!(heal(4, &[1, 2, 3], &both), Err(Obstacle::TwoClusters));
+    assert_eq!(heal(4, &[1, 2, 3, 5, 6], &both), Err(Obstacle::TwoClusters));
+    assert_eq!(heal(4, &[5, 6], &both), Ok(new_list.id()));
+    assert_eq!(heal(4, &[1, 2, 3, 5, 6], &both[1..]), Ok(new_list.id()));
+
+    let without_data: [Side<'_>; 2] = [(&[1, 2, 3, 6], &old()), (&[5], &new(&[]))];
+    assert_eq!(heal(4, &[1, 2, 3], &without_data), Err(Obstacle::TwoClusters));
+    let first_site: [Side<'_>; 2] = [(&[2, 3], &old()), (&[4, 5, 6], &new_list)];
+    assert_eq!(heal(1, &[2, 3], &first_site), Err(Obstacle::TwoClusters));
+}
+
+#[test]
+fn a_cluster_that_has_never_served_holds_up_no_replacement() {
+    let restored = Cluster::from_members(9, [Member { client_urls: Vec::new(), ..member(5) }]);
+    let voters = list(OLD, &[1, 2, 3, 4, 5], &[]);
+    assert_eq!(heal(1, &[2, 3, 4, 5], &[(&[2, 3, 4], &voters), (&[5], &restored)]), Ok(OLD));
+}
+
+#[test]
+fn an_emptied_standby_waits_for_all_with_which_it_may_have_taken_over() {
+    let cases: [(Ids<'_>, Ids<'_>, Ids<'_>, bool); 6] = [
+        (&[1, 2, 3], &[4, 5, 6], &[1, 2, 3, 5, 6], true),
+        (&[1, 2, 3], &[4, 5, 6], &[1, 2, 3, 5], false),
+        // A move has promoted it, the other standbys, or all of them.
+        (&[1, 2, 3, 4], &[5, 6], &[1, 2, 3], false),
+        (&[1, 2, 3, 5, 6], &[4], &[1, 2, 3], false),
+        (&[1, 2, 3, 4, 5, 6], &[], &[1, 2, 3, 5], false),
+        // The move is complete, and the new standbys are down.
+        (&[4, 5, 6], &[1, 2, 3], &[5, 6], true),
+    ];
+    for (voters, learners, running, heals) in cases {
+        let found = heal(4, running, &[(running, &list(OLD, voters, learners))]);
+        let expected = if heals { Ok(OLD) } else { Err(Obstacle::SilentPartner) };
+        assert_eq!(found, expected, "{voters:?} {running:?}");
+    }
+
+    let all_emptied = |round: &mut Round| round.waiting_urls.extend([5, 6].map(url));
+    assert_eq!(outcome(emptied(4, &[1]), 4, &[(&[1, 2, 3], &old())], all_emptied), Ok(OLD));
+    let founded = list(cluster::cluster_id([1, 2, 3]), &[1, 2, 3], &[4]);
+    assert_eq!(heal(4, &[1, 2, 3], &[(&[1, 2], &founded)]), Ok(founded.id()));
+}
+
+#[test]
+fn a_member_of_the_second_site_does_not_return_to_a_cluster_that_was_taken_over() {
+    let all: [Side<'_>; 1] = [(&[1, 2, 3, 5, 6], &old())];
+    assert_eq!(outcome(emptied(4, &[1]), 4, &all, report_takeover), Err(Obstacle::TakenOver));
+
+    // It has taken over alone, and only the calls of later members show that.
+    let grown = new(&[4, 8, 9]);
+    for learners in [vec![4], vec![]] {
+        let sides: [Side<'_>; 2] =
+            [(&[1, 2, 3], &list(OLD, &[1, 2, 3], &learners)), (&[8, 9], &grown)];
+        let join = Join { incarnation: String::new(), is_wanted: true, seed: 1, token: None };
+        let clearance = emptied(4, &[1, 2, 3]).with_join(join);
+        assert_eq!(outcome(clearance, 4, &sides, |_| {}), Err(Obstacle::TakenOver));
+    }
+}
+
+#[test]
+fn a_voter_heals_while_the_second_site_is_down() {
+    let sides: [Side<'_>; 1] = [(&[2, 3], &old())];
+    assert_eq!(heal(1, &[2, 3], &sides), Ok(OLD));
+    assert_eq!(outcome(emptied(1, &[2, 3]), 1, &sides, report_takeover), Ok(OLD));
+
+    // A standby that answers must still be quorate.
+    let beside_etcd: [Side<'_>; 1] = [(&[2, 3, 4], &old())];
+    let as_etcd = |round: &mut Round| round.quorate_urls.retain(|it| *it != url(4));
+    assert_eq!(outcome(emptied(1, &[2, 3]), 1, &beside_etcd, as_etcd), Err(Obstacle::NoRoom));
+}
+
+#[test]
+fn a_member_without_a_journal_keeps_to_the_cluster_of_its_log() {
+    let files = stopped_files(Some(Loss::Entries));
+    let clearance = Clearance::new(files, applicant(1, &[2, 3])).expect("a clearance");
+    let other = list(9, &[1, 2, 3], &[]);
+    assert_eq!(outcome(clearance, 1, &[(&[2, 3], &other)], |_| {}), Err(Obstacle::NoQuorum));
+}
+
+#[test]
+fn a_voter_that_was_left_behind_does_not_add_itself_but_a_new_member_does() {
+    let opened = backend::Backend::open(MemDisk::new(), "db".as_ref(), Default::default());
+    let (mut backend, _committer) = opened.expect("a backend");
+    let mut moved = cluster();
+    moved.bar_voters_of(&list(OLD, &[4], &[]), &mut backend);
+    let step = |at| join(&empty_files(), at, false, None, &moved);
+    assert!(matches!(step(4), Step::Refuse(Refusal::Barred)));
+    assert_eq!(proposed(&step(5)).change_type, ConfChangeType::AddLearnerNode);
+}
