@@ -1,10 +1,13 @@
 //! The decisions about standby members, which the server, `etcdctl standby` and the simulator carry out.
 //!
 //! A standby is a learner that was started with `--standby`. The log does not know that, so the voters may run etcd. [`Lag`] says how
-//! far one is behind. [`relocation`] moves a working cluster to the standbys, and [`takeover`] makes a new cluster of them.
+//! far one is behind. [`relocation`] moves a working cluster to the standbys, and [`takeover`] makes a new cluster of them. The
+//! [`Lookout`] of each member finds out that this has happened, and the [`Gate`] decides which calls a member serves.
 
 mod concern;
+mod gate;
 mod lag;
+mod lookout;
 mod refusal;
 pub mod relocation;
 mod report;
@@ -13,7 +16,9 @@ mod survey;
 pub mod takeover;
 
 pub use concern::Concern;
+pub use gate::{Denial, Gate, Need, Passage};
 pub use lag::Lag;
+pub use lookout::{Lookout, LookoutLimits, Question, Sighting};
 pub use refusal::Refusal;
 pub use report::{Contact, Report, Seat};
 pub use survey::Survey;

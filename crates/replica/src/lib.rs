@@ -29,6 +29,7 @@ mod reads;
 pub mod relay;
 mod replica;
 pub mod standby;
+mod standby_notes;
 mod time_limits;
 mod writes;
 

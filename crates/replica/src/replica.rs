@@ -102,6 +102,12 @@ impl Replica {
         self.committed
     }
 
+    /// The commit index that raft has now. Unlike [`Replica::committed`], it includes that of the stored log from the start.
+    #[must_use]
+    pub fn logged_commit(&self) -> u64 {
+        self.node.basic_status().hard_state.commit
+    }
+
     /// How the last term of the log begins. With self-healing, the history must have it before the effects of a flush are performed.
     #[must_use]
     pub fn opening(&self) -> crate::Opening {

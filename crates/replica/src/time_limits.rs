@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use cluster::standby::LookoutLimits;
+
 /// How long a member waits for other members and for disks.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeLimits {
@@ -70,6 +72,16 @@ impl TimeLimits {
     #[must_use]
     pub fn lease_attempt(self) -> Duration {
         3 * self.lease_answer()
+    }
+
+    /// The limits of the lookout for a takeover. A standby gives its leader up after the longest time for which a voter waits.
+    #[must_use]
+    pub fn lookout(self) -> LookoutLimits {
+        LookoutLimits {
+            silence: 2 * self.election_timeout,
+            question: self.short_request(),
+            hurried_question: Self::GRACE,
+        }
     }
 
     /// The limit for opening a connection to a peer, without the handshake of TLS, as in etcd.

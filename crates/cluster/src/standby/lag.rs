@@ -12,11 +12,15 @@ use raft::{Message, MessageType};
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// What the leader has said counts for this many intervals.
 const INTERVALS_KEPT: u32 = 4;
+/// Whatever the bound is, users and roles that may be older than this decide about no change.
+const PERMISSIONS_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// What a standby knows about its lag. All times count from the start of the member.
+/// What a standby knows about its lag. All times count from the start of the member, and include suspends.
 #[derive(Clone, Copy, Debug)]
 pub struct Lag {
     bound: Duration,
+    /// How long a leader may be silent.
+    silence_max: Duration,
     /// The age of the data at the start, by the wall clock.
     first_age: Option<Duration>,
     /// When the last read began that has succeeded.
@@ -31,10 +35,12 @@ pub struct Lag {
 
 impl Lag {
     /// `bound` is the greatest age at which stale reads are served. `first_age` is the present one, if an earlier run has noted it.
+    /// A leader is forgotten after a silence of `silence_max`.
     #[must_use]
-    pub fn new(bound: Duration, first_age: Option<Duration>) -> Self {
+    pub fn new(bound: Duration, silence_max: Duration, first_age: Option<Duration>) -> Self {
         Self {
             bound,
+            silence_max,
             first_age,
             confirmed_at: None,
             committed: 0,
@@ -60,7 +66,13 @@ impl Lag {
         self.confirmed_at = self.confirmed_at.max(Some(begun));
     }
 
-    /// Notes a message of another member. A heartbeat says nothing about the lag, since its commit index ends at what the receiver has.
+    /// Notes the age that the wall clock now gives to the data of the earlier run. A machine may start with a clock that is behind, and
+    /// correct it later.
+    pub fn on_wall_clock(&mut self, age: Duration, now: Duration) {
+        self.first_age = self.first_age.map(|first| first.max(age.saturating_sub(now)));
+    }
+
+    /// Notes a message of another member that goes to raft. A heartbeat says nothing about the lag, since its commit index ends at what the receiver has.
     pub fn on_message(&mut self, message: &Message, now: Duration) {
         if known_bug!("standby-heartbeat") && message.msg_type == MessageType::Heartbeat {
             self.on_read(now);
@@ -92,13 +104,23 @@ impl Lag {
         self.is_confirmed_within(self.bound, now)
     }
 
+    /// Whether a read has succeeded in this run.
+    #[must_use]
+    pub fn has_been_current(&self) -> bool {
+        self.confirmed_at.is_some()
+    }
+
+    /// Whether the standby may pass a call to the leader without a linearizable read before it.
+    pub(super) fn is_in_touch(&self, now: Duration) -> bool {
+        self.is_confirmed_within(self.bound.min(PERMISSIONS_AGE_MAX), now) && !self.is_cut_off(now)
+    }
+
     /// The message that makes the standby `id` forget its leader, if it is cut off. Raft makes only voters do that, so watches that
     /// require a leader would stay open and silent.
     #[must_use]
     pub fn forget_leader(&self, id: u64, now: Duration) -> Option<Message> {
-        let is_cut_off = now.saturating_sub(self.seen_at) > self.bound.max(INTERVAL_MAX * 2);
         let msg_type = MessageType::ForgetLeader;
-        is_cut_off.then(|| Message { msg_type, to: id, ..Message::default() })
+        self.is_cut_off(now).then(|| Message { msg_type, to: id, ..Message::default() })
     }
 
     /// The committed entries after `applied`, each of which makes at most one revision; `None` if that is not known.
@@ -108,6 +130,10 @@ impl Lag {
         let missing = self.committed.saturating_sub(applied);
         let is_catching_up = missing > 0 && now.saturating_sub(self.heard_at) <= window;
         (is_catching_up || self.is_confirmed_within(window, now)).then_some(missing)
+    }
+
+    fn is_cut_off(&self, now: Duration) -> bool {
+        now.saturating_sub(self.seen_at) > self.silence_max
     }
 
     fn is_confirmed_within(&self, span: Duration, now: Duration) -> bool {

@@ -1,7 +1,14 @@
-//! The ids of clusters that takeovers make.
+//! The *successor* of a cluster, which a takeover has made from it.
 //!
-//! Such an id shows from which cluster it descends, whatever has become of the members' disks, flags or programs. Its low 32 bits are
+//! Its id shows from which cluster it descends, whatever has become of the members' disks, flags or programs. Its low 32 bits are
 //! those of the first cluster, the next 8 count the takeovers, and the highest 24 tell apart two takeovers from the same cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::report::hex_id;
+use crate::{Cluster, Member, is_majority};
 
 const FAMILY_BITS: u32 = 32;
 const FAMILY_MASK: u64 = (1 << FAMILY_BITS) - 1;
@@ -24,4 +31,81 @@ pub fn succeeds(cluster_id: u64, old_cluster_id: u64) -> bool {
 
 fn generation(cluster_id: u64) -> u8 {
     (cluster_id >> FAMILY_BITS) as u8
+}
+
+/// A cluster that has taken over from a member's own, as that member stores it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Successor {
+    /// The id of the member's own cluster. The record means nothing in any other.
+    #[serde(with = "hex_id")]
+    pub old_cluster_id: u64,
+    /// The id of the successor.
+    #[serde(with = "hex_id")]
+    pub cluster_id: u64,
+    /// The peer URLs of its voters, by their ids. The id 0 stands for a member that has answered without a list.
+    voters: BTreeMap<u64, Vec<String>>,
+}
+
+impl Successor {
+    /// Judges the other cluster that has answered at `url`. `known` is the successor that was found before.
+    pub(super) fn recognize(
+        own: &Cluster,
+        other: &Cluster,
+        url: &str,
+        known: Option<&Self>,
+    ) -> Option<Self> {
+        // Earlier releases have chosen unrelated ids. Only a takeover carries the id of a learner into another cluster.
+        let has_learner = || {
+            other.voters().any(|voter| own.member(voter.id).is_some_and(|it| it.is_learner))
+                && !succeeds(own.id(), other.id())
+        };
+        let same = known.filter(|known| known.cluster_id == other.id());
+        let is_later = known.is_some_and(|known| succeeds(other.id(), known.cluster_id));
+        if !(succeeds(other.id(), own.id()) || same.is_some() || is_later || has_learner()) {
+            return None;
+        }
+        let mut voters: BTreeMap<_, _> =
+            other.voters().map(|voter| (voter.id, voter.peer_urls.clone())).collect();
+        if voters.is_empty() {
+            // The member has followed the takeover, and has no data yet.
+            let alone = || BTreeMap::from([(0, vec![url.to_owned()])]);
+            voters = same.map_or_else(alone, |same| same.voters.clone());
+        }
+        Some(Self { old_cluster_id: own.id(), cluster_id: other.id(), voters })
+    }
+
+    /// The peer URLs of its voters.
+    pub fn urls(&self) -> impl Iterator<Item = &String> {
+        self.voters.values().flatten()
+    }
+
+    /// Whether this record is to be kept rather than `other`.
+    pub(super) fn tells_more_than(&self, other: &Self) -> bool {
+        let voters = |it: &Self| it.voters.keys().filter(|id| **id != 0).count();
+        succeeds(self.cluster_id, other.cluster_id)
+            || (self.cluster_id == other.cluster_id && voters(self) > voters(other))
+    }
+
+    /// Whether one of its voters has a peer URL of the local member of `own`.
+    pub(super) fn has_place_of(&self, own: &Cluster) -> bool {
+        self.urls().any(|url| is_local(own, url))
+    }
+
+    /// Whether `own` still lists one of its voters.
+    pub(super) fn has_member_of(&self, own: &Cluster) -> bool {
+        self.voters.keys().any(|id| own.member(*id).is_some())
+    }
+
+    /// Whether members of `own` are in the places of a majority of its voters, so that it has no quorum. `present` has the URLs at which
+    /// they have just answered.
+    pub(super) fn is_undone(&self, own: &Cluster, present: &BTreeSet<String>) -> bool {
+        let is_taken = |url: &String| present.contains(url) || is_local(own, url);
+        let taken = self.voters.values().filter(|urls| urls.iter().any(is_taken));
+        is_majority(taken.count(), self.voters.len())
+    }
+}
+
+fn is_local(own: &Cluster, url: &str) -> bool {
+    let has_url = |member: &Member| member.peer_urls.iter().any(|it| it == url);
+    own.member(own.local_id()).is_some_and(has_url)
 }

@@ -1,7 +1,9 @@
 //! The membership over a backend in memory.
 
 mod bars;
+mod gate;
 mod initial;
+mod lookout;
 mod membership;
 mod proposal;
 mod repair;

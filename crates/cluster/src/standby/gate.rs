@@ -1,0 +1,156 @@
+//! Which calls a member serves, if it has `--standby` or has learned of a takeover.
+//!
+//! A standby opens its ports before it has heard from a leader, and keeps them open when it is cut off. Its users and roles are then
+//! as old as its keys, so every call passes this gate before its caller's permissions are looked at.
+
+use std::time::Duration;
+
+use api::service::Rpc;
+use known_bugs::known_bug;
+
+use super::Lag;
+
+/// What a call needs of the member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Nothing. Operators make the call to find out what is wrong.
+    Nothing,
+    /// A member that serves clients, however old its data is.
+    Service,
+    /// A quorum gives the answer, but the member's own users and roles may decide who gets it.
+    Quorum,
+    /// The member's own data gives the answer.
+    LocalData,
+}
+
+impl Need {
+    /// What a method needs. `is_serializable` says that a range or a transaction asks for no quorum. A method that is not listed here
+    /// needs [`Need::LocalData`], which is the most.
+    #[must_use]
+    pub fn of(rpc: Rpc, is_serializable: bool) -> Self {
+        match rpc {
+            Rpc::MaintenanceStatus | Rpc::ServerReflectionInfo => Self::Nothing,
+            Rpc::KvRange | Rpc::KvRangeStream | Rpc::KvTxn if is_serializable => Self::LocalData,
+            _ if known_bug!("standby-no-login") => Self::Service,
+            // The page `/standby` shows the members to the same callers.
+            Rpc::ClusterMemberList | Rpc::HealthCheck | Rpc::HealthList | Rpc::HealthWatch => {
+                Self::Service
+            }
+            // These always begin with a linearizable read.
+            Rpc::Authenticate | Rpc::AuthRoleGrantPermission => Self::Service,
+            // These consist of other calls, each of which passes the gate.
+            Rpc::Lock
+            | Rpc::LockUnlock
+            | Rpc::ElectionCampaign
+            | Rpc::ElectionProclaim
+            | Rpc::ElectionLeader
+            | Rpc::ElectionObserve
+            | Rpc::ElectionResign => Self::Service,
+            Rpc::KvRange
+            | Rpc::KvRangeStream
+            | Rpc::KvTxn
+            | Rpc::KvPut
+            | Rpc::KvDeleteRange
+            | Rpc::KvCompact
+            | Rpc::LeaseGrant
+            | Rpc::LeaseRevoke
+            | Rpc::LeaseKeepAlive
+            | Rpc::LeaseTimeToLive
+            | Rpc::ClusterMemberAdd
+            | Rpc::ClusterMemberRemove
+            | Rpc::ClusterMemberUpdate
+            | Rpc::ClusterMemberPromote
+            | Rpc::MaintenanceAlarm
+            | Rpc::MaintenanceDowngrade => Self::Quorum,
+            // Questions about users and roles go through the log, too.
+            _ if rpc.method().service == "etcdserverpb.Auth" => Self::Quorum,
+            _ => Self::LocalData,
+        }
+    }
+}
+
+/// What becomes of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Passage {
+    /// It is handled now.
+    Now,
+    /// It waits for a linearizable read, and is then handled without passing the gate again.
+    AfterRead,
+    /// It fails with the code `Unavailable`, which makes clients try another endpoint.
+    Denied(Denial),
+}
+
+/// Why a member does not serve a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denial {
+    /// It has not come far enough in this run.
+    #[error(
+        "etcdserver: this member has not caught up with a quorum since its start; use another member"
+    )]
+    Starting,
+    /// It is a learner beyond its bound.
+    #[error(
+        "etcdserver: this standby may be further behind than --standby-max-staleness; use another member"
+    )]
+    Stale,
+    /// See [`Lookout::is_superseded`](super::Lookout::is_superseded).
+    #[error(
+        "etcdserver: another cluster has taken over from this member's; use the members of the new cluster, and see `etcdctl standby status`"
+    )]
+    Superseded,
+}
+
+/// The facts about a member at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Gate {
+    /// Set with `--standby`.
+    pub lag: Option<Lag>,
+    /// The present time for the methods of `lag`.
+    pub now: Duration,
+    /// See [`Lookout::is_superseded`](super::Lookout::is_superseded).
+    pub is_superseded: bool,
+    /// Whether it has applied the log that it found at its start, the cluster knows its name, self-healing lets it serve, and its
+    /// lookout [has looked](super::Lookout::has_looked).
+    pub has_started: bool,
+    /// Whether its own list has it as a learner.
+    pub is_learner: bool,
+    /// Whether it knows a leader.
+    pub has_leader: bool,
+}
+
+impl Gate {
+    /// Decides about a call.
+    #[must_use]
+    pub fn judge(&self, need: Need) -> Passage {
+        if need == Need::Nothing {
+            return Passage::Now;
+        }
+        if self.is_superseded {
+            return Passage::Denied(Denial::Superseded);
+        }
+        let Some(lag) = self.lag else { return Passage::Now };
+        if !self.has_started {
+            return Passage::Denied(Denial::Starting);
+        }
+        let can_vouch = match need {
+            Need::Nothing | Need::Service => true,
+            _ if !self.is_learner => lag.has_been_current(),
+            Need::Quorum => lag.is_in_touch(self.now),
+            Need::LocalData => lag.is_within_bound(self.now),
+        };
+        if can_vouch {
+            Passage::Now
+        } else if need == Need::Quorum || (self.has_leader && !lag.has_been_current()) {
+            Passage::AfterRead
+        } else {
+            Passage::Denied(if self.is_learner { Denial::Stale } else { Denial::Starting })
+        }
+    }
+
+    /// Whether a watcher that has no user ends when authentication is turned on. A learner cannot tell whether that had happened
+    /// before the watcher came.
+    #[must_use]
+    pub fn ends_anonymous_watchers(&self) -> bool {
+        self.lag.is_some() && self.is_learner && !known_bug!("standby-no-login")
+    }
+}

@@ -1,0 +1,340 @@
+//! Finds out whether another cluster has taken over from this member's.
+//!
+//! A member that is connected is in the same cluster, so the lookout asks only the others for their peer page `/members`, in *rounds*.
+//! A cluster whose members are all connected makes no request.
+//!
+//! A learner with `--standby` also keeps the messages of each new or returning leader from raft, until a round has ended that began
+//! after the first of them. So it passes nothing to the first site before it has looked at the second, whichever returns first.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use known_bugs::known_bug;
+use raft::{Message, MessageType};
+
+use super::succession::Successor;
+use crate::{Cluster, Member};
+
+/// The pause between two rounds with `--standby`.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause of other members. They wait half of it before their first round, so that they can connect first.
+const INTERVAL: Duration = Duration::from_secs(4);
+/// The most questions in a round. Their URLs come from the network.
+const QUESTIONS_MAX: usize = 256;
+/// A round that has taken this many times the limit of a question was interrupted by a suspend, so its silences prove nothing.
+const ROUND_LIMITS_MAX: u32 = 4;
+
+/// The time limits of a lookout.
+#[derive(Clone, Copy, Debug)]
+pub struct LookoutLimits {
+    /// A leader that has been silent for longer counts as lost.
+    pub silence: Duration,
+    /// The limit for a question.
+    pub question: Duration,
+    /// The limit for a question to a voter while clients wait. A voter that a move has promoted is in the same site, and one of the
+    /// first site is often silent after an election.
+    pub hurried_question: Duration,
+}
+
+/// A request for `/members`. Each needs one call of [`Lookout::on_answer`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Question {
+    /// The peer URL to ask.
+    pub url: String,
+    /// How long to wait for the answer.
+    pub limit: Duration,
+    round: u64,
+}
+
+/// What the page `/members` of another member says.
+#[derive(Clone, Debug)]
+pub struct Sighting {
+    /// The id and the members of its cluster.
+    pub cluster: Cluster,
+    /// Its [`Lookout::successor_id`].
+    pub successor: Option<u64>,
+}
+
+/// Whether a learner gives the messages of a leader to raft.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Hold {
+    /// It has heard no leader yet.
+    Unheard,
+    /// It has heard one, and needs a round. After a silence its connections may be dead, so all members are asked.
+    RoundDue { asks_all: bool },
+    /// That round is under way.
+    InRound,
+    /// It gives them to raft while they keep coming, in the term of the first. `at` is the time of the last, or the end of the round.
+    Lifted { term: Option<u64>, at: Duration },
+}
+
+#[derive(Debug, Default)]
+struct Round {
+    begun: Duration,
+    /// Whether the member was in its own list then. Otherwise that list may lack any of the others.
+    is_listed: bool,
+    /// Whether clients wait for its end.
+    is_hurried: bool,
+    asked: BTreeSet<String>,
+    unanswered: usize,
+    /// The URLs at which a member of this cluster has answered.
+    own_cluster: BTreeSet<String>,
+    successor: Option<Successor>,
+    witness: Option<Witness>,
+}
+
+/// A voter of this cluster that knows of a successor. A learner believes it, since the members of the successor may all be down.
+#[derive(Debug)]
+struct Witness {
+    url: String,
+    successor_id: u64,
+}
+
+/// See the module. All times must come from one clock that includes suspends, and `own` is the cluster as the member has applied it.
+#[derive(Debug)]
+pub struct Lookout {
+    is_standby: bool,
+    limits: LookoutLimits,
+    successor: Option<Successor>,
+    witness: Option<Witness>,
+    /// The leader that was heard last.
+    leader: u64,
+    hold: Hold,
+    round: Option<Round>,
+    /// The number of rounds that have begun.
+    rounds: u64,
+    due_at: Duration,
+    has_looked: bool,
+}
+
+impl Lookout {
+    /// The lookout of a member that starts. `successor` is what an earlier run in this cluster has stored.
+    #[must_use]
+    pub fn new(
+        is_standby: bool,
+        limits: LookoutLimits,
+        successor: Option<Successor>,
+        now: Duration,
+    ) -> Self {
+        Self {
+            is_standby,
+            limits,
+            successor,
+            witness: None,
+            leader: raft::NONE,
+            hold: Hold::Unheard,
+            round: None,
+            rounds: 0,
+            due_at: if is_standby { now } else { now + INTERVAL / 2 },
+            has_looked: false,
+        }
+    }
+
+    /// The successor that this member has seen itself. The owner stores it whenever it changes.
+    #[must_use]
+    pub fn successor(&self) -> Option<&Successor> {
+        self.successor.as_ref()
+    }
+
+    /// The id of the cluster that has taken over, as this member has seen or a voter has told it.
+    #[must_use]
+    pub fn successor_id(&self) -> Option<u64> {
+        let told = self.witness.as_ref().map(|witness| witness.successor_id);
+        self.successor.as_ref().map(|successor| successor.cluster_id).or(told)
+    }
+
+    /// Whether the member must serve no client, because clients of a successor may have its address. Other voters only warn, since
+    /// the takeover may have been a drill.
+    #[must_use]
+    pub fn is_superseded(&self, own: &Cluster) -> bool {
+        (self.successor_id().is_some() && self.stands_by(own))
+            || self.successor.as_ref().is_some_and(|successor| successor.has_place_of(own))
+    }
+
+    /// Whether a round has ended that began when the member was in its own list.
+    #[must_use]
+    pub fn has_looked(&self) -> bool {
+        self.has_looked
+    }
+
+    /// Whether the messages of a leader wait for a round.
+    #[must_use]
+    pub fn is_holding(&self) -> bool {
+        matches!(self.hold, Hold::RoundDue { .. } | Hold::InRound)
+    }
+
+    /// Whether a member with `--standby` gives a message of another member to raft. If not, it drops the message, and calls
+    /// [`Lookout::poll`]. A voter takes all, because its leader may need it for a quorum.
+    ///
+    /// A snapshot always passes: it only follows messages that have passed, and is costly to repeat.
+    pub fn admits(&mut self, message: &Message, is_learner: bool, now: Duration) -> bool {
+        use MessageType::{App, Heartbeat, ReadIndexResp};
+        if !is_learner || !matches!(message.msg_type, App | Heartbeat | ReadIndexResp) {
+            return true;
+        }
+        self.leader = message.from;
+        self.hold = match self.hold {
+            Hold::Unheard => Hold::RoundDue { asks_all: true },
+            Hold::Lifted { at, .. } if now.saturating_sub(at) > self.limits.silence => {
+                Hold::RoundDue { asks_all: true }
+            }
+            Hold::Lifted { term: Some(term), .. } if message.term > term => {
+                Hold::RoundDue { asks_all: false }
+            }
+            Hold::Lifted { term, .. } => {
+                Hold::Lifted { term: term.or(Some(message.term)), at: now }
+            }
+            waiting @ (Hold::RoundDue { .. } | Hold::InRound) => waiting,
+        };
+        !self.is_holding()
+    }
+
+    /// Begins a round if one is due, and returns its questions. Call it after each answer, at [`Lookout::due_at`], and when the members
+    /// or the connections to them have changed.
+    pub fn poll(
+        &mut self,
+        own: &Cluster,
+        is_connected: impl Fn(u64) -> bool,
+        now: Duration,
+    ) -> Vec<Question> {
+        let is_listed = own.member(own.local_id()).is_some();
+        let is_first = self.is_standby && is_listed && !self.has_looked;
+        let asks_all = self.hold == Hold::RoundDue { asks_all: true };
+        if matches!(self.hold, Hold::RoundDue { .. }) {
+            self.hold = Hold::InRound;
+        } else if self.round.is_some() || (now < self.due_at && !is_first) {
+            return Vec::new();
+        }
+        let is_hurried = is_first || self.is_holding();
+        self.rounds += 1;
+        self.round = Some(Round { begun: now, is_listed, is_hurried, ..Round::default() });
+
+        let known = self.successor.iter().flat_map(Successor::urls);
+        let known: Vec<String> =
+            known.chain(self.witness.iter().map(|it| &it.url)).cloned().collect();
+        let mut questions = self.ask(own, &known, self.limits.question);
+        for member in own.members().filter(|member| asks_all || !is_connected(member.id)) {
+            questions.extend(self.ask_member(own, member));
+        }
+        // The leader may reach those that this member does not.
+        if let Some(leader) =
+            own.member(self.leader).filter(|_| !is_hurried && !questions.is_empty())
+        {
+            questions.extend(self.ask_member(own, leader));
+        }
+        if questions.is_empty() {
+            self.end_round(own, now);
+        }
+        questions
+    }
+
+    /// When [`Lookout::poll`] must be called again, if it has just been called with this time.
+    #[must_use]
+    pub fn due_at(&self, now: Duration) -> Option<Duration> {
+        (self.round.is_none() && self.due_at > now).then_some(self.due_at)
+    }
+
+    /// Takes the answer to a question, or `None` after an error or the time limit. Returns further questions, if another member of this
+    /// cluster lists members that this one does not know yet.
+    pub fn on_answer(
+        &mut self,
+        own: &Cluster,
+        question: Question,
+        answer: Option<Sighting>,
+        now: Duration,
+    ) -> Vec<Question> {
+        let Some(round) = self.round.as_mut().filter(|_| question.round == self.rounds) else {
+            return Vec::new();
+        };
+        round.unanswered -= 1;
+        let url = question.url;
+        let mut questions = Vec::new();
+        match answer.filter(|_| !known_bug!("standby-left-out")) {
+            Some(Sighting { cluster, successor }) if cluster.id() == own.id() => {
+                let is_voter = cluster.voters().any(|voter| voter.peer_urls.contains(&url));
+                if let Some(successor_id) = successor.filter(|_| is_voter) {
+                    round.witness = Some(Witness { url: url.clone(), successor_id });
+                }
+                round.own_cluster.insert(url);
+                for member in cluster.members() {
+                    if own.member(member.id).is_none_or(|it| it.peer_urls != member.peer_urls) {
+                        questions.extend(self.ask_member(own, member));
+                    }
+                }
+            }
+            Some(Sighting { cluster, .. }) => {
+                let found = Successor::recognize(own, &cluster, &url, self.successor.as_ref());
+                if let Some(found) = found {
+                    // Clients do not wait for the end of the round.
+                    self.successor.get_or_insert_with(|| found.clone());
+                    if round.successor.as_ref().is_none_or(|best| found.tells_more_than(best)) {
+                        round.successor = Some(found);
+                    }
+                }
+            }
+            None => {}
+        }
+        if self.round.as_ref().is_some_and(|round| round.unanswered == 0) {
+            self.due_at = now + if self.is_standby { STANDBY_INTERVAL } else { INTERVAL };
+            self.end_round(own, now);
+        }
+        questions
+    }
+
+    fn ask_member(&mut self, own: &Cluster, member: &Member) -> Vec<Question> {
+        let is_hurried = self.round.as_ref().is_some_and(|round| round.is_hurried);
+        let limit = match is_hurried && !member.is_learner && member.id != self.leader {
+            true => self.limits.hurried_question,
+            false => self.limits.question,
+        };
+        self.ask(own, &member.peer_urls, limit)
+    }
+
+    /// Adds those of the URLs to the round that it lacks, and that are not this member's own.
+    fn ask(&mut self, own: &Cluster, urls: &[String], limit: Duration) -> Vec<Question> {
+        let Some(round) = &mut self.round else { return Vec::new() };
+        let local = own.member(own.local_id());
+        let mut questions = Vec::new();
+        for url in urls.iter().filter(|url| local.is_none_or(|it| !it.peer_urls.contains(url))) {
+            if round.asked.len() < QUESTIONS_MAX && round.asked.insert(url.clone()) {
+                round.unanswered += 1;
+                questions.push(Question { url: url.clone(), limit, round: self.rounds });
+            }
+        }
+        questions
+    }
+
+    fn end_round(&mut self, own: &Cluster, now: Duration) {
+        let Some(round) = self.round.take() else { return };
+        if now.saturating_sub(round.begun) > self.limits.question * ROUND_LIMITS_MAX {
+            if self.hold == Hold::InRound {
+                self.hold = Hold::RoundDue { asks_all: true };
+            }
+            return;
+        }
+        self.has_looked |= round.is_listed;
+        if self.hold == Hold::InRound {
+            self.hold = Hold::Lifted { term: None, at: now };
+        }
+        let stands_by = self.stands_by(own);
+        let is_only_silent = |witness: &Witness| {
+            !round.own_cluster.contains(&witness.url)
+                && own.voters().any(|voter| voter.peer_urls.contains(&witness.url))
+        };
+        let earlier = self.witness.take().filter(is_only_silent);
+        self.witness = round.witness.or(earlier).filter(|_| stands_by);
+
+        // For a member that only warns, it is enough that an operator has removed those that have left.
+        let only_warns = !self.is_superseded(own);
+        let is_over = |known: &Successor| {
+            known.is_undone(own, &round.own_cluster) || (only_warns && !known.has_member_of(own))
+        };
+        let earlier = self.successor.take().filter(|known| !is_over(known));
+        self.successor = round.successor.or(earlier);
+    }
+
+    /// Whether this member has `--standby`, and no vote.
+    fn stands_by(&self, own: &Cluster) -> bool {
+        self.is_standby && own.member(own.local_id()).is_none_or(|member| member.is_learner)
+    }
+}

@@ -1,0 +1,94 @@
+//! Which calls a member with `--standby` serves.
+
+use std::time::Duration;
+
+use api::service::Rpc;
+use cluster::standby::{Denial, Gate, Lag, Need, Passage};
+use raft::{Message, MessageType};
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3600);
+const NEEDS: [Need; 4] = [Need::Nothing, Need::Service, Need::Quorum, Need::LocalData];
+
+/// A learner without a leader, whose data an earlier run has left a second ago.
+fn restarted(bound: Duration) -> Gate {
+    Gate {
+        lag: Some(Lag::new(bound, 2 * SECOND, Some(SECOND))),
+        now: Duration::ZERO,
+        is_superseded: false,
+        has_started: true,
+        is_learner: true,
+        has_leader: false,
+    }
+}
+
+/// A learner that was last current, and has last heard its leader, this long ago.
+fn silent_for(bound: Duration, now: Duration) -> Gate {
+    let mut lag = Lag::new(bound, 2 * SECOND, None);
+    lag.on_read(Duration::ZERO);
+    Gate { lag: Some(lag), now, has_leader: true, ..restarted(bound) }
+}
+
+#[test]
+fn a_member_serves_only_what_it_can_vouch_for() {
+    use Passage::{AfterRead, Denied, Now};
+    let [starting, stale, superseded] =
+        [Denial::Starting, Denial::Stale, Denial::Superseded].map(Denied);
+    let current = silent_for(5 * SECOND, SECOND);
+    let cases = [
+        (current, [Now, Now, Now]),
+        (Gate { has_started: false, ..current }, [starting; 3]),
+        (Gate { is_superseded: true, ..current }, [superseded; 3]),
+        (Gate { is_superseded: true, lag: None, ..current }, [superseded; 3]),
+        (restarted(HOUR), [Now, AfterRead, stale]),
+        (Gate { has_leader: true, ..restarted(HOUR) }, [Now, AfterRead, AfterRead]),
+        (Gate { is_learner: false, ..restarted(HOUR) }, [Now, AfterRead, starting]),
+        (silent_for(5 * SECOND, 6 * SECOND), [Now, AfterRead, stale]),
+        (silent_for(HOUR, 3 * SECOND), [Now, AfterRead, Now]),
+        (Gate { is_learner: false, ..silent_for(SECOND, HOUR) }, [Now, Now, Now]),
+    ];
+    for (gate, [service, quorum, local]) in cases {
+        assert_eq!(NEEDS.map(|need| gate.judge(need)), [Now, service, quorum, local], "{gate:?}");
+    }
+}
+
+#[test]
+fn calls_that_show_or_change_data_wait_for_current_users() {
+    for rpc in [
+        Rpc::Watch,
+        Rpc::LeaseLeases,
+        Rpc::MaintenanceSnapshot,
+        Rpc::MaintenanceHash,
+        Rpc::MaintenanceHashKv,
+        Rpc::MaintenanceDefragment,
+    ] {
+        assert_eq!(Need::of(rpc, false), Need::LocalData, "{rpc:?}");
+    }
+    for rpc in [Rpc::KvRange, Rpc::KvRangeStream, Rpc::KvTxn] {
+        assert_eq!([false, true].map(|it| Need::of(rpc, it)), [Need::Quorum, Need::LocalData]);
+    }
+    for rpc in [Rpc::KvCompact, Rpc::LeaseKeepAlive, Rpc::ClusterMemberRemove, Rpc::AuthUserList] {
+        assert_eq!(Need::of(rpc, false), Need::Quorum, "{rpc:?}");
+    }
+}
+
+#[test]
+fn a_silent_leader_is_forgotten_whatever_the_bound() {
+    for bound in [SECOND / 10, HOUR] {
+        let mut lag = Lag::new(bound, 2 * SECOND, None);
+        lag.on_message(&Message { msg_type: MessageType::Heartbeat, ..Message::default() }, HOUR);
+        assert_eq!(lag.forget_leader(1, HOUR + 2 * SECOND), None);
+        assert!(lag.forget_leader(1, HOUR + 3 * SECOND).is_some());
+    }
+}
+
+#[test]
+fn the_age_of_an_earlier_run_follows_the_wall_clock_only_forwards() {
+    let mut lag = Lag::new(SECOND, SECOND, Some(SECOND));
+    lag.on_wall_clock(HOUR, SECOND);
+    lag.on_wall_clock(SECOND, 2 * SECOND);
+    assert_eq!(lag.age(2 * SECOND), Some(HOUR + SECOND));
+    let mut unknown = Lag::new(SECOND, SECOND, None);
+    unknown.on_wall_clock(HOUR, SECOND);
+    assert_eq!(unknown.age(SECOND), None);
+}

@@ -1,0 +1,90 @@
+//! The small files in which a member keeps what it has learned about its cluster's successor, and about its clocks.
+
+use std::io;
+use std::time::Duration;
+
+use cluster::standby::succession::Successor;
+use platform::Disk;
+
+use crate::standby::StandbyFiles;
+
+const SUCCESSOR: &str = "successor";
+/// The file with the readings of two clocks at one moment, in seconds: the time since 1970, and since the start of the machine.
+const CLOCKS: &str = "standby-clocks";
+/// By how much two clocks may differ because their readings are rounded.
+const ROUNDING: Duration = Duration::from_secs(2);
+
+impl<D: Disk> StandbyFiles<D> {
+    /// Stores the successor of the member's cluster, or that there is none any more.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn note_successor(&self, successor: Option<&Successor>) -> io::Result<()> {
+        let json = serde_json::to_vec(&successor).expect("numbers and text can be written");
+        self.0.replace(&self.0.member_dir.join(SUCCESSOR), &json)
+    }
+
+    /// The successor that was [noted](Self::note_successor) for this cluster, if it can be read.
+    pub fn successor(&self, cluster_id: u64) -> Option<Successor> {
+        let bytes = self.0.read(&self.0.member_dir.join(SUCCESSOR)).ok()??;
+        let successor: Successor = serde_json::from_slice(&bytes).ok()?;
+        (successor.old_cluster_id == cluster_id).then_some(successor)
+    }
+
+    /// Notes the time since 1970 and the machine's uptime, before [`Self::note_current`].
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn note_clocks(&self, time: Duration, uptime: Duration) -> io::Result<()> {
+        let text = format!("{} {}", time.as_secs(), uptime.as_secs());
+        self.0.replace(&self.0.member_dir.join(CLOCKS), text.as_bytes())
+    }
+
+    /// The age of the data that an earlier run has left. It is unknown if the wall clock has advanced less than the uptime proves.
+    pub fn age(&self, time: Duration, uptime: Duration) -> Option<Duration> {
+        if let Some((noted_time, noted_uptime)) = self.clocks() {
+            // An uptime that has fallen has begun anew since the note.
+            let least = uptime.checked_sub(noted_uptime).unwrap_or(uptime);
+            if time.saturating_add(ROUNDING) < noted_time.saturating_add(least) {
+                return None;
+            }
+        }
+        time.checked_sub(self.current_at()?)
+    }
+
+    fn clocks(&self) -> Option<(Duration, Duration)> {
+        let bytes = self.0.read(&self.0.member_dir.join(CLOCKS)).ok()??;
+        let (time, uptime) = str::from_utf8(&bytes).ok()?.split_once(' ')?;
+        let seconds = |text: &str| text.parse().ok().map(Duration::from_secs);
+        seconds(time).zip(seconds(uptime))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use platform::MemDisk;
+
+    use super::*;
+    use crate::heal::Files;
+
+    #[test]
+    fn the_age_is_unknown_if_the_wall_clock_was_set_back() {
+        let disk = MemDisk::new();
+        disk.create_dir_all("/member".as_ref(), 0o700).expect("a folder");
+        let files =
+            StandbyFiles(Files { disk, member_dir: "/member".into(), wal_dir: "/wal".into() });
+        let seconds = Duration::from_secs;
+        assert_eq!(files.age(seconds(5000), seconds(100)), None);
+        files.note_clocks(seconds(5000), seconds(100)).expect("a note");
+        files.note_current(seconds(5000)).expect("a note");
+        for (time, uptime, age) in [
+            (5600, 700, Some(600)),
+            (5600, 20, Some(600)),
+            (5300, 700, None),
+            (5010, 50, None),
+            (4999, 100, None),
+        ] {
+            assert_eq!(files.age(seconds(time), seconds(uptime)), age.map(seconds), "{time}");
+        }
+    }
+}
