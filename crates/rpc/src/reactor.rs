@@ -145,6 +145,9 @@ impl EventLoop {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.reactor.begin_turn(Instant::now());
         self.reactor.is_visited = self.inbox.reactor.is_visited();
+        if self.reactor.becomes_superseded() {
+            self.end_superseded_calls();
+        }
         let paused = std::mem::take(&mut self.reactor.pending.paused);
         self.take_messages(cx);
         self.take_task_messages(cx);
@@ -166,6 +169,14 @@ impl EventLoop {
         }
         self.arm_timer(cx);
         if self.is_finished() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Ends the open calls before the turn can answer one, or hand over a write that has waited for a leader.
+    #[cold]
+    fn end_superseded_calls(&mut self) {
+        self.end_failed_calls();
+        self.internal_calls.tick(&mut self.reactor);
+        self.for_all(Connection::tick);
     }
 
     /// Handles the messages of other threads: replies, read indexes, watch responses, new connections.

@@ -5,14 +5,16 @@ mod pending;
 
 use std::sync::Arc;
 
-use api::Error;
 use api::etcdserverpb::ResponseHeader;
 use api::service::Kind;
+use api::{Error, Status};
+use cluster::standby::{Denial, Need};
 use grpc::server::Head;
 use tokio::time::Instant;
 
 use crate::call::CallInfo;
 use crate::call::users::Users;
+use crate::member::standby::denied;
 use crate::message::Frame;
 use crate::observe::Observer;
 use crate::task::Tasks;
@@ -41,6 +43,8 @@ pub(crate) struct ReactorState {
     is_capable: bool,
     /// Whether an alarm was raised when the turn began.
     pub(crate) has_alarm: bool,
+    /// Whether the member was [superseded](crate::State::is_superseded) when the turn began.
+    is_superseded: bool,
     /// Whether the reactor is shutting down.
     pub(crate) is_draining: bool,
     /// Whether another thread runs this turn. It must not wait for the database's file, so even short ranges go to a worker.
@@ -64,6 +68,7 @@ impl ReactorState {
             origin: now,
             is_capable: false,
             has_alarm: false,
+            is_superseded: false,
             is_draining: false,
             is_visited: false,
             frame: Frame::default(),
@@ -83,6 +88,19 @@ impl ReactorState {
         self.now_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         self.has_alarm = !self.link.state.alarms.read().is_empty();
         self.observer.begin_turn(now);
+    }
+
+    /// Notes whether the member is superseded. Returns whether that is new, so that open calls must end.
+    #[inline]
+    pub(crate) fn becomes_superseded(&mut self) -> bool {
+        let was = std::mem::replace(&mut self.is_superseded, self.link.state.is_superseded());
+        self.is_superseded && !was
+    }
+
+    /// Whether calls must pass the [gate](crate::State::gate).
+    #[inline]
+    pub(crate) fn has_gate(&self) -> bool {
+        self.is_superseded || self.link.state.standby().is_some()
     }
 
     /// Follows a change of the settings.
@@ -116,14 +134,17 @@ impl ReactorState {
         Ok(())
     }
 
-    /// Why an open call must end now: its deadline has passed, or its stream requires a leader and the leader is lost.
-    pub(crate) fn reason_to_end(&self, call: &CallInfo) -> Option<Error> {
+    /// Why an open call must end now: its deadline has passed, the member is superseded, or its stream requires a leader and the leader is lost.
+    pub(crate) fn reason_to_end(&self, call: &CallInfo) -> Option<Status> {
         if call.is_late(self.now) {
-            return Some(Error::ContextDeadlineExceeded);
+            return Some(Error::ContextDeadlineExceeded.into());
+        }
+        if self.is_superseded && Need::of(call.rpc, false) != Need::Nothing {
+            return Some(denied(Denial::Superseded));
         }
         let needs_leader = call.requires_leader && !call.is_unary();
         let is_lost = needs_leader && self.pending.leader.is_lost(&self.link.limits, self.now);
-        is_lost.then_some(Error::NoLeader)
+        is_lost.then(|| Error::NoLeader.into())
     }
 
     /// Sends what the turn has produced to the other threads.

@@ -42,12 +42,15 @@ pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
 /// The result of a handler. An error is the status of the call.
 pub(crate) type Result<T> = std::result::Result<T, Status>;
 
-/// Handles the request of a call that has only one, if the user may make it.
+/// Handles the request of a call that has only one, if the member serves it and the user may make it.
 pub(crate) fn dispatch(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
+    if standby::must_catch_up(reactor, call.rpc, request)? {
+        return ask::read_request(reactor, call, request, ReadOp::Again);
+    }
     if reactor.users.is_enabled()
         && let Some(next) = access::authorize(reactor, call, request, false)?
     {

@@ -19,7 +19,7 @@
 //! |---|---|
 //! | `member` | starts and stops everything |
 //! | `threads` | the threads, and the order in which they stop |
-//! | `standby` | `--standby`: the lag, and takeovers |
+//! | `standby` | `--standby`: the lag, and takeovers; the lookout of every member |
 //! | `heal` | `--self-heal`: the clearance before a start, and the audits afterwards |
 //! | `start` | discovery, joining, opening the data directory, restoring the state |
 //! | `monitors` | comparisons with the other members: hashes, versions, slots to defragment |

@@ -20,6 +20,7 @@ use crate::ports::{Acceptors, Ports};
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
+use crate::standby::SharedLookout;
 use crate::start::announce;
 use crate::start::restore::restore;
 use crate::start::systemd_report::StartReport;
@@ -65,7 +66,8 @@ struct Launch<'a> {
 
 impl Member {
     /// Opens the data directory, starts all threads and returns when the member serves: when it
-    /// has told the cluster its name, and the cluster has a version.
+    /// has told the cluster its name, and the cluster has a version. A member with `--standby` that has done so in an earlier run does
+    /// not wait for a leader, and refuses to answer from its own data until it has caught up.
     ///
     /// # Errors
     /// If the configuration, the directory or an address can't be used. Nothing runs then.
@@ -221,7 +223,8 @@ impl Member {
         announce::host(config, resources);
 
         let (disks, mut loaded) = Disks::open(launch, clock, start)?;
-        let standby = launch.prepare_standby(&mut loaded);
+        let lookout = SharedLookout::new(config, options.extra.standby(), loaded.cluster.id());
+        let standby = launch.prepare_standby(&mut loaded, &lookout);
         let (tracer, exporter) =
             config.tracing.as_ref().map(threads::trace_export::start).transpose()?.unzip();
         let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION)
@@ -243,8 +246,17 @@ impl Member {
 
         let (ready, became_ready) = mpsc::channel();
         let descriptors = ports.descriptors();
-        let parts =
-            Parts { restored, disks, events, inputs, tracer, reporters, standby, descriptors };
+        let parts = Parts {
+            restored,
+            disks,
+            events,
+            inputs,
+            tracer,
+            reporters,
+            standby,
+            lookout,
+            descriptors,
+        };
         let threads = launch.start_threads(&shared, parts, start, &ready)?;
         let client_addresses = ports.client_addresses();
         let acceptors = ports.start(&shared, security, &threads.transport, ready, became_ready)?;

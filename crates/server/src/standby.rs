@@ -1,26 +1,31 @@
 //! `--standby`: carries out the decisions of [`cluster::standby`] with sockets and the system's disk.
 //!
-//! Two tasks run on the thread `peers`: [`lag`] measures how far the member is behind, and [`calls`] answers `/standby`. A member that
-//! accepts a takeover records it and restarts, and [`complete_takeover`] then changes its files.
+//! Its tasks run on the thread `peers`: [`startup`] lets clients in, [`lag`] measures how far the member is behind, and [`calls`] answers
+//! `/standby`. A member that accepts a takeover records it and restarts, and [`complete_takeover`] then changes its files. Every
+//! member, also without the flag, runs the [`lookout`] for a takeover that has left it behind.
 
 mod calls;
 mod lag;
+mod lookout;
 mod metrics;
+mod startup;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster::standby::takeover::Plan;
 use cluster::standby::{Contact, Lag};
-use platform::{Clock, OsClock, OsDisk};
+use platform::{Clock, OsClock, OsDisk, uptime};
 use replica::TimeLimits;
 use replica::standby::StandbyFiles;
-use rpc::{Standby, StandbyCall};
+use rpc::{Standby, StandbyCall, State};
 use settings::ExtraSettings;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tracing::info;
 
+pub(crate) use self::lookout::SharedLookout;
+pub(crate) use self::startup::Startup;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 use crate::start::systemd_report::StartReport;
@@ -68,9 +73,24 @@ pub(crate) struct Role {
     /// See [`Contact::Busy`].
     is_busy: AtomicBool,
     limits: TimeLimits,
+    lookout: Arc<SharedLookout>,
 }
 
 impl Role {
+    /// The id of the cluster that has taken over from this member's, if it has learned of one.
+    pub(crate) fn successor(&self) -> Option<u64> {
+        self.lookout.lock().successor_id()
+    }
+
+    /// Notes a message of another member, and returns whether raft gets it.
+    pub(crate) fn takes(&self, message: &raft::Message, state: &State) -> bool {
+        let is_taken = self.lookout.admits(message, state.is_learner.load(Ordering::Relaxed));
+        if is_taken {
+            self.standby.lag().on_message(message, self.standby.now());
+        }
+        is_taken
+    }
+
     /// How this member answers the others.
     pub(crate) fn contact(&self) -> Contact {
         match self.is_busy.load(Ordering::SeqCst) {
@@ -92,26 +112,35 @@ impl Tasks {
         extra: &ExtraSettings,
         cluster_id: u64,
         takeover: Option<Plan>,
+        lookout: Arc<SharedLookout>,
     ) -> Self {
         let files = StandbyFiles(heal::files(config));
-        let age = files.current_at().and_then(|at| OsClock::new().unix_time().checked_sub(at));
-        let (standby, calls) = Standby::new(Lag::new(extra.standby_max_staleness(), age));
+        let limits = config.time_limits();
+        let age = files.age(OsClock::new().unix_time(), uptime());
+        let lag = Lag::new(extra.standby_max_staleness(), limits.lookout().silence, age);
+        let (standby, calls) = Standby::new(lag);
         let standby = Arc::new(standby);
         let is_busy = AtomicBool::new(false);
-        let role =
-            Role { standby, files, cluster_id, takeover, is_busy, limits: config.time_limits() };
+        let role = Role { standby, files, cluster_id, takeover, is_busy, limits, lookout };
         Self { role: Arc::new(role), calls }
     }
 
-    pub(crate) fn start(self, shared: &Shared<'_>, requests: &Arc<PeerRequests>, runtime: &Handle) {
+    pub(crate) fn start(
+        self,
+        shared: &Shared<'_>,
+        requests: &Arc<PeerRequests>,
+        startup: Startup,
+        runtime: &Handle,
+    ) {
         let Self { role, calls } = self;
         metrics::show(&shared.metrics, &shared.state, &role.standby);
         runtime.spawn(lag::measure(Arc::clone(&role), Arc::clone(requests)));
         runtime.spawn(lag::watch(
             Arc::clone(&role),
             Arc::clone(requests),
+            role.files.current_at(),
             shared.consensus.clone(),
         ));
-        runtime.spawn(calls::serve(role, Arc::clone(requests), calls));
+        runtime.spawn(startup::run(startup, role, Arc::clone(requests), calls));
     }
 }

@@ -259,7 +259,7 @@ declare! {
         /// A takeover restarts the process; a program that embeds the member exits, and must be started again.
         STANDBY: Bool = flag("standby", "false").not_in_etcd() => extra(standby, with_standby);
 
-        /// With --standby: refuse serializable reads while this learner may be further behind than this.
+        /// With --standby: refuse serializable reads, new watchers and snapshots while this learner may be further behind than this.
         STANDBY_MAX_STALENESS: Duration = flag("standby-max-staleness", "5s").not_in_etcd()
             => extra(standby_max_staleness, with_standby_max_staleness);
 

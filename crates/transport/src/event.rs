@@ -96,6 +96,11 @@ pub trait Owner: Send + Sync + 'static {
     fn standby(&self) -> Option<String> {
         None
     }
+
+    /// The id of a cluster that has taken over from this member's, for the header [`SUCCESSOR_HEADER`] of `/members`.
+    fn successor(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The header of `/version` that has [`Owner::max_learners`]. It also tells a member of quorate from one of etcd.
@@ -104,6 +109,8 @@ pub const MAX_LEARNERS_HEADER: &str = "x-quorate-max-learners";
 pub const AWAITS_REDUNDANCY_HEADER: &str = "x-quorate-awaits-redundancy";
 /// The header of `/version` that has [`Owner::standby`].
 pub const STANDBY_HEADER: &str = "x-quorate-standby";
+/// The header of `/members` that has [`Owner::successor`], in hexadecimal.
+pub const SUCCESSOR_HEADER: &str = "x-quorate-successor";
 
 /// The other side of a connection to the peer port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

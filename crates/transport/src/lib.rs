@@ -66,7 +66,7 @@ pub use connections::Connections;
 pub use donation::{Donor, Download};
 pub use event::{
     AWAITS_REDUNDANCY_HEADER, Caller, Event, HashKv, LeaseRefusal, LeaseTtl, MAX_LEARNERS_HEADER,
-    Owner, Refusal, Request, STANDBY_HEADER, Versions,
+    Owner, Refusal, Request, STANDBY_HEADER, SUCCESSOR_HEADER, Versions,
 };
 pub use incoming::MinThroughput;
 #[deprecated(note = "renamed to `MinThroughput`")]

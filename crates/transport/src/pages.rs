@@ -16,7 +16,7 @@ use tracing::warn;
 
 use crate::event::{
     AWAITS_REDUNDANCY_HEADER, Caller, HashKv, LeaseRefusal, LeaseTtl, MAX_LEARNERS_HEADER, Request,
-    STANDBY_HEADER,
+    STANDBY_HEADER, SUCCESSOR_HEADER,
 };
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::hex;
@@ -83,7 +83,12 @@ pub(crate) async fn members(shared: &Shared, method: &Method) -> Page {
         return wrong_method(Some("GET"));
     }
     let members = ask(shared, |reply| Request::Members { reply }).await;
-    with_cluster_id(shared, either(members.map(|members| json(members + "\n"))))
+    let mut page = either(members.map(|members| json(members + "\n")));
+    // DIFF(etcd): etcd has no such header.
+    if let Some(id) = shared.owner.successor().and_then(|id| hex(id).try_into().ok()) {
+        page.headers_mut().insert(SUCCESSOR_HEADER, id);
+    }
+    with_cluster_id(shared, page)
 }
 
 pub(crate) async fn promote(

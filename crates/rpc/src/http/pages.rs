@@ -22,6 +22,7 @@ use std::sync::mpsc::SyncSender;
 
 use api::page::ClientPage;
 use bytes::Bytes;
+use cluster::standby::{Need, Passage};
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use http::{Method, Request, Response, StatusCode, Version};
 use hyper::ext::ReasonPhrase;
@@ -227,6 +228,9 @@ impl Shared {
     }
 
     async fn page(&self, page: ClientPage, request: Request<RequestBody>, remote: Remote) -> Page {
+        if let Err(why) = self.pass_gate(need_of(page, request.method())).await {
+            return error(StatusCode::SERVICE_UNAVAILABLE, &why);
+        }
         let query = request.uri().query().unwrap_or_default();
         let group = match page {
             ClientPage::Busy => return busy::page(self, request, remote).await,
@@ -262,6 +266,15 @@ impl Shared {
         page(StatusCode::OK, JSON, text)
     }
 
+    /// Waits until the member's [gate](cluster::standby::Gate) lets a page pass, or says why it does not.
+    async fn pass_gate(&self, need: Need) -> Result<(), String> {
+        match self.state.gate().judge(need) {
+            Passage::Now => Ok(()),
+            Passage::AfterRead => self.linearizable_read().await.map_err(|error| error.to_string()),
+            Passage::Denied(denial) => Err(denial.to_string()),
+        }
+    }
+
     /// Waits until a linearizable read can be served.
     async fn linearizable_read(&self) -> Result<(), api::Error> {
         let (sender, receiver) = oneshot::channel();
@@ -269,6 +282,28 @@ impl Shared {
             return Err(api::Error::Stopped);
         }
         receiver.await.unwrap_or(Err(api::Error::Stopped))
+    }
+}
+
+/// What a page needs of a standby. `/health` passes the gate itself, since its failures have a format of their own.
+fn need_of(page: ClientPage, method: &Method) -> Need {
+    match page {
+        ClientPage::Busy => Need::LocalData,
+        ClientPage::Settings if method == Method::POST => Need::LocalData,
+        ClientPage::Ready
+        | ClientPage::ReadyDataCorruption
+        | ClientPage::ReadySerializableRead
+        | ClientPage::ReadyLinearizableRead
+        | ClientPage::ReadyNonLearner => Need::Service,
+        ClientPage::Settings
+        | ClientPage::SelfHeal
+        | ClientPage::Standby
+        | ClientPage::Metrics
+        | ClientPage::Version
+        | ClientPage::Vars
+        | ClientPage::Health
+        | ClientPage::Live
+        | ClientPage::LiveSerializableRead => Need::Nothing,
     }
 }
 

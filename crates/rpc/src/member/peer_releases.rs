@@ -15,6 +15,8 @@ pub struct PeerReleases {
     wanted: AtomicU64,
     given: AtomicU64,
     changed: Notify,
+    /// The same news for the lookout.
+    changed_for_lookout: Notify,
 }
 
 impl PeerReleases {
@@ -43,13 +45,20 @@ impl PeerReleases {
         self.given.fetch_max(renewal.unwrap_or(0), Ordering::SeqCst);
     }
 
-    /// Wakes the task that asks, because the members or the connections to them have changed.
+    /// Wakes the tasks that ask other members, because the members or the connections to them have changed.
     pub fn notify(&self) {
         self.changed.notify_one();
+        self.changed_for_lookout.notify_one();
     }
 
     /// Waits until there may be a member to ask.
     pub async fn notified(&self) {
         self.changed.notified().await;
+    }
+
+    /// Like [`PeerReleases::notified`], for the task that looks out for a takeover. Only the server calls this.
+    #[doc(hidden)]
+    pub async fn members_changed(&self) {
+        self.changed_for_lookout.notified().await;
     }
 }

@@ -1,10 +1,12 @@
 //! What the front door knows about a member with `--standby`.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use api::{Code, Status};
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Lag, Refusal, Report};
+use cluster::standby::{Denial, Lag, Refusal, Report};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -24,7 +26,9 @@ pub enum StandbyCall {
 #[derive(Debug)]
 pub struct Standby {
     lag: Mutex<Lag>,
-    started: Instant,
+    /// The machine's uptime when the member was launched.
+    launched: Duration,
+    has_started: AtomicBool,
     pub(crate) calls: mpsc::Sender<StandbyCall>,
     /// The page compares one password at a time, so that guesses cannot take all processors.
     pub(crate) password_permit: Arc<Semaphore>,
@@ -36,7 +40,14 @@ impl Standby {
     pub fn new(lag: Lag) -> (Self, mpsc::Receiver<StandbyCall>) {
         let (calls, queue) = mpsc::channel(CALLS_MAX);
         let password_permit = Semaphore::new(1).into();
-        (Self { lag: Mutex::new(lag), started: Instant::now(), calls, password_permit }, queue)
+        let standby = Self {
+            lag: Mutex::new(lag),
+            launched: platform::uptime(),
+            has_started: AtomicBool::new(false),
+            calls,
+            password_permit,
+        };
+        (standby, queue)
     }
 
     /// Locks the lag.
@@ -47,6 +58,22 @@ impl Standby {
     /// The present time for the methods of [`Lag`].
     #[must_use]
     pub fn now(&self) -> Duration {
-        self.started.elapsed()
+        platform::uptime().saturating_sub(self.launched)
     }
+
+    /// See [`Gate::has_started`](cluster::standby::Gate::has_started).
+    #[must_use]
+    pub fn has_started(&self) -> bool {
+        self.has_started.load(Ordering::Acquire)
+    }
+
+    /// Makes [`Standby::has_started`] true.
+    pub fn set_started(&self) {
+        self.has_started.store(true, Ordering::Release);
+    }
+}
+
+/// The status of a call that the gate has denied.
+pub(crate) fn denied(denial: Denial) -> Status {
+    Status::new(Code::Unavailable, denial.to_string())
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
 use cluster::Cluster;
+use cluster::standby::Gate;
 use parking_lot::RwLock;
 use replica::heal;
 use tokio::sync::watch;
@@ -59,6 +60,7 @@ pub struct State {
     pub active_since: RwLock<BTreeMap<u64, Instant>>,
     peer_releases: PeerReleases,
     standby: Option<Arc<Standby>>,
+    is_superseded: AtomicBool,
     redundancy: watch::Sender<Redundancy>,
     /// The cluster version, such as `3.7.0`, once it is decided.
     pub cluster_version: RwLock<Option<String>>,
@@ -112,6 +114,7 @@ impl State {
             active_since: RwLock::default(),
             peer_releases: PeerReleases::default(),
             standby: None,
+            is_superseded: AtomicBool::new(false),
             redundancy: watch::Sender::new(Redundancy::Unasked),
             cluster_version: RwLock::default(),
             storage_version: RwLock::default(),
@@ -141,6 +144,31 @@ impl State {
 
     pub(crate) fn standby(&self) -> Option<&Standby> {
         self.standby.as_deref()
+    }
+
+    /// Whether the member serves no client, because another cluster has taken over from its own.
+    #[must_use]
+    pub fn is_superseded(&self) -> bool {
+        self.is_superseded.load(Ordering::Acquire)
+    }
+
+    /// Publishes [`State::is_superseded`]. Only the server calls this.
+    #[doc(hidden)]
+    pub fn set_superseded(&self, is_superseded: bool) {
+        self.is_superseded.store(is_superseded, Ordering::Release);
+    }
+
+    /// What decides now which calls are served.
+    pub(crate) fn gate(&self) -> Gate {
+        let standby = self.standby();
+        Gate {
+            lag: standby.map(|it| *it.lag()),
+            now: standby.map(Standby::now).unwrap_or_default(),
+            is_superseded: self.is_superseded(),
+            has_started: standby.is_none_or(Standby::has_started),
+            is_learner: self.is_learner.load(Ordering::Relaxed),
+            has_leader: self.has_leader(),
+        }
     }
 
     /// Whether this member is a learner without `--standby`, which serves only a few kinds of requests.

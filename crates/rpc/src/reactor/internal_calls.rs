@@ -307,9 +307,9 @@ impl InternalCalls {
         let ended = |(key, call): (&CallKey, &InternalCall)| {
             Some((*key, reactor.reason_to_end(&call.info)?))
         };
-        let ended: Vec<(CallKey, Error)> = self.calls.iter().filter_map(ended).collect();
-        for (key, error) in ended {
-            self.finish(key, error.into(), reactor);
+        let ended: Vec<(CallKey, Status)> = self.calls.iter().filter_map(ended).collect();
+        for (key, status) in ended {
+            self.finish(key, status, reactor);
         }
         let keys: Vec<CallKey> = self.calls.keys().copied().collect();
         for key in keys {

@@ -8,7 +8,7 @@ use api::response::LeaseKeepAliveResponseRef;
 use auth::Access;
 use known_bugs::known_bug;
 
-use super::{Direction, Next, Result, ask, kv, lease, stream_failed, unary_too_large};
+use super::{Direction, Next, Result, ask, kv, lease, standby, stream_failed, unary_too_large};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::observe::operation;
@@ -86,13 +86,15 @@ impl KeepAlive {
 
     /// Begins a renewal. Its result always comes from another thread.
     fn begin(&mut self, reactor: &mut ReactorState, call: &CallInfo, id: i64) -> Result<Next> {
+        let must_catch_up = standby::must_catch_up(reactor, call.rpc, &[])?;
         reactor.observer.begin_request(call, || operation::lease_renew(id));
         let position = self.responses + self.begun.len() as u64;
         let revision = reactor.link.reader.current_revision();
         // A permitted renewal must not wait for apply. A refusal does, because this member may not know the token or a new
         // permission yet.
-        let is_rechecked = lease::is_check_due(reactor, call)
-            && lease::check(reactor, call, id, Access::Write).is_err();
+        let is_rechecked = must_catch_up
+            || (lease::is_check_due(reactor, call)
+                && lease::check(reactor, call, id, Access::Write).is_err());
         self.begun.push_back(Renewal { id, revision, is_rechecked, result: None });
         self.under_way += 1;
         self.since_pause += 1;

@@ -30,7 +30,6 @@ pub(crate) fn range(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
     check_range(&range)?;
     reactor.observer.begin_request(call, || operation::range(&range));
     if range.serializable {
-        super::standby::refuse_stale(reactor)?;
         return serve(reactor, call, request, &range);
     }
     ask::read_request(reactor, call, request, ReadOp::Range)

@@ -7,6 +7,7 @@ use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::{Code, Error, Status};
 use bytes::Bytes;
+use cluster::standby::Denial;
 use pb::alarm_request::AlarmAction;
 use tokio::time::Instant;
 
@@ -62,6 +63,9 @@ pub(crate) fn status(reactor: &mut ReactorState, request: &[u8]) -> Result<Next>
     // DIFF(etcd): etcd has no self-healing. Its alarm is listed here so that etcd's own etcdctl shows it.
     let alarm = state.self_heal().and_then(|status| status.alarm);
     errors.extend(alarm.map(|alarm| format!("self-heal: {alarm}")));
+    if state.is_superseded() {
+        errors.push(Denial::Superseded.to_string());
+    }
     if reactor.link.reader.has_met_damage() {
         errors.push(
             "a read has met damage in this member's database; see docs/tasks/checksums.md"

@@ -89,7 +89,6 @@ pub(crate) fn begin(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
     }
     reactor.observer.begin_request(call, || operation::range_stream(&range));
     if range.serializable {
-        super::standby::refuse_stale(reactor)?;
         return serve(reactor, call, request);
     }
     ask::read_request(reactor, call, request, ReadOp::RangeStream)

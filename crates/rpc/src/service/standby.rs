@@ -1,28 +1,53 @@
-//! The requests that a standby refuses while it is a learner.
+//! Has calls pass the [gate](cluster::standby::Gate) of a member that has `--standby` or is superseded.
 
 use std::sync::atomic::Ordering;
 
-use api::{Code, Error, Status};
+use api::Error;
+use api::request::RangeRequestRef;
+use api::service::Rpc;
+use api::txn::decode_txn_request;
+use bytes::Bytes;
+use cluster::standby::{Need, Passage};
 
 use super::Result;
+use crate::member::standby::denied;
 use crate::reactor_state::ReactorState;
 
-/// Refuses a serializable read if the standby may be too far behind. The code makes clients try another endpoint.
+/// Whether a request must wait for a linearizable read before anything else is done with it.
+///
+/// # Errors
+/// If the member does not serve it.
 #[inline]
-pub(super) fn refuse_stale(reactor: &ReactorState) -> Result<()> {
-    let Some(standby) = reactor.link.state.standby() else { return Ok(()) };
-    if !is_learner(reactor) || standby.lag().is_within_bound(standby.now()) {
-        return Ok(());
+pub(super) fn must_catch_up(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> {
+    if reactor.has_gate() { pass_gate(reactor, rpc, request) } else { Ok(false) }
+}
+
+fn pass_gate(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> {
+    let gate = reactor.link.state.gate();
+    let judge = |is_serializable| gate.judge(Need::of(rpc, is_serializable));
+    // As a rule the two agree, and the request need not be decoded twice.
+    let passage = match judge(false) {
+        passage if passage == judge(true) => passage,
+        _ => judge(is_serializable(reactor, rpc, request)),
+    };
+    match passage {
+        Passage::Now => Ok(false),
+        Passage::AfterRead => Ok(true),
+        Passage::Denied(denial) => Err(denied(denial)),
     }
-    let text = "etcdserver: this standby may be further behind than --standby-max-staleness; use another member";
-    Err(Status::new(Code::Unavailable, text))
+}
+
+/// Whether the handler of a range or a transaction would answer without a quorum.
+fn is_serializable(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> bool {
+    if rpc != Rpc::KvTxn {
+        return RangeRequestRef::decode(request).is_ok_and(|range| range.serializable);
+    }
+    let txn = decode_txn_request(&Bytes::copy_from_slice(request), reactor.link.limits.max_txn_ops);
+    txn.is_ok_and(|txn| apply::is_serializable(&txn))
 }
 
 /// Refuses a request as etcd's learners do, which makes clients try another endpoint.
 pub(super) fn refuse_any_learner(reactor: &ReactorState) -> Result<()> {
-    if is_learner(reactor) { Err(Error::NotSupportedForLearner.into()) } else { Ok(()) }
-}
-
-fn is_learner(reactor: &ReactorState) -> bool {
-    reactor.link.state.is_learner.load(Ordering::Relaxed)
+    let is_learner = reactor.link.state.is_learner.load(Ordering::Relaxed);
+    if is_learner { Err(Error::NotSupportedForLearner.into()) } else { Ok(()) }
 }

@@ -58,7 +58,6 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         return ask::propose_with(reactor, call, OpRef::Txn(request), attachment);
     }
     if apply::is_serializable(&txn) {
-        super::standby::refuse_stale(reactor)?;
         return serve_read_only(reactor, call, &txn);
     }
     let parts =

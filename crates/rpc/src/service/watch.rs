@@ -15,7 +15,7 @@ use mvcc::{Event, EventKind};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
-use super::{Direction, Next, Result, ask, decode, stream_failed};
+use super::{Direction, Next, Result, ask, decode, standby, stream_failed};
 use crate::call::CallInfo;
 use crate::call::users::UnknownUser;
 use crate::observe::operation;
@@ -45,13 +45,22 @@ pub(crate) fn request(
     stream: u64,
     request: &[u8],
 ) -> Result<Next> {
-    if reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) {
+    // A standby that is behind keeps the watchers that it has, so only a new one passes the gate.
+    let must_catch_up = reactor.has_gate()
+        && is_create(request)
+        && standby::must_catch_up(reactor, call.rpc, request)?;
+    if must_catch_up || reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) {
         return ask::read_request(reactor, call, request, |part| ReadOp::WatchAgain(stream, part));
     }
     request_again(reactor, call, stream, request)
 }
 
-/// Handles a request after this member has caught up with the client's token, if that was necessary.
+fn is_create(request: &[u8]) -> bool {
+    let request = decode::<pb::WatchRequest>(request);
+    request.is_ok_and(|it| matches!(it.request_union, Some(RequestUnion::CreateRequest(_))))
+}
+
+/// Handles a request after this member has caught up, if that was necessary.
 pub(crate) fn request_again(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -69,6 +78,11 @@ pub(crate) fn request_again(
             let user =
                 reactor.users.identify(call.credentials).ok().filter(|user| !user.is_nobody());
             let user = user.map(|user| Arc::clone(&user.name));
+            // No user has the empty name, so the hub ends such a watcher when authentication is turned on.
+            let user = user.or_else(|| {
+                (reactor.has_gate() && reactor.link.state.gate().ends_anonymous_watchers())
+                    .then(|| Arc::from(""))
+            });
             let has = |filter: FilterType| create.filters.contains(&filter.into());
             reactor.pending.watches.commands.push(Command::Create(Create {
                 stream,

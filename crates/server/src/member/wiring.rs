@@ -17,6 +17,7 @@ use super::Launch;
 use crate::peers::Peers;
 use crate::ports::connection_limit::Descriptors;
 use crate::shared::Shared;
+use crate::standby::{SharedLookout, Startup};
 use crate::start::data_dir::{self, Loaded};
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
@@ -44,6 +45,7 @@ pub(super) struct Parts {
     pub(super) tracer: Option<Tracer>,
     pub(super) reporters: Reporters,
     pub(super) standby: Option<standby::Tasks>,
+    pub(super) lookout: Arc<SharedLookout>,
     pub(super) descriptors: Arc<Descriptors>,
 }
 
@@ -52,31 +54,47 @@ impl Launch<'_> {
     pub(super) fn start_threads(
         &self,
         shared: &Shared<'_>,
-        Parts { restored, disks, events, inputs, tracer, reporters, standby, descriptors }: Parts,
+        parts: Parts,
         start: &Start,
         ready: &Sender<bool>,
     ) -> Result<Threads, LaunchError> {
+        let Parts {
+            restored,
+            disks,
+            events,
+            inputs,
+            tracer,
+            reporters,
+            standby,
+            lookout,
+            descriptors,
+        } = parts;
         let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
             restored;
         let heals = self.config.self_heal;
         let readers = (applier.reader(), applier.leases());
+        // The news that the member is ready passes through self-healing, and then through the start of a standby.
         let (to_monitor, published) = mpsc::channel();
-        let mut publisher = Publisher::new(shared, if heals { to_monitor } else { ready.clone() });
+        let (to_standby, admitted) = mpsc::channel();
+        let admit = if standby.is_some() { to_standby } else { ready.clone() };
+        let mut publisher = Publisher::new(shared, if heals { to_monitor } else { admit.clone() });
         publisher.publish_all(&applier);
         if standby.is_some() {
-            // A takeover must reach a standby that has started without a leader.
+            // A standby is ready with what an earlier run has published, since it may get no leader.
             publisher.report_ready(&applier);
         }
 
         let role = standby.as_ref().map(|tasks| Arc::clone(&tasks.role));
-        let peers = self.start_peers(shared, &applier, &peers, &reporters, role)?;
+        let presence = Presence { hold: self.hold, standby: role, lookout };
+        let peers = self.start_peers(shared, &applier, &peers, &reporters, presence)?;
         let leader = threads::peers::start_asking_leader(shared, &peers, descriptors);
         if let Some(tasks) = standby {
-            tasks.start(shared, &peers.requests, peers.transport.handle());
+            let committed = replica.logged_commit();
+            let startup = Startup { committed, published: admitted, ready: ready.clone() };
+            tasks.start(shared, &peers.requests, startup, peers.transport.handle());
         }
-        let start_monitor = |record| {
-            heal::monitor::start(shared, &peers.requests, record, start, published, ready.clone())
-        };
+        let start_monitor =
+            |record| heal::monitor::start(shared, &peers.requests, record, start, published, admit);
         let monitor = shared.self_heal.as_ref().map(start_monitor).transpose()?;
         let monitor_queue = monitor.as_ref().map(|monitor| monitor.queue.clone());
         // A dry run holds no snapshot back.
@@ -125,6 +143,7 @@ impl Launch<'_> {
     pub(super) fn prepare_standby(
         &self,
         loaded: &mut Loaded<MemberDisk>,
+        lookout: &Arc<SharedLookout>,
     ) -> Option<standby::Tasks> {
         let cluster_id = loaded.cluster.id();
         let takeover = self.takeover.clone().filter(|plan| plan.cluster_id == cluster_id);
@@ -136,7 +155,9 @@ impl Launch<'_> {
             loaded.peers = others.map(|seat| (seat.id, seat.peer_urls.clone())).collect();
         }
         let extra = &self.options.extra;
-        extra.standby().then(|| standby::Tasks::new(&self.config, extra, cluster_id, takeover))
+        extra.standby().then(|| {
+            standby::Tasks::new(&self.config, extra, cluster_id, takeover, Arc::clone(lookout))
+        })
     }
 
     fn start_peers(
@@ -145,14 +166,13 @@ impl Launch<'_> {
         applier: &Applier,
         named: &[(u64, Vec<String>)],
         reporters: &Reporters,
-        standby: Option<Arc<standby::Role>>,
+        presence: Presence,
     ) -> Result<Peers, LaunchError> {
         // The syncs of a received database must not count as those of the log.
         let snap_dir = self.config.data_dir().join("member/snap");
         let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);
         let tls = &self.security.peers;
         let access_lines = reporters.access_lines();
-        let presence = Presence { hold: self.hold, standby };
         threads::peers::start(shared, tls, applier, unmetered, named, access_lines, presence)
     }
 }

@@ -4,13 +4,13 @@ use std::io;
 use std::time::Duration;
 
 use api::page::PeerPage;
-use cluster::standby::Contact;
+use cluster::standby::{Contact, Sighting};
 use cluster::{Cluster, InitialError, Member, PeerRelease, Version, hashes, hex};
 use http::{HeaderName, HeaderValue};
 use tracing::warn;
 use transport::{
     AWAITS_REDUNDANCY_HEADER, Answer, Call, Connections, HashKv, MAX_LEARNERS_HEADER, PeerUrl,
-    STANDBY_HEADER, Tls,
+    STANDBY_HEADER, SUCCESSOR_HEADER, Tls,
 };
 
 use super::waits::first_answer;
@@ -109,9 +109,16 @@ impl PageClient {
 
     /// The cluster as the member at `url` knows it.
     pub(crate) async fn members(&self, url: &str) -> Result<Cluster, PageError> {
+        Ok(self.sighting(url).await?.cluster)
+    }
+
+    /// Like [`PageClient::members`], with the successor of that cluster if the member knows of one.
+    pub(crate) async fn sighting(&self, url: &str) -> Result<Sighting, PageError> {
         let page = expect_status(self.get(url, PeerPage::Members).await?, 200)?;
         let members = cluster::members_from_json(&page.body)?;
-        Ok(Cluster::from_members(cluster_id(&page)?, members))
+        let successor = page.headers.get(SUCCESSOR_HEADER);
+        let successor = successor.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
+        Ok(Sighting { cluster: Cluster::from_members(cluster_id(&page)?, members), successor })
     }
 
     /// Has a member apply everything that is committed. `/downgrade/enabled` is the one page of etcd's peer port that makes a

@@ -19,7 +19,7 @@ use crate::{Config, LaunchError, Url};
 /// The listeners of all ports for clients.
 #[derive(Debug)]
 pub(crate) struct ClientPorts {
-    /// These are served once the member is ready.
+    /// These are served once the member is ready, and with `--standby` from the start.
     clients: Vec<(Listener, Protocols)>,
     /// These are served from the start, because probes ask here whether the process is alive, also while it waits for
     /// other members.
@@ -84,13 +84,59 @@ impl ClientPorts {
         let clients = acceptor(self.clients, &limits.clients, &security.clients);
         let metrics = acceptor(self.metrics, &limits.metrics, &security.metrics);
         let notices = shared.notices.clone();
-        let serve_clients = move || clients.serve_clients(&became_ready, &notices);
-        let mut threads = vec![start_thread("acceptor", serve_clients)?];
+        let ports = clients.listeners.iter().map(|(it, protocols)| (it.address(), *protocols));
+        let ports: Vec<_> = ports.collect();
+        let announce = move || announce_ready(&became_ready, &notices, &ports);
+        let mut threads = if shared.extra.standby() {
+            // A takeover must reach a standby that cannot become ready. The front door refuses other calls until then.
+            let announce = move || {
+                announce();
+            };
+            vec![
+                start_thread("acceptor", move || clients.accept())?,
+                start_thread("announcer", announce)?,
+            ]
+        } else {
+            let serve_clients = move || {
+                if announce() {
+                    clients.accept();
+                }
+            };
+            vec![start_thread("acceptor", serve_clients)?]
+        };
         if has_metrics {
             threads.push(start_thread("metrics-acceptor", move || metrics.serve_metrics())?);
         }
         Ok(threads)
     }
+}
+
+/// Waits until the member is ready, and reports that. Returns false if it stops before.
+fn announce_ready(
+    became_ready: &Receiver<bool>,
+    notices: &Notices,
+    ports: &[(String, Protocols)],
+) -> bool {
+    if became_ready.recv() != Ok(true) {
+        return false;
+    }
+    // A supervisor may answer these lines with a signal, and the program must then stop the member gracefully.
+    notices.report_ready();
+    info!("ready to serve client requests");
+    info!(service = "", status = "SERVING", "grpc service status changed");
+    for (address, protocols) in ports {
+        let traffic = protocols.port.traffic();
+        if protocols.is_plain {
+            info!(
+                traffic,
+                address, "serving client traffic insecurely; this is strongly discouraged!"
+            );
+        }
+        if protocols.is_secure {
+            info!(traffic, address, "serving client traffic securely");
+        }
+    }
+    true
 }
 
 /// The URLs for clients, each address once, with what is served there. If there are URLs for HTTP alone, the others
@@ -140,31 +186,6 @@ impl Acceptor {
         for (listener, protocols) in &self.listeners {
             let scheme = if protocols.is_secure { "https" } else { "http" };
             info!(address = format!("{scheme}://{}", listener.address()), "serving metrics");
-        }
-        self.accept();
-    }
-
-    /// Waits until the member is ready, reports that, and serves until it is stopped.
-    pub(crate) fn serve_clients(self, became_ready: &Receiver<bool>, notices: &Notices) {
-        if became_ready.recv() != Ok(true) {
-            return;
-        }
-        // A supervisor may answer these lines with a signal, and the program must then stop the member gracefully.
-        notices.report_ready();
-        info!("ready to serve client requests");
-        info!(service = "", status = "SERVING", "grpc service status changed");
-        for (listener, protocols) in &self.listeners {
-            let traffic = protocols.port.traffic();
-            let address = listener.address();
-            if protocols.is_plain {
-                info!(
-                    traffic,
-                    address, "serving client traffic insecurely; this is strongly discouraged!"
-                );
-            }
-            if protocols.is_secure {
-                info!(traffic, address, "serving client traffic securely");
-            }
         }
         self.accept();
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use platform::{Clock, OsClock};
+use platform::{Clock, OsClock, uptime};
 use replica::Event;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -15,6 +15,10 @@ use crate::peers::requests::PeerRequests;
 
 /// How often the time of a read is written to the disk. After a restart, the lag seems up to this much greater.
 const NOTE_INTERVAL: Duration = Duration::from_secs(30);
+/// The longest pause after a read that has failed. Clients are refused until one succeeds.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the leader's silence is looked at within its limit.
+const CHECKS_PER_SILENCE: u32 = 8;
 
 /// Reads at intervals. Runs as long as the runtime.
 pub(super) async fn measure(role: Arc<Role>, requests: Arc<PeerRequests>) {
@@ -22,22 +26,26 @@ pub(super) async fn measure(role: Arc<Role>, requests: Arc<PeerRequests>) {
     let mut note_at = Duration::ZERO;
     loop {
         let time = OsClock::new().unix_time();
-        if read(&role, &requests).await && role.standby.now() >= note_at {
+        let begun = role.standby.now();
+        let is_current = read(&role, &requests).await;
+        if is_current && role.standby.now() >= note_at {
             note_at = role.standby.now() + NOTE_INTERVAL;
             tokio::spawn(note(Arc::clone(&role), Arc::clone(&requests), time));
         }
-        sleep(interval).await;
+        let pause = if is_current { interval } else { interval.min(RETRY_INTERVAL) };
+        sleep((begun + pause).saturating_sub(role.standby.now())).await;
     }
 }
 
-/// Makes a linearizable read, and returns whether it has succeeded.
+/// Makes a linearizable read. Returns whether it has succeeded, and the member has started, so that a client's would succeed, too.
 pub(super) async fn read(role: &Role, requests: &PeerRequests) -> bool {
     let begun = role.standby.now();
-    let is_current = requests.state.has_leader() && requests.linearizable_read().await.is_ok();
+    let hears_leader = requests.state.has_leader() || role.lookout.lock().is_holding();
+    let is_current = hears_leader && requests.linearizable_read().await.is_ok();
     if is_current {
         role.standby.lag().on_read(begun);
     }
-    is_current
+    is_current && role.standby.has_started()
 }
 
 /// Notes the time of a read for the next start, once the database's file has what was read.
@@ -45,22 +53,30 @@ async fn note(role: Arc<Role>, requests: Arc<PeerRequests>, time: Duration) {
     if requests.command(apply::Command::View).await.is_none() {
         return;
     }
-    let noting = tokio::task::spawn_blocking(move || role.files.note_current(time));
+    let noting = tokio::task::spawn_blocking(move || {
+        role.files.note_clocks(OsClock::new().unix_time(), uptime())?;
+        role.files.note_current(time)
+    });
     if let Ok(Err(error)) = noting.await {
         warn!(%error, "standby: failed to note the time; after a restart the lag will seem greater");
     }
 }
 
-/// Makes a standby that is cut off forget its leader. Runs as long as the runtime.
+/// Makes a standby that is cut off forget its leader, and follows the wall clock. `noted` is the time that an earlier run has noted.
+/// Runs as long as the runtime.
 pub(super) async fn watch(
     role: Arc<Role>,
     requests: Arc<PeerRequests>,
+    noted: Option<Duration>,
     consensus: mpsc::Sender<Event>,
 ) {
     let state = &requests.state;
-    let interval = role.standby.lag().interval();
+    let interval = role.limits.lookout().silence / CHECKS_PER_SILENCE;
     loop {
         sleep(interval).await;
+        if let Some(age) = noted.and_then(|at| OsClock::new().unix_time().checked_sub(at)) {
+            role.standby.lag().on_wall_clock(age, role.standby.now());
+        }
         let forget = role.standby.lag().forget_leader(state.member_id, role.standby.now());
         if let Some(message) = forget
             && state.has_leader()

@@ -27,7 +27,7 @@ pub(super) fn show(metrics: &Metrics, state: &Arc<State>, standby: &Arc<Standby>
         ),
         bound: gauge(
             "max_staleness_seconds",
-            "The lag beyond which this standby refuses serializable reads.",
+            "The lag beyond which this standby refuses to answer from its own data.",
         ),
     })]);
 }

@@ -27,13 +27,14 @@ use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::shared::queues::leader_questions_max;
-use crate::standby::Role;
+use crate::standby::{Role, SharedLookout};
 
 /// What this member tells the others about itself.
 pub(crate) struct Presence {
     pub(crate) hold: VersionHold,
     /// Set with `--standby`.
     pub(crate) standby: Option<Arc<Role>>,
+    pub(crate) lookout: Arc<SharedLookout>,
 }
 
 /// Starts the thread. `named` has the members that the flags or the running cluster name, with their URLs.
@@ -44,12 +45,19 @@ pub(crate) fn start<D: Disk>(
     snapshotter: Snapshotter<D>,
     named: &[(u64, Vec<String>)],
     access_log: Option<Arc<AccessLog>>,
-    Presence { hold, standby }: Presence,
+    Presence { hold, standby, lookout }: Presence,
 ) -> Result<Peers, LaunchError> {
     let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
     let version = hold.version_for_peers(applier.cluster().version());
-    let transport =
-        start_transport(shared, tls, snapshotter, Arc::clone(&requests), version, standby)?;
+    let transport = start_transport(
+        shared,
+        tls,
+        snapshotter,
+        Arc::clone(&requests),
+        version,
+        standby,
+        Arc::clone(&lookout),
+    )?;
     members::replace(&transport, applier.cluster());
     members::add(&transport, named);
     if applier.cluster().is_removed(shared.state.member_id) {
@@ -63,6 +71,7 @@ pub(crate) fn start<D: Disk>(
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
     transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals));
     transport.handle().spawn(redundancy::run(Arc::clone(&requests), Arc::downgrade(&transport)));
+    lookout.start(Arc::clone(&requests), Arc::clone(&shared.metrics), transport.handle());
     Ok(Peers { transport, requests })
 }
 
@@ -88,6 +97,7 @@ fn start_transport<D: Disk>(
     requests: Arc<PeerRequests>,
     version: cluster::Version,
     standby: Option<Arc<Role>>,
+    lookout: Arc<SharedLookout>,
 ) -> Result<Arc<Transport>, LaunchError> {
     let metrics = transport::Metrics::new().map_err(LaunchError::resources)?;
     shared.metrics.show(metrics.collectors());
@@ -113,6 +123,7 @@ fn start_transport<D: Disk>(
         self_heal: shared.self_heal.clone(),
         max_learners: shared.config.max_learners,
         standby,
+        lookout,
     });
     let transport =
         Transport::start(config, owner, snapshotter, metrics).map_err(LaunchError::resources)?;
@@ -129,6 +140,7 @@ struct EventReceiver {
     self_heal: Option<Arc<HealRecord>>,
     max_learners: usize,
     standby: Option<Arc<Role>>,
+    lookout: Arc<SharedLookout>,
 }
 
 impl EventReceiver {
@@ -142,8 +154,10 @@ impl Owner for EventReceiver {
     fn event(&self, event: transport::Event) -> Option<transport::Event> {
         let event = match event {
             transport::Event::Message(message) => {
-                if let Some(role) = &self.standby {
-                    role.standby.lag().on_message(&message, role.standby.now());
+                if let Some(role) = &self.standby
+                    && !role.takes(&message, &self.requests.state)
+                {
+                    return None;
                 }
                 Event::Peer(message)
             }
@@ -218,6 +232,10 @@ impl Owner for EventReceiver {
 
     fn standby(&self) -> Option<String> {
         self.standby.as_ref()?.contact().to_header()
+    }
+
+    fn successor(&self) -> Option<u64> {
+        self.lookout.lock().successor_id()
     }
 
     fn awaits_redundancy(&self) -> bool {

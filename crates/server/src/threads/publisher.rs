@@ -11,10 +11,10 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use apply::{Applier, Output, Stats};
-use cluster::{Cluster, Version, hex};
+use cluster::{Cluster, Member, Version, hex};
 use metrics::Metrics;
 use rpc::State;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use self::compactions::CompactionMeter;
 use self::space::SpaceMeter;
@@ -29,6 +29,7 @@ pub(crate) struct Publisher {
     ready: Option<Sender<bool>>,
     /// The client URLs that the cluster must know before the member counts as ready.
     client_urls: Vec<String>,
+    is_standby: bool,
     compactions: CompactionMeter,
     space: SpaceMeter,
     defrag_state: tokio::sync::watch::Sender<apply::DefragState>,
@@ -45,6 +46,7 @@ impl Publisher {
             metrics: Arc::clone(&shared.metrics),
             ready: Some(ready),
             client_urls: client_urls.map(ToString::to_string).collect(),
+            is_standby: shared.extra.standby(),
             compactions: CompactionMeter::default(),
             space: SpaceMeter::new(&shared.metrics),
             defrag_state: shared.defrag_state.clone(),
@@ -159,9 +161,10 @@ impl Publisher {
     /// Reports, once, that the member has a name and the cluster a version.
     pub(crate) fn report_ready(&mut self, applier: &Applier) {
         let cluster = applier.cluster();
-        let is_started = cluster
-            .member(cluster.local_id())
-            .is_some_and(|member| member.is_started() && member.client_urls == self.client_urls);
+        let member = cluster.member(cluster.local_id()).filter(|member| member.is_started());
+        let has_urls = member.is_some_and(|member| member.client_urls == self.client_urls);
+        // A standby may never get a leader, and a supervisor must not end it for its new address before a takeover.
+        let is_started = has_urls || (self.is_standby && member.is_some_and(Member::is_published));
         if is_started
             && cluster.version().is_some()
             && let Some(ready) = self.ready.take()
@@ -174,12 +177,19 @@ impl Publisher {
                         member.client_urls.join(" ")
                     )
                 });
-            info!(
-                "local-member-id" = hex(cluster.local_id()),
-                "local-member-attributes" = attributes,
-                "cluster-id" = hex(cluster.id()),
-                "published local member to cluster through raft"
-            );
+            if has_urls {
+                info!(
+                    "local-member-id" = hex(cluster.local_id()),
+                    "local-member-attributes" = attributes,
+                    "cluster-id" = hex(cluster.id()),
+                    "published local member to cluster through raft"
+                );
+            } else {
+                warn!(
+                    "local-member-attributes" = attributes,
+                    "standby: --advertise-client-urls has changed; the cluster lists the former URLs until this member reaches a quorum"
+                );
+            }
             // The receiver is gone if the start was given up.
             let _ = ready.send(true);
         }

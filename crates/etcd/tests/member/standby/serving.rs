@@ -7,11 +7,18 @@ use testkit::Scratch;
 use testkit::etcd::{Failure, refused};
 
 use super::*;
+use crate::auth::{add_users, enable};
+
+const SUCCESSOR_KNOWN: &str = "etcd_server_standby_successor_known";
 
 fn stale_read(client: &Client) -> Result<pb::RangeResponse, Failure> {
     let request =
         pb::RangeRequest { key: "first".into(), serializable: true, ..Default::default() };
     client.call("KV/Range", &request)
+}
+
+fn is_unavailable<T>(result: Result<T, Failure>, reason: &str) -> bool {
+    matches!(result, Err(Failure::Status(14, text)) if text.contains(reason))
 }
 
 #[test]
@@ -65,6 +72,107 @@ fn a_standby_that_is_cut_off_keeps_its_own_bound_and_shows_its_lag() {
 
     cluster.server(0).send(Signal::CONT);
     eventually("stale reads again", || stale_read(&strict).ok());
+}
+
+#[test]
+fn a_standby_that_has_missed_a_takeover_serves_no_client_and_the_old_voter_warns() {
+    const REASON: &str = "another cluster has taken over";
+    let mut cluster = sites("standby-left-out", 1, 3, &["--standby-max-staleness=1h"]);
+    cluster.agree();
+    let client = cluster.server(3).client();
+    let mut events = watch(&client, 0);
+    cluster.server(3).send(Signal::STOP);
+    cluster.take(0).kill();
+    run(&cluster, 1..3, "standby takeover --yes --without=n3").expect("a takeover");
+    cluster.restart(0);
+    cluster.server(3).send(Signal::CONT);
+
+    assert!(cluster.server(3).client().put(b"late", b"v").is_err());
+    assert!(is_unavailable(events.next::<pb::WatchResponse>(), REASON));
+    assert!(is_unavailable(stale_read(&client), REASON));
+    assert!(client.status().errors.iter().any(|error| error.contains(REASON)));
+    for page in ["/readyz", "/health", "/health?serializable=true"] {
+        assert_says(&cluster.server(3).page_with(page, 503), REASON);
+    }
+    cluster.server(3).page("/livez");
+    for number in [0, 3] {
+        let is_known = || cluster.server(number).metrics().get(SUCCESSOR_KNOWN) == Some(&1.0);
+        eventually("the news", || is_known().then_some(()));
+        assert_refused(run(&cluster, number..number + 1, "doctor"), REASON);
+    }
+    cluster.server_mut(0).wait_for_text(REASON);
+    assert_eq!(cluster.server(0).client().get(b"late"), Ok(None));
+    assert_alerts_find_their_metrics(&cluster.server(3).page("/metrics"));
+
+    // No other member is left that could tell it again.
+    (0..4).for_each(|number| drop(cluster.take(number).kill()));
+    cluster.insert(3, standby(&cluster, 3).start());
+    assert!(is_unavailable(cluster.server(3).client().put(b"late", b"v"), REASON));
+    cluster.server(3).page("/standby");
+}
+
+fn assert_alerts_find_their_metrics(page: &str) {
+    let rules = include_str!("../../../../../contrib/monitoring/alerts.yml");
+    let words = rules.split(|c: char| c != '_' && !c.is_ascii_alphanumeric());
+    for name in words.filter(|word| word.starts_with("etcd_server_standby_")) {
+        assert_says(page, &format!("\n{name} "));
+    }
+}
+
+#[test]
+fn a_standby_that_has_missed_the_first_user_gives_nothing_to_a_caller_without_a_login() {
+    let mut cluster = sites("standby-no-login", 1, 1, &["--standby-max-staleness=1h"]);
+    cluster.stop(1);
+    add_users(&cluster.server(0).client());
+    enable(&cluster.server(0).client());
+    cluster.stop(0);
+    // It also has a new address, which it cannot publish.
+    let moved = standby(&cluster, 1).flags(&["--advertise-client-urls=http://localhost:1"]);
+    cluster.insert(1, moved.start());
+
+    let server = cluster.server(1);
+    let client = server.client();
+    let create = RequestUnion::CreateRequest(pb::WatchCreateRequest::default());
+    let create = pb::WatchRequest { request_union: Some(create) };
+    assert!(is_unavailable(client.call::<()>("Watch/Watch", &create), "staleness"));
+    // The empty transaction reads nothing, and so counts as serializable.
+    for method in [
+        "KV/Txn",
+        "Lease/LeaseLeases",
+        "Maintenance/Snapshot",
+        "Maintenance/Hash",
+        "Maintenance/HashKV",
+        "Maintenance/Defragment",
+    ] {
+        assert!(is_unavailable(client.call::<()>(method, &()), "staleness"), "{method}");
+    }
+    server.page_with("/debug/busy", 503);
+    server.page("/standby");
+    run(&cluster, 1..2, "member list --consistency=s").expect("a list");
+}
+
+#[test]
+fn a_standby_ends_watchers_without_a_user_when_authentication_is_turned_on() {
+    let cluster = sites("standby-anonymous", 1, 1, &[]);
+    let client = cluster.server(1).client();
+    let mut events = watch(&client, 0);
+    add_users(&cluster.server(0).client());
+    enable(&cluster.server(0).client());
+    let end = events.next::<pb::WatchResponse>().expect("a response");
+    assert!(end.canceled);
+    assert_says(&end.cancel_reason, "permission denied");
+}
+
+#[test]
+fn a_voter_with_the_flag_answers_from_its_data_only_once_it_has_had_a_quorum() {
+    let mut cluster = sites("standby-voter", 2, 0, &["--standby"]);
+    cluster.agree();
+    (0..2).for_each(|number| cluster.stop(number));
+    cluster.restart(0);
+    let client = cluster.server(0).client();
+    assert!(is_unavailable(stale_read(&client), "has not caught up"));
+    cluster.restart(1);
+    eventually("a stale read", || stale_read(&client).ok());
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb::AlarmType;
+use cluster::standby::Need;
 use http::StatusCode;
 use mvcc::RangeArgs;
 
@@ -140,8 +141,15 @@ fn count(shared: &Shared, kind: &str, name: &str, is_ok: bool) {
 pub(super) async fn health(shared: &Shared, query: &str) -> Page {
     let excluded: Vec<String> = parameters(query, "exclude").collect();
     let is_serializable = parameters(query, "serializable").next().as_deref() == Some("true");
-    let reason = match raised_alarm(shared, &excluded) {
-        Some(reason) => reason.to_owned(),
+    // The serializable form also serves as a probe for liveness, which must pass during a long start.
+    let need = if is_serializable && !shared.state.is_superseded() {
+        Need::Nothing
+    } else {
+        Need::Service
+    };
+    let denial = shared.pass_gate(need).await.err();
+    let reason = match denial.or_else(|| raised_alarm(shared, &excluded).map(str::to_owned)) {
+        Some(reason) => reason,
         None if !is_serializable && !shared.state.has_leader() => "RAFT NO LEADER".to_owned(),
         None => {
             // These reads need no permissions.

@@ -45,7 +45,7 @@ pub(crate) enum ReadOp {
     LeaseKeys(i64),
     /// Check a user's password.
     Authenticate(Box<LoginAttempt>),
-    /// Handle the request in the batch's arena again: this member did not know its token the first time.
+    /// Handle the request in the batch's arena again: this member did not know its token the first time, or could not vouch for its users.
     Again(Range<usize>),
     /// The same for a request of a watch stream, with the stream's id at the watch hub.
     WatchAgain(u64, Range<usize>),

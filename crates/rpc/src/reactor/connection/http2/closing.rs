@@ -58,14 +58,14 @@ impl Http2 {
         let mut ended = Vec::new();
         let mut health_watches = Vec::new();
         for (stream, call) in &self.calls {
-            if let Some(error) = reactor.reason_to_end(&call.info) {
-                ended.push((*stream, error));
+            if let Some(status) = reactor.reason_to_end(&call.info) {
+                ended.push((*stream, status));
             } else if matches!(call.state, CallState::Stream(CallStream::HealthWatch(_))) {
                 health_watches.push(*stream);
             }
         }
-        for (stream, error) in ended {
-            self.finish(stream, error.into(), reactor);
+        for (stream, status) in ended {
+            self.finish(stream, status, reactor);
         }
         for stream in health_watches {
             self.send_stream(stream, reactor);

@@ -1,0 +1,57 @@
+//! Decides when a member with `--standby` has started. Its ports are open before that, so that a takeover can reach it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, Sender, TryRecvError};
+use std::time::Duration;
+
+use rpc::StandbyCall;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use super::{Role, calls};
+use crate::peers::requests::PeerRequests;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// What a start waits for, and where its end is reported.
+pub(crate) struct Startup {
+    /// The last entry that the stored log has as committed.
+    pub(crate) committed: u64,
+    /// Gets the news that the cluster knows the member, and that self-healing lets it serve.
+    pub(crate) published: Receiver<bool>,
+    pub(crate) ready: Sender<bool>,
+}
+
+/// Lets `/standby` answer once the member has all its data, and clients in once it has started.
+pub(super) async fn run(
+    Startup { committed, published, ready }: Startup,
+    role: Arc<Role>,
+    requests: Arc<PeerRequests>,
+    mut queue: mpsc::Receiver<StandbyCall>,
+) {
+    let state = &requests.state;
+    // A report from before this would make the member seem older than it is.
+    while state.applied.load(Ordering::Relaxed) < committed {
+        sleep(POLL_INTERVAL).await;
+    }
+    // A member that is not in its own list has nothing to report. The page tells the caller to try again.
+    while state.cluster().member(state.member_id).is_none() {
+        while queue.try_recv().is_ok() {}
+        sleep(POLL_INTERVAL).await;
+    }
+    tokio::spawn(calls::serve(Arc::clone(&role), Arc::clone(&requests), queue));
+    loop {
+        let has_looked = role.lookout.lock().has_looked();
+        match has_looked.then(|| published.try_recv()) {
+            Some(Ok(true)) => break,
+            // The member is stopping.
+            Some(Ok(false) | Err(TryRecvError::Disconnected)) => return,
+            Some(Err(TryRecvError::Empty)) | None => {}
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    role.standby.set_started();
+    // The receiver is gone if the start was given up.
+    let _ = ready.send(true);
+}
