@@ -38,12 +38,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no leader, while other members have one. Check its network and its peer certificate."
 
+      # Only a standby has the metric for its lag.
       - alert: EtcdLearnerNotPromoted
-        expr: etcd_server_is_learner == 1
+        expr: etcd_server_is_learner == 1 unless etcd_server_standby_lag_seconds
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is still a learner, and does not count for the quorum. Promote it, or remove it."
+
+  - name: etcd-standby
+    rules:
+      # A takeover loses what a standby lacks, so a long --standby-max-staleness does not delay this beyond a minute of lag.
+      - alert: EtcdStandbyBehind
+        expr: etcd_server_standby_lag_seconds > etcd_server_standby_max_staleness_seconds or etcd_server_standby_lag_seconds > 60
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby {{ $labels.instance }} is behind, and a takeover would lose what it lacks. Check its link to the voters, and its disk."
+
+      - alert: EtcdClusterSuperseded
+        expr: etcd_server_standby_successor_known == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Another cluster has taken over from that of {{ $labels.instance }}. Keep clients away from this member, and run `etcdctl standby status`."
 
   - name: etcd-space
     rules:
@@ -160,11 +178,13 @@ groups:
         annotations:
           summary: "{{ or $labels.service $labels.job }} has changed its leader more than five times in half an hour. Check disks, processors and network."
 
+      # The requests at a standby include a round trip to the first site.
       - alert: EtcdSlowRequests
         expr: |
           histogram_quantile(0.99, sum by (job, namespace, service, instance, le) (
             rate(etcd_server_request_duration_seconds_bucket{type=~"Range|Put|DeleteRange|Txn|ReadonlyTxn"}[5m])
           )) > 0.5
+            unless on (job, namespace, service, instance) etcd_server_standby_lag_seconds
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -64,6 +64,45 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdLearnerNotPromoted"}', value: 1}
 
+  - name: a distant standby is healthy, and is later cut off with a long bound
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_is_learner{job="etcd", instance="b1"}', values: 1x80}
+      - {series: 'etcd_server_standby_lag_seconds{job="etcd", instance="b1"}', values: 1.5x70 61+60x9}
+      - {series: 'etcd_server_standby_max_staleness_seconds{job="etcd", instance="b1"}', values: 3600x80}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="b1", type="Put", le="0.256"}', values: 0x80}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="b1", type="Put", le="0.512"}', values: 0+100x80}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="b1", type="Put", le="+Inf"}', values: 0+100x80}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 65m, exp_samples: []}
+      - expr: *firing
+        eval_time: 78m
+        exp_samples:
+          - {labels: '{alertname="EtcdStandbyBehind"}', value: 1}
+
+  - name: a standby stays just beyond its bound
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_standby_lag_seconds{job="etcd", instance="b1"}', values: 8x9}
+      - {series: 'etcd_server_standby_max_staleness_seconds{job="etcd", instance="b1"}', values: 5x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="EtcdStandbyBehind"}', value: 1}
+
+  - name: a voter learns of a takeover, which is later undone
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_standby_successor_known{job="etcd", instance="a1"}', values: 1x5 0x5}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="EtcdClusterSuperseded"}', value: 1}
+      - {expr: *firing, eval_time: 8m, exp_samples: []}
+
   - name: alarms are raised and cleared
     interval: 1m
     input_series:

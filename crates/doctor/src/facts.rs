@@ -39,8 +39,16 @@ impl Failure {
 pub(crate) struct Endpoint {
     pub(crate) url: String,
     pub(crate) identity: Result<Identity, Failure>,
-    /// Whether the metrics show no leader. They need no login, and are read only if the status was refused.
+    /// Whether the metrics show no leader. They need no login, and count only if the status was refused.
     pub(crate) lacks_leader: bool,
+    /// Whether the metrics show a successor of its cluster. They are also read for this if the status has errors, because a member that
+    /// is superseded gives no list of members.
+    pub(crate) knows_successor: bool,
+}
+
+/// Whether the member with these metrics has learned that another cluster has taken over from its own.
+pub(crate) fn knows_successor(metrics: &Readings) -> bool {
+    metrics.number("etcd_server_standby_successor_known") == Some(1)
 }
 
 /// The cluster and the member that a status names as its sender.

@@ -14,7 +14,9 @@ use futures_util::future::join_all;
 use metrics::Readings;
 
 use crate::Options;
-use crate::facts::{Endpoint, Facts, Failure, Identity, Look, Member, Observation};
+use crate::facts::{
+    Endpoint, Facts, Failure, Identity, Look, Member, Observation, knows_successor,
+};
 
 /// The most members and URLs of each that are contacted, so that a list cannot cause any number of connections.
 const MEMBERS_MAX: usize = 64;
@@ -85,11 +87,15 @@ async fn endpoint(
 ) -> Endpoint {
     let identity = status.as_ref().map(Identity::of).map_err(Clone::clone);
     let is_denied = identity.as_ref().is_err_and(|failure| failure.is_denied);
-    let lacks_leader = is_denied
-        && metrics(client, url)
-            .await
-            .is_ok_and(|it| it.number("etcd_server_has_leader") == Some(0));
-    Endpoint { url: url.to_owned(), identity, lacks_leader }
+    let has_errors = status.as_ref().is_ok_and(|status| !status.errors.is_empty());
+    let readings = if is_denied || has_errors { metrics(client, url).await.ok() } else { None };
+    let has_leader = readings.as_ref().and_then(|it| it.number("etcd_server_has_leader"));
+    Endpoint {
+        url: url.to_owned(),
+        identity,
+        lacks_leader: is_denied && has_leader == Some(0),
+        knows_successor: readings.as_ref().is_some_and(knows_successor),
+    }
 }
 
 /// The list of the voter that has applied the most.

@@ -16,6 +16,7 @@ const LOST_QUORUM: [&str; 2] = [
 ];
 
 pub(super) fn reachability(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    standby::successor(cluster, sheet);
     silent_endpoints(cluster, sheet);
     for member in cluster.members.iter().filter(|member| member.has_started()) {
         match (member.wrong_urls.first(), &member.observation) {

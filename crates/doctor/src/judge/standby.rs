@@ -1,8 +1,8 @@
-//! How far the standbys are behind.
+//! How far the standbys are behind, and whether they have taken over.
 
 use super::{Cluster, Seen, Sheet};
 use crate::Severity::{Critical, Info, Warning};
-use crate::facts::Member;
+use crate::facts::{Member, knows_successor};
 use crate::text::span;
 
 const SECONDS: &str = "etcd_server_standby_lag_seconds";
@@ -11,6 +11,28 @@ const BOUND: &str = "etcd_server_standby_max_staleness_seconds";
 
 /// The first advice wherever two clusters are found, since the one that was examined may be the outdated one.
 pub(super) const AFTER_TAKEOVER: &str = "# After a takeover, the former standbys have the live data. Change nothing before you have asked them with etcdctl standby status; see docs/tasks/standby.md.";
+
+/// Reports the members that have learned of a takeover from their cluster.
+pub(super) fn successor(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let knowing =
+        cluster.seen.iter().filter(|it| it.last.metrics.as_ref().is_ok_and(knows_successor));
+    let mut names: Vec<String> = knowing.map(|seen| seen.name()).collect();
+    if names.is_empty() {
+        let knowing = cluster.facts.endpoints.iter().filter(|endpoint| endpoint.knows_successor);
+        names.extend(knowing.map(|endpoint| endpoint.url.clone()));
+    }
+    if !names.is_empty() {
+        sheet.find(
+            Critical,
+            "another cluster has taken over from this one",
+            names.iter().map(|name| format!("{name} has learned of it, and its log has the new cluster's id")),
+            [
+                AFTER_TAKEOVER,
+                "# Keep clients away from these members. After a drill, stop the members of the other cluster, and remove them from this one.",
+            ],
+        );
+    }
+}
 
 /// Reports the loss of the first site: only standbys answer, and none of them is current. Returns whether that is so.
 pub(super) fn lost_site(cluster: &Cluster<'_>, sheet: &mut Sheet) -> bool {
@@ -55,7 +77,7 @@ pub(super) fn lag(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
     sheet.find(
         Warning,
         summary,
-        ["it refuses serializable reads, and a takeover would lose what it lacks"],
+        ["it refuses to answer from its own data, and a takeover would lose what it lacks"],
         ["# Check its link to the voters, and its disk. If the first site is gone, see docs/tasks/standby.md.", &status],
     );
 }

@@ -68,7 +68,12 @@ fn healthy() -> Facts {
     let identity = Ok(Identity { cluster_id: 7, member_id: 1 });
     Facts {
         v2_keys: Vec::new(),
-        endpoints: vec![Endpoint { url: "m1:2379".to_owned(), identity, lacks_leader: false }],
+        endpoints: vec![Endpoint {
+            url: "m1:2379".to_owned(),
+            identity,
+            lacks_leader: false,
+            knows_successor: false,
+        }],
         cluster_id: 7,
         members: Ok([1, 2, 3].map(member).to_vec()),
         hashes: hashes([(5, 50); 3]),
@@ -199,6 +204,20 @@ fn a_standby_shows_its_lag_and_is_not_to_be_promoted() {
         assert!(lag.summary.contains(text), "{}", lag.summary);
         assert!(findings.iter().all(|it| !it.remedy.contains("member promote")));
     }
+}
+
+#[test]
+fn a_takeover_that_a_member_or_an_endpoint_knows_of_is_critical() {
+    let knowing = |value: u8| {
+        changed(|it| {
+            it.last.metrics = page(&format!("etcd_server_standby_successor_known {value}"))
+        })
+    };
+    assert_eq!(found(&knowing(1)), [("reachability", Critical)]);
+    assert!(found(&knowing(0)).is_empty());
+    let mut unlisted = Facts { members: Err(Failure::new("refused")), ..healthy() };
+    unlisted.endpoints[0].knows_successor = true;
+    assert!(found(&unlisted).contains(&("reachability", Critical)));
 }
 
 #[test]
