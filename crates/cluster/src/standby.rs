@@ -8,6 +8,7 @@ mod concern;
 mod gate;
 mod lag;
 mod lookout;
+pub mod lost;
 mod refusal;
 pub mod relocation;
 mod report;
@@ -20,7 +21,7 @@ pub use gate::{Denial, Gate, Need, Passage};
 pub use lag::Lag;
 pub use lookout::{Lookout, LookoutLimits, Question, Sighting};
 pub use refusal::Refusal;
-pub use report::{Contact, Report, Seat};
-pub use survey::Survey;
+pub use report::{Contact, KnownSuccessor, Listing, Report, Seat};
+pub use survey::{Heard, Survey};
 
 use crate::is_majority;

@@ -1,6 +1,6 @@
 //! What an operator must know about the standbys, besides their lag.
 
-use super::{Contact, Report, Survey};
+use super::{Contact, Listing, Refusal, Report, Seat, Survey};
 
 /// A state that needs an operator. The texts in the variants are the names of members.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,11 +25,22 @@ pub enum Concern {
         "{0} is not current with a quorum. Check the voters and the link to them, and that it does not run on an old data directory"
     )]
     NotCurrent(String),
-    /// Both sites have voters.
+    /// A given member votes, and so does this one, which is not given.
     #[error(
-        "both sites have voters, as in a move that is unfinished. Run `etcdctl standby move` again, with all standbys"
+        "{0} votes, and is not among --endpoints, as in a move that is unfinished. If it is in the other site, run `etcdctl standby move` again, with all standbys. If it is in this site, add it to --endpoints, or remove it if it is lost"
     )]
-    UnfinishedMove,
+    UnfinishedMove(String),
+    /// A move would be refused for this reason.
+    #[error(transparent)]
+    Obstacle(Refusal),
+}
+
+impl Concern {
+    /// Whether a change of the members causes this for a moment, so that only a second survey proves it.
+    #[must_use]
+    pub fn may_pass(&self) -> bool {
+        matches!(self, Self::Obstacle(Refusal::ListsDiffer(..)))
+    }
 }
 
 impl Survey {
@@ -45,14 +56,14 @@ impl Survey {
     }
 
     fn about_takeover(&self, own: &Report) -> Option<Concern> {
-        let mut plans = self.reports.iter().filter_map(|report| report.takeover.as_ref());
+        let mut plans = self.reports.iter().filter_map(Report::founding);
         if let Some(plan) = plans.find(|plan| plan.old_cluster_id == own.cluster_id) {
             return Some(match plan.has(own.id) {
                 true => Concern::UnfinishedTakeover(plan.source_name()),
                 false => Concern::LeftBehind(own.name()),
             });
         }
-        let plan = own.takeover.as_ref()?;
+        let plan = own.founding()?;
         let has_rest = own
             .members
             .iter()
@@ -61,29 +72,51 @@ impl Survey {
     }
 
     fn about_cluster(&self, own: &Report) -> Option<Concern> {
-        let former = own.takeover.as_ref().map(|plan| plan.old_cluster_id);
-        let is_foreign = |id| id != own.cluster_id && Some(id) != former;
-        let given = self.reports.iter().find(|report| is_foreign(report.cluster_id));
-        let listed = own
-            .members
-            .iter()
-            .find(|seat| matches!(seat.contact, Contact::Standby(id) if is_foreign(id)));
+        // A given member of the former cluster has a concern of its own.
+        let former = own.founding().map(|plan| plan.old_cluster_id);
+        let is_foreign =
+            |it: &&Report| it.cluster_id != own.cluster_id && Some(it.cluster_id) != former;
+        let given = self.reports.iter().find(is_foreign);
+        let is_elsewhere =
+            |seat: &&Seat| own.cluster_of(seat).is_some_and(|id| id != own.cluster_id);
+        let listed = own.members.iter().find(is_elsewhere);
         if let Some(other) = given.map(Report::name).or(listed.map(ToString::to_string)) {
             return Some(Concern::Apart(own.name(), other));
+        }
+        if let Some(successor) = &own.successor {
+            return Some(Concern::Obstacle(Refusal::Superseded(own.name(), successor.cluster_id)));
         }
         if !own.has_quorum {
             return Some(Concern::NotCurrent(own.name()));
         }
-        self.is_moving(own).then_some(Concern::UnfinishedMove)
+        self.about_lists(own).or_else(|| self.about_move(own))
     }
 
-    /// A voter that is not given may be in this site, too. It is not if it lacks `--standby`, or if this site still has learners.
-    fn is_moving(&self, own: &Report) -> bool {
-        let has_learners =
-            own.members.iter().any(|seat| seat.is_learner && self.report(seat.id).is_some());
-        let mut others =
-            own.members.iter().filter(|seat| !seat.is_learner && self.report(seat.id).is_none());
-        own.seat(own.id).is_some_and(|seat| !seat.is_learner)
-            && others.any(|seat| has_learners || seat.contact == Contact::Ordinary)
+    /// Compares the list of a member with those of the voters, and of the given members that are current.
+    fn about_lists(&self, own: &Report) -> Option<Concern> {
+        let is_current = |it: &&Report| it.has_quorum && it.cluster_id == own.cluster_id;
+        let given = self.reports.iter().filter(is_current).map(Report::to_listing);
+        // A member that waits for its data has no list yet.
+        let counts = |it: &&Listing| {
+            !it.members.is_empty() && own.seat(it.id).is_some_and(|seat| self.is_other_voter(seat))
+        };
+        let mut others = own.listings.iter().filter(counts).cloned().chain(given);
+        let listing = own.to_listing();
+        let mut names = [own.name(), others.find(|it| it.differs_from(&listing))?.name()];
+        names.sort();
+        let [first, second] = names;
+        Some(Concern::Obstacle(Refusal::ListsDiffer(first, second)))
+    }
+
+    /// From the first step of a move to its last, the given members share the votes with others. No flag shows to which site a voter
+    /// belongs, so any voter that is not given counts.
+    fn about_move(&self, own: &Report) -> Option<Concern> {
+        let other = own.members.iter().find(|seat| self.is_other_voter(seat))?;
+        let votes = own.seat(own.id).is_some_and(|seat| !seat.is_learner);
+        votes.then(|| Concern::UnfinishedMove(other.to_string()))
+    }
+
+    fn is_other_voter(&self, seat: &Seat) -> bool {
+        !seat.is_learner && self.report(seat.id).is_none()
     }
 }

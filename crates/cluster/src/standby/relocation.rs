@@ -2,11 +2,10 @@
 //!
 //! Each step follows from the present members alone, so a move goes on wherever it was interrupted.
 
-use std::collections::BTreeSet;
-
 use known_bugs::known_bug;
 
-use super::{Refusal, Seat, Survey, is_majority};
+use super::survey::check_without;
+use super::{Listing, Refusal, Seat, Survey, is_majority};
 
 /// The fewest voters that survive a failure.
 const REDUNDANT: usize = 3;
@@ -18,17 +17,26 @@ pub struct Move {
     pub staying: Vec<Seat>,
     /// The voters that are removed.
     pub leaving: Vec<Seat>,
+    /// The learners that stay learners.
+    pub left_out: Vec<Seat>,
+    cluster_id: u64,
+    /// The two lists that have differed in the last view.
+    difference: Option<[Listing; 2]>,
 }
 
 /// The cluster just before a step.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// The members after a linearizable read.
-    pub members: Vec<Seat>,
-    /// The members that have just completed such a read.
-    pub current: BTreeSet<u64>,
-    /// The id of the leader.
+    /// What each of [`Move::participants`] lists after a linearizable read, if it has just completed one.
+    pub current: Vec<Listing>,
+    /// The id of the one among them that leads, or 0.
     pub leader: u64,
+}
+
+impl View {
+    fn listing(&self, id: u64) -> Option<&Listing> {
+        self.current.iter().find(|listing| listing.id == id)
+    }
 }
 
 /// A request to the leader.
@@ -48,37 +56,44 @@ impl Move {
     /// # Errors
     /// If the operator may have named the wrong members, or the cluster needs a repair first.
     pub fn new(survey: &Survey, without: &[String], allows_fewer: bool) -> Result<Self, Refusal> {
-        let newest = survey.check(without)?;
-        if let Some(damaged) = survey.reports.iter().find(|report| report.is_damaged) {
-            return Err(Refusal::Damaged(damaged.name()));
-        }
-        if newest.has_alarm {
-            return Err(Refusal::Alarm);
-        }
-        let stays = |seat: &Seat| survey.report(seat.id).is_some();
-        let (staying, mut leaving): (Vec<_>, Vec<_>) =
-            newest.members.iter().cloned().partition(stays);
-        leaving.retain(|seat| !seat.is_learner);
-        let voters = newest.members.iter().filter(|seat| !seat.is_learner).count();
+        let cluster_id = survey.check()?.cluster_id;
+        check_cluster(survey, cluster_id)?;
+        let absent = survey.absent(&[]);
+        check_without(without, &absent, |seat| seat.is_learner)?;
+        let mut staying = survey.members(&[]);
+        let voters = staying.iter().filter(|seat| !seat.is_learner).count();
+        staying.retain(|seat| !has(&absent, seat.id));
         if staying.len() < REDUNDANT && voters >= REDUNDANT && !allows_fewer {
             return Err(Refusal::TooFew(staying.len()));
         }
-        Ok(Self { staying, leaving })
+        let (left_out, leaving) = absent.into_iter().partition(|seat| seat.is_learner);
+        Ok(Self { staying, leaving, left_out, cluster_id, difference: None })
     }
 
-    /// The next step; `None` when the move is complete. The current voters are a majority before and after each.
+    /// The members that the command asks for a [`View`]: those that stay, and the voters.
+    #[must_use]
+    pub fn participants(&self, survey: &Survey) -> Vec<Seat> {
+        let mut seats = survey.members(&self.staying);
+        seats.retain(|seat| !seat.is_learner || has(&self.staying, seat.id));
+        seats
+    }
+
+    /// The next step; `None` when the move is complete, and clients may use the members that stay. The current voters are a majority
+    /// before and after each step. `survey` and `view` must be new.
     ///
     /// # Errors
-    /// If no step is safe now.
-    pub fn next_step(&self, view: &View) -> Result<Option<Step>, Refusal> {
-        let is_current = |seat: &Seat| view.current.contains(&seat.id);
-        let voters = || view.members.iter().filter(|seat| !seat.is_learner);
-        let current_voters = voters().filter(|seat| is_current(seat)).count();
-        if !is_majority(current_voters, voters().count()) || !view.current.contains(&view.leader) {
+    /// If no step is safe now. See [`Refusal::holds_move_up`].
+    pub fn next_step(&mut self, survey: &Survey, view: &View) -> Result<Option<Step>, Refusal> {
+        check_cluster(survey, self.cluster_id)?;
+        self.compare_lists(view)?;
+        let members = &view.listing(view.leader).ok_or(Refusal::NoQuorum)?.members;
+        let is_current = |seat: &Seat| view.listing(seat.id).is_some();
+        let voters = || members.iter().filter(|seat| !seat.is_learner);
+        if !is_majority(voters().filter(|seat| is_current(seat)).count(), voters().count()) {
             return Err(Refusal::NoQuorum);
         }
-        self.check_members(view)?;
-        let staying = || view.members.iter().filter(|seat| has(&self.staying, seat.id));
+        self.check_members(members, |seat| is_current(seat) && survey.report(seat.id).is_some())?;
+        let staying = || members.iter().filter(|seat| has(&self.staying, seat.id));
         if let Some(learner) = staying().find(|seat| seat.is_learner) {
             return Ok(Some(Step::Promote(learner.clone())));
         }
@@ -90,21 +105,62 @@ impl Move {
         Ok(leaving.min_by_key(|seat| is_current(seat)).cloned().map(Step::Remove))
     }
 
-    fn check_members(&self, view: &View) -> Result<(), Refusal> {
+    /// Checks that all current members have the same cluster. A change of the members can come between two of their answers, so only the
+    /// same difference in the next view ends the move.
+    fn compare_lists(&mut self, view: &View) -> Result<(), Refusal> {
+        if let Some(other) = view.current.iter().find(|it| it.cluster_id != self.cluster_id) {
+            return Err(Refusal::Elsewhere(other.name(), other.cluster_id));
+        }
+        let earlier = self.difference.take();
+        let Some(first) = view.listing(view.leader).or(view.current.first()) else { return Ok(()) };
+        let Some(other) = view.current.iter().find(|it| it.differs_from(first)) else {
+            return Ok(());
+        };
+        self.difference = Some([other.clone(), first.clone()]);
+        Err(match self.difference == earlier {
+            true => Refusal::ListsDiffer(other.name(), first.name()),
+            false => Refusal::Behind(other.name()),
+        })
+    }
+
+    fn check_members(
+        &self,
+        members: &[Seat],
+        is_fit: impl Fn(&Seat) -> bool,
+    ) -> Result<(), Refusal> {
         for seat in &self.staying {
-            if !has(&view.members, seat.id) {
+            if !has(members, seat.id) {
                 return Err(Refusal::NotListed(seat.to_string()));
             }
-            if !view.current.contains(&seat.id) && !known_bug!("standby-behind") {
+            if !is_fit(seat) && !known_bug!("standby-behind") {
                 return Err(Refusal::Behind(seat.to_string()));
             }
         }
-        let is_planned = |id| has(&self.staying, id) || has(&self.leaving, id);
-        match view.members.iter().find(|seat| !seat.is_learner && !is_planned(seat.id)) {
+        let is_planned = |seat: &Seat| {
+            let is_left_out = seat.is_learner && has(&self.left_out, seat.id);
+            is_left_out || has(&self.staying, seat.id) || has(&self.leaving, seat.id)
+        };
+        match members.iter().find(|seat| !is_planned(seat)) {
+            Some(seat) if seat.is_learner => Err(Refusal::Forgotten(seat.to_string())),
             Some(seat) => Err(Refusal::NewVoter(seat.to_string())),
             None => Ok(()),
         }
     }
+}
+
+/// Checks that all members are in this cluster, that no other has taken over from it, and that it needs no repair.
+fn check_cluster(survey: &Survey, cluster_id: u64) -> Result<(), Refusal> {
+    survey.check_cluster_of(&survey.members(&[]), &[cluster_id])?;
+    for report in &survey.reports {
+        if let Some(successor) = &report.successor {
+            return Err(Refusal::Superseded(report.name(), successor.cluster_id));
+        }
+        if report.is_damaged {
+            return Err(Refusal::Damaged(report.name()));
+        }
+    }
+    let newest = survey.reports.iter().max_by_key(|report| report.applied);
+    if newest.is_some_and(|report| report.has_alarm) { Err(Refusal::Alarm) } else { Ok(()) }
 }
 
 fn has(seats: &[Seat], id: u64) -> bool {

@@ -1,12 +1,14 @@
 //! What a standby says about itself.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use known_bugs::known_bug;
 use serde::{Deserialize, Serialize};
 
 use super::takeover::Plan;
-use crate::{Member, hex};
+use crate::{Cluster, Member, hex, is_majority};
 
 /// The state of a member with `--standby`, as its page shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +37,12 @@ pub struct Report {
     pub members: Vec<Seat>,
     /// The takeover that has made its cluster, if it took part.
     pub takeover: Option<Plan>,
+    /// What the other members have just shown it on their peer page `/members`.
+    #[serde(default)]
+    pub listings: Vec<Listing>,
+    /// The cluster that has taken over from its own, if it has learned of one.
+    #[serde(default)]
+    pub successor: Option<KnownSuccessor>,
 }
 
 impl Report {
@@ -48,6 +56,92 @@ impl Report {
     #[must_use]
     pub fn name(&self) -> String {
         self.seat(self.id).map_or_else(|| hex(self.id), Seat::to_string)
+    }
+
+    /// The takeover that has made its present cluster. The record of a takeover can outlast the data that came from it.
+    #[must_use]
+    pub fn founding(&self) -> Option<&Plan> {
+        self.takeover.as_ref().filter(|plan| plan.cluster_id == self.cluster_id)
+    }
+
+    /// The id of the cluster for which a member has answered this one, if the answer shows it.
+    pub(super) fn cluster_of(&self, seat: &Seat) -> Option<u64> {
+        match seat.contact {
+            Contact::Standby(id) => Some(id),
+            _ => self.listings.iter().find(|it| it.id == seat.id).map(|it| it.cluster_id),
+        }
+    }
+
+    pub(super) fn to_listing(&self) -> Listing {
+        Listing { id: self.id, cluster_id: self.cluster_id, members: self.members.clone() }
+    }
+}
+
+/// The cluster as one member has it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    /// The id of that member.
+    #[serde(with = "hex_id")]
+    pub id: u64,
+    /// The id of its cluster.
+    #[serde(with = "hex_id")]
+    pub cluster_id: u64,
+    /// Its list.
+    pub members: Vec<Seat>,
+}
+
+impl Listing {
+    /// The listing of the member `id`, which has shown this cluster.
+    #[must_use]
+    pub fn new(id: u64, cluster: &Cluster) -> Self {
+        let members = cluster.members().cloned().map(Seat::from).collect();
+        Self { id, cluster_id: cluster.id(), members }
+    }
+
+    /// Whether two lists differ in ids, peer URLs or votes.
+    pub(super) fn differs_from(&self, other: &Self) -> bool {
+        self.configuration() != other.configuration() && !known_bug!("standby-lists")
+    }
+
+    pub(super) fn name(&self) -> String {
+        let own = self.members.iter().find(|seat| seat.id == self.id);
+        own.map_or_else(|| hex(self.id), Seat::to_string)
+    }
+
+    fn configuration(&self) -> BTreeSet<(u64, bool, BTreeSet<&String>)> {
+        let seats = self.members.iter();
+        seats.map(|seat| (seat.id, seat.is_learner, seat.peer_urls.iter().collect())).collect()
+    }
+}
+
+/// What a member knows of a cluster that has taken over from its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownSuccessor {
+    /// The id of that cluster.
+    #[serde(with = "hex_id")]
+    pub cluster_id: u64,
+    /// The peer URLs of its voters; empty if the member has only been told of it.
+    pub peer_urls: Vec<String>,
+}
+
+impl KnownSuccessor {
+    /// Whether it can have had a majority without those of `seats` that have `stayed_out` of it. If its voters are not known, all
+    /// standbys count as such.
+    pub(super) fn may_have_served(
+        &self,
+        seats: &[Seat],
+        stayed_out: impl Fn(&Seat) -> bool,
+    ) -> bool {
+        let (mut outside, others): (Vec<&Seat>, Vec<&Seat>) =
+            seats.iter().partition(|seat| stayed_out(seat));
+        let unseen = if self.peer_urls.is_empty() {
+            others.iter().filter(|seat| seat.is_learner).count()
+        } else {
+            outside.retain(|seat| seat.peer_urls.iter().any(|url| self.peer_urls.contains(url)));
+            let is_outside = |url: &String| outside.iter().any(|seat| seat.peer_urls.contains(url));
+            self.peer_urls.iter().filter(|url| !is_outside(url)).count()
+        };
+        is_majority(unseen, unseen + outside.len())
     }
 }
 
@@ -72,6 +166,27 @@ pub struct Seat {
 impl Seat {
     pub(super) fn is_called(&self, name: &str) -> bool {
         name == self.to_string() || name == hex(self.id)
+    }
+
+    pub(super) fn is_among(&self, names: &[String]) -> bool {
+        names.iter().any(|name| self.is_called(name))
+    }
+
+    /// Whether two entries are about the same member, or about one that has taken the peer URL of the other.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        self.id == other.id || self.peer_urls.iter().any(|url| other.peer_urls.contains(url))
+    }
+
+    /// Makes one list of several, of which the newest comes first. The result is sorted by name, and has no contacts.
+    pub(super) fn merge<'a>(seats: impl Iterator<Item = &'a Self>) -> Vec<Self> {
+        let mut merged: Vec<Self> = Vec::new();
+        for seat in seats {
+            if !merged.iter().any(|newer| newer.overlaps(seat)) {
+                merged.push(Self { contact: Contact::Silent, ..seat.clone() });
+            }
+        }
+        merged.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+        merged
     }
 }
 

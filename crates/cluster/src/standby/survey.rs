@@ -1,14 +1,35 @@
-//! The standbys that an operator has given to a command.
+//! What a command has found out about the standbys that the operator has given to it, and about the other members.
+//!
+//! The standbys may list different members, because one is behind or has skipped a learner. So a survey judges all lists together.
 
-use super::{Refusal, Report, Seat, is_majority};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
-/// What the command has found.
+use known_bugs::known_bug;
+
+use super::succession::succeeds;
+use super::{Contact, Refusal, Report, Seat, is_majority};
+
+/// What the command has found. It gathers a new one before each step.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
     /// The answers of the given endpoints.
     pub reports: Vec<Report>,
-    /// Whether one of them has not answered.
-    pub has_gaps: bool,
+    /// How many of them have not answered.
+    pub gaps: usize,
+    /// The answers at [`Survey::urls_to_ask`].
+    pub heard: Vec<Heard>,
+}
+
+/// An answer that the command itself has got at a client URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Heard {
+    /// The URL.
+    pub url: String,
+    /// The id of the member that has answered; `None` if it wants a login first.
+    pub member_id: Option<u64>,
+    /// The id of its cluster, likewise.
+    pub cluster_id: Option<u64>,
 }
 
 impl Survey {
@@ -18,14 +39,74 @@ impl Survey {
         self.reports.iter().find(|report| report.id == id)
     }
 
-    /// The members that are not among the given ones.
-    pub fn left_behind(&self) -> impl Iterator<Item = &Seat> {
-        let members = self.newest().into_iter().flat_map(|newest| &newest.members);
-        members.filter(|seat| self.report(seat.id).is_none())
+    /// The client URLs of the members that are not given. The command asks them itself, because they may be cut off from the standbys,
+    /// and still serve clients.
+    #[must_use]
+    pub fn urls_to_ask(&self) -> Vec<String> {
+        let listed = self.reports.iter().flat_map(|report| &report.members);
+        let plans = self.reports.iter().filter_map(Report::founding);
+        let seats = listed.chain(plans.flat_map(|plan| &plan.left_behind));
+        let mut urls: BTreeSet<&String> = seats.flat_map(|seat| &seat.client_urls).collect();
+        let given = self.reports.iter().filter_map(|report| report.seat(report.id));
+        for url in given.flat_map(|seat| &seat.client_urls) {
+            urls.remove(url);
+        }
+        urls.into_iter().cloned().collect()
     }
 
-    fn newest(&self) -> Option<&Report> {
-        self.reports.iter().max_by_key(|report| report.applied)
+    /// The members on any list and those in `earlier`, each as the newest list has it.
+    pub(super) fn members(&self, earlier: &[Seat]) -> Vec<Seat> {
+        // The log of a cluster that has taken over begins anew, so its indexes are lower.
+        let has_left = |report: &Report| {
+            let old = report.founding().map(|plan| plan.old_cluster_id);
+            self.reports.iter().any(|other| Some(other.cluster_id) == old)
+        };
+        let mut reports: Vec<&Report> = self.reports.iter().collect();
+        reports.sort_by_key(|report| Reverse((has_left(report), report.applied, report.id)));
+        if known_bug!("standby-lists") {
+            reports.truncate(1);
+        }
+        Seat::merge(reports.into_iter().flat_map(|report| &report.members).chain(earlier))
+    }
+
+    /// Those of [`Self::members`] that are not given.
+    pub(super) fn absent(&self, earlier: &[Seat]) -> Vec<Seat> {
+        let mut seats = self.members(earlier);
+        seats.retain(|seat| self.report(seat.id).is_none());
+        seats
+    }
+
+    /// The answers that the standbys and the command have got from the place of a member, each with the cluster's id if it shows that.
+    pub(super) fn answers_of(&self, seat: &Seat) -> Vec<Option<u64>> {
+        let mut answers = Vec::new();
+        let mut urls: Vec<&String> = seat.client_urls.iter().collect();
+        for report in &self.reports {
+            for same in report.members.iter().filter(|it| it.overlaps(seat)) {
+                urls.extend(&same.client_urls);
+                if same.contact != Contact::Silent {
+                    answers.push(report.cluster_of(same));
+                }
+            }
+        }
+        let counts = |heard: &&Heard| urls.contains(&&heard.url) && self.is_from(heard, seat);
+        answers.extend(self.heard.iter().filter(counts).map(|heard| heard.cluster_id));
+        answers
+    }
+
+    pub(super) fn answers(&self, seat: &Seat) -> bool {
+        !self.answers_of(seat).is_empty()
+    }
+
+    /// Whether an answer may come from this member, or from one that has replaced it. Its client URL may also lead to a given standby,
+    /// or to an unrelated cluster on the operator's machine.
+    fn is_from(&self, heard: &Heard, seat: &Seat) -> bool {
+        let Some((member_id, id)) = heard.member_id.zip(heard.cluster_id) else { return true };
+        let is_related = |report: &Report| {
+            let own = report.cluster_id;
+            id == own || succeeds(id, own) || succeeds(own, id)
+        };
+        member_id == seat.id
+            || (self.report(member_id).is_none() && self.reports.iter().any(is_related))
     }
 
     /// Whether each of the given members takes them for a majority of the voters. If only some do, they may never elect a leader.
@@ -37,32 +118,54 @@ impl Survey {
         })
     }
 
-    /// Checks that all given members answer and are listed once each, and that no learner was forgotten. `without` has the names or ids of
-    /// those that the operator leaves out. Returns the report of the member that has applied the most.
-    pub(super) fn check(&self, without: &[String]) -> Result<&Report, Refusal> {
-        let newest = self.newest().filter(|_| !self.has_gaps).ok_or(Refusal::Unanswered)?;
-        let reports = &self.reports;
-        let count = |id: u64| reports.iter().filter(|report| report.id == id).count();
-        for report in reports {
-            if report.cluster_id != newest.cluster_id {
-                return Err(Refusal::OtherCluster(report.name(), newest.name()));
-            }
-            if count(report.id) > 1 {
-                return Err(Refusal::Twice(report.name()));
-            }
-            if newest.seat(report.id).is_none() {
-                return Err(Refusal::NotListed(report.name()));
-            }
+    /// Checks that all given members answer, are in one cluster, and have not been replaced. Returns the report of the one that has
+    /// applied the most.
+    pub(super) fn check(&self) -> Result<&Report, Refusal> {
+        let newest = self.reports.iter().max_by_key(|report| report.applied);
+        let newest = newest.filter(|_| self.gaps == 0).ok_or(Refusal::Unanswered)?;
+        if let Some(other) = self.reports.iter().find(|it| it.cluster_id != newest.cluster_id) {
+            return Err(Refusal::OtherCluster(other.name(), newest.name()));
         }
-        if let Some(name) =
-            without.iter().find(|name| !self.left_behind().any(|seat| seat.is_called(name)))
-        {
-            return Err(Refusal::Unknown(name.clone()));
-        }
-        let is_left_out = |seat: &Seat| without.iter().any(|name| seat.is_called(name));
-        match self.left_behind().find(|seat| seat.is_learner && !is_left_out(seat)) {
-            Some(seat) => Err(Refusal::Forgotten(seat.to_string())),
+        self.check_once()?;
+        let members = self.members(&[]);
+        match self.reports.iter().find(|report| members.iter().all(|seat| seat.id != report.id)) {
+            Some(report) => Err(Refusal::NotListed(report.name())),
             None => Ok(newest),
         }
+    }
+
+    /// Checks that no two endpoints lead to the same member.
+    pub(super) fn check_once(&self) -> Result<(), Refusal> {
+        let mut ids = BTreeSet::new();
+        match self.reports.iter().find(|report| !ids.insert(report.id)) {
+            Some(report) => Err(Refusal::Twice(report.name())),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that none of these members answers for another cluster than those in `expected`.
+    pub(super) fn check_cluster_of(&self, seats: &[Seat], expected: &[u64]) -> Result<(), Refusal> {
+        seats.iter().try_for_each(|seat| {
+            let mut ids = self.answers_of(seat).into_iter().flatten();
+            match ids.find(|id| !expected.contains(id)) {
+                Some(id) => Err(Refusal::Elsewhere(seat.to_string(), id)),
+                None => Ok(()),
+            }
+        })
+    }
+}
+
+/// Checks that `without` names only members in `absent`, and each of those that `must_be_named`.
+pub(super) fn check_without(
+    without: &[String],
+    absent: &[Seat],
+    must_be_named: impl Fn(&Seat) -> bool,
+) -> Result<(), Refusal> {
+    if let Some(name) = without.iter().find(|name| !absent.iter().any(|it| it.is_called(name))) {
+        return Err(Refusal::Unknown(name.clone()));
+    }
+    match absent.iter().find(|seat| must_be_named(seat) && !seat.is_among(without)) {
+        Some(seat) => Err(Refusal::Forgotten(seat.to_string())),
+        None => Ok(()),
     }
 }

@@ -1,10 +1,13 @@
 //! A takeover: the standbys become the voters of a new cluster, with the data of the most recent one, the *source*.
 //!
-//! The command makes a [`Plan`] with [`begin`], and gives it to the members that [`Plan::next_step`] names: first to the source, then
-//! to the *followers*. Each checks it again with [`Plan::accept`]. All of them vote from the start, and each leaves the old cluster only
-//! once, so two plans with the same members cannot both get a quorum.
+//! The command, a [`Takeover`], makes a [`Plan`], and gives it first to the source, then to the *followers*. Each checks it again with
+//! [`Plan::accept`]. All of them vote from the start, and each leaves the old cluster only once, so two plans with the same members
+//! cannot both get a quorum.
 //!
 //! A member answers as [`Contact::Busy`] before it asks the others. Of two sources, at least one therefore sees the other, and refuses.
+
+mod loss;
+mod steps;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +15,11 @@ use std::time::Duration;
 use known_bugs::known_bug;
 use serde::{Deserialize, Serialize};
 
+pub use self::loss::Loss;
+pub use self::steps::{Ending, Step, Takeover};
 use super::report::hex_id;
+use super::succession::successor_id;
+use super::survey::check_without;
 use super::{Contact, Refusal, Report, Seat, Survey, is_majority};
 use crate::{Cluster, Member, cluster_id, hex, parse_urls};
 
@@ -43,108 +50,96 @@ pub struct Plan {
     pub new_revision: i64,
     /// The members of the new cluster. They keep their ids.
     pub members: Vec<Seat>,
-}
-
-/// How the command begins.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Beginning {
-    /// With a new takeover, which the operator must confirm.
-    New(Plan),
-    /// With one that its source has carried out already.
-    Resumed(Plan),
-}
-
-/// What the command does next.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Give the plan to the source. If that refuses, nothing has changed, and the command ends.
-    Found,
-    /// Give the plan to these members.
-    Follow(Vec<u64>),
-    /// Ask again, since members are restarting or receiving the data.
-    Wait,
-    /// All given members serve in the new cluster.
-    Done,
-}
-
-/// Plans a takeover, or finds the one that has begun. `without` names the learners that are left out, and `seed` must differ for each
-/// command.
-///
-/// # Errors
-/// If a takeover is not needed, or may lose more than it has to.
-pub fn begin(survey: &Survey, without: &[String], seed: u64) -> Result<Beginning, Refusal> {
-    let reports = &survey.reports;
-    if let Some(plan) = plan_to_resume(survey) {
-        return Ok(Beginning::Resumed(plan.clone()));
-    }
-    let newest = survey.check(without)?;
-    let recency = |it: &&Report| (if known_bug!("standby-source") { 0 } else { it.applied }, it.id);
-    let sound = reports.iter().filter(|report| !report.is_damaged);
-    let source = sound.max_by_key(recency).ok_or_else(|| Refusal::Damaged(newest.name()))?;
-    let seconds = source.age.unwrap_or(AGE_MAX).min(AGE_MAX).as_secs().cast_signed();
-    let members = newest.members.iter().filter(|seat| survey.report(seat.id).is_some());
-    let as_voter =
-        |seat: &Seat| Seat { is_learner: false, contact: Contact::Silent, ..seat.clone() };
-    let plan = Plan {
-        old_cluster_id: source.cluster_id,
-        cluster_id: cluster_id([source.cluster_id, source.id, seed]),
-        source: source.id,
-        kept_revision: source.revision,
-        new_revision: newest.revision.saturating_add(RISE_MIN + seconds * RISE_PER_SECOND),
-        members: members.map(as_voter).collect(),
-    };
-    if survey.is_quorum() {
-        return Err(Refusal::HasQuorum);
-    }
-    reports.iter().try_for_each(|report| plan.check_silence(report))?;
-    Ok(Beginning::New(plan))
-}
-
-/// The takeover that all given members belong to, unless they are too few for the cluster that it has made.
-fn plan_to_resume(survey: &Survey) -> Option<&Plan> {
-    let mut plans = survey.reports.iter().filter_map(|report| report.takeover.as_ref());
-    let plan = plans.find(|plan| survey.reports.iter().all(|report| plan.covers(report)))?;
-    let is_unfinished = survey.reports.iter().any(|it| it.cluster_id != plan.cluster_id);
-    (is_unfinished || survey.has_gaps || survey.is_quorum()).then_some(plan)
+    /// The other members on the lists of any of them. Earlier releases do not record these.
+    #[serde(default)]
+    pub left_behind: Vec<Seat>,
 }
 
 impl Plan {
-    /// The command's next step.
-    ///
-    /// # Errors
-    /// If a member has gone to another cluster, or the takeover has to be abandoned.
-    pub fn next_step(&self, survey: &Survey) -> Result<Step, Refusal> {
-        if let Some(stranger) = survey.reports.iter().find(|report| !self.covers(report)) {
-            return Err(Refusal::Overtaken(stranger.name()));
-        }
-        let remaining = survey.reports.iter().filter(|it| it.cluster_id == self.old_cluster_id);
-        let remaining: Vec<u64> = remaining.map(|report| report.id).collect();
-        let is_founded = remaining.len() < survey.reports.len();
-        Ok(if !is_founded {
-            if remaining.contains(&self.source) { Step::Found } else { Step::Wait }
-        } else if !remaining.is_empty() {
-            // One follower could make a majority, after which the newer data of another would be lost.
-            let verdicts = remaining
-                .iter()
-                .filter_map(|id| survey.report(*id))
-                .map(|it| self.accept_as_follower(it));
-            if let Some(refusal) = verdicts.filter_map(Result::err).find(Refusal::abandons_takeover)
-            {
-                return Err(refusal);
-            }
-            Step::Follow(remaining)
-        } else if survey.has_gaps || survey.reports.iter().any(|report| !report.has_quorum) {
-            Step::Wait
-        } else {
-            Step::Done
+    /// Plans a new takeover.
+    fn new(survey: &Survey, without: &[String], seed: u64) -> Result<Self, Refusal> {
+        let newest = survey.check()?;
+        let left_behind = Self::check_absent(survey, without, newest.cluster_id)?;
+        Self::check_successors(survey, None)?;
+        let source = Self::choose_source(survey)?.ok_or_else(|| Refusal::Damaged(newest.name()))?;
+        let seconds = source.age.unwrap_or(AGE_MAX).min(AGE_MAX).as_secs().cast_signed();
+        let revision = survey.reports.iter().fold(0, |highest, it| it.revision.max(highest));
+        let given = survey.members(&[]).into_iter().filter(|seat| survey.report(seat.id).is_some());
+        let entropy = cluster_id([source.cluster_id, source.id, seed]);
+        Ok(Self {
+            old_cluster_id: source.cluster_id,
+            cluster_id: successor_id(source.cluster_id, entropy),
+            source: source.id,
+            kept_revision: source.revision,
+            new_revision: revision.saturating_add(RISE_MIN + seconds * RISE_PER_SECOND),
+            members: given.map(|seat| Seat { is_learner: false, ..seat }).collect(),
+            left_behind,
         })
     }
 
-    /// The members that a member asks for [`Plan::accept`]: those that it knows, and those of this plan.
+    /// Checks that no standby is forgotten, and that the members which are not given are gone. Returns those.
+    fn check_absent(survey: &Survey, without: &[String], id: u64) -> Result<Vec<Seat>, Refusal> {
+        // Until a cluster has served, its voters are standbys, and the first site is still what it takes over from.
+        let earlier = Self::unfinished(survey);
+        let absent = survey.absent(earlier.map(|plan| &plan.left_behind[..]).unwrap_or_default());
+        let is_standby = |seat: &Seat| seat.is_learner || earlier.is_some_and(|it| it.has(seat.id));
+        check_without(without, &absent, is_standby)?;
+        survey.check_cluster_of(&absent, &[id, earlier.map_or(id, |plan| plan.old_cluster_id)])?;
+        if survey.is_quorum() {
+            return Err(Refusal::HasQuorum);
+        }
+        match absent.iter().find(|seat| survey.answers(seat)) {
+            Some(seat) => Err(Refusal::Answers(seat.to_string())),
+            None if survey.reports.iter().any(|it| it.has_quorum) => Err(Refusal::HasQuorum),
+            None => Ok(absent),
+        }
+    }
+
+    /// Checks that no given member knows of a cluster, other than `own`, that has taken over and may have served.
+    fn check_successors(survey: &Survey, own: Option<u64>) -> Result<(), Refusal> {
+        let members = survey.members(&[]);
+        for report in &survey.reports {
+            if let Some(successor) = &report.successor
+                && Some(successor.cluster_id) != own
+                && successor.may_have_served(&members, |seat| survey.report(seat.id).is_some())
+            {
+                return Err(Refusal::Superseded(report.name(), successor.cluster_id));
+            }
+        }
+        Ok(())
+    }
+
+    /// The most recent of the members whose data is sound.
+    fn choose_source(survey: &Survey) -> Result<Option<&Report>, Refusal> {
+        let mut sound = survey.reports.iter().filter(|report| !report.is_damaged);
+        if known_bug!("standby-source") {
+            return Ok(sound.max_by_key(|it| it.id));
+        }
+        let source = sound.clone().max_by_key(|it| (it.applied, it.revision, it.id));
+        let Some(source) = source else { return Ok(None) };
+        match sound.find(|report| report.revision > source.revision) {
+            Some(other) => Err(Refusal::Diverged(other.name(), source.name())),
+            None => Ok(Some(source)),
+        }
+    }
+
+    /// The takeover that has made the cluster of the given members, if none of them shows that this cluster has served.
+    fn unfinished(survey: &Survey) -> Option<&Self> {
+        let plan = survey.reports.iter().find_map(Report::founding)?;
+        (!plan.has_served(survey)).then_some(plan)
+    }
+
+    /// Whether a given member shows that the new cluster has had a quorum. Its log begins with one entry for each member.
+    fn has_served(&self, survey: &Survey) -> bool {
+        let mut moved = survey.reports.iter().filter(|it| it.cluster_id == self.cluster_id);
+        moved.any(|report| report.has_quorum || report.applied > self.members.len() as u64)
+    }
+
+    /// The members that a member asks for [`Plan::accept`]: those of this plan, those that it knows, and those that the others know.
     #[must_use]
     pub fn members_to_ask(&self, known: &Cluster) -> Vec<Seat> {
-        let others = known.members().filter(|member| !self.has(member.id));
-        others.cloned().map(Seat::from).chain(self.members.iter().cloned()).collect()
+        let known: Vec<Seat> = known.members().cloned().map(Seat::from).collect();
+        Seat::merge(self.members.iter().chain(&known).chain(&self.left_behind))
     }
 
     /// Decides whether a member leaves its cluster for this plan. It must have made `own` while it answered as [`Contact::Busy`].
@@ -155,7 +150,7 @@ impl Plan {
         if !self.is_valid() || !self.has(own.id) {
             return Err(Refusal::Invalid);
         }
-        if own.cluster_id != self.old_cluster_id {
+        if own.cluster_id != self.old_cluster_id || self.has_rival(own) {
             return Err(Refusal::Overtaken(own.name()));
         }
         if own.id == self.source {
@@ -163,6 +158,16 @@ impl Plan {
         } else {
             self.accept_as_follower(own)
         }
+    }
+
+    /// Whether a member knows of another cluster that has taken over, and may have served.
+    fn has_rival(&self, own: &Report) -> bool {
+        let contacts = [self.old_cluster_id, self.cluster_id].map(Contact::Standby);
+        let stayed_out = |seat: &Seat| seat.id == own.id || contacts.contains(&seat.contact);
+        own.successor.as_ref().is_some_and(|successor| {
+            successor.cluster_id != self.cluster_id
+                && successor.may_have_served(&own.members, stayed_out)
+        })
     }
 
     fn accept_as_source(&self, own: &Report) -> Result<(), Refusal> {
@@ -194,7 +199,7 @@ impl Plan {
     fn check_not_outdated(&self, own: &Report) -> Result<(), Refusal> {
         let refusal = if self.check_silence(own).is_err() {
             Refusal::SiteIsBack(self.source_name())
-        } else if self.drops_data_of(own) && !own.is_damaged && !known_bug!("standby-newer") {
+        } else if self.is_older_than(own) {
             Refusal::Newer(own.name(), self.source_name())
         } else {
             return Ok(());
@@ -208,9 +213,13 @@ impl Plan {
     }
 
     /// Whether a member has revisions of the old cluster that the new one lacks.
-    #[must_use]
-    pub fn drops_data_of(&self, report: &Report) -> bool {
+    fn drops_data_of(&self, report: &Report) -> bool {
         report.cluster_id == self.old_cluster_id && report.revision > self.kept_revision
+    }
+
+    /// Whether a member would be a better source.
+    fn is_older_than(&self, report: &Report) -> bool {
+        self.drops_data_of(report) && !report.is_damaged && !known_bug!("standby-newer")
     }
 
     /// Checks that a member has heard from none of those that are left behind.
@@ -251,8 +260,7 @@ impl Plan {
     }
 
     /// Whether a confirmation of `other` holds for this plan, too.
-    #[must_use]
-    pub fn keeps_the_same(&self, other: &Self) -> bool {
+    fn keeps_the_same(&self, other: &Self) -> bool {
         *self == Self { new_revision: self.new_revision, ..other.clone() }
     }
 

@@ -1,35 +1,85 @@
-//! Which plans a standby accepts. The simulator has whole takeovers.
+//! Which plans a standby accepts, and what the commands decide. The simulator has whole takeovers.
 
-use cluster::standby::takeover::{Beginning, Plan, begin};
-use cluster::standby::{Contact, Refusal, Report, Seat, Survey};
+mod lost;
+mod moving;
+mod takeover;
+
+use cluster::standby::takeover::{Plan, Takeover};
+use cluster::standby::{Contact, Heard, KnownSuccessor, Listing, Refusal, Report, Seat, Survey};
 
 const CLUSTER: u64 = 7;
 
-/// The report of the standby 2 or 3, whose voter 1 is gone. The standby 3 is the more recent one.
-fn report(id: u64) -> Report {
-    let seat = |id| Seat {
+/// The voter 1, which is gone, or a standby.
+fn seat(id: u64) -> Seat {
+    Seat {
         id,
+        name: format!("m{id}"),
         peer_urls: vec![format!("http://m{id}:2380")],
+        client_urls: vec![format!("http://m{id}:2379")],
         is_learner: id > 1,
         contact: if id > 1 { Contact::Standby(CLUSTER) } else { Contact::Silent },
-        ..Seat::default()
-    };
-    let members = [1, 2, 3].map(seat).into();
+    }
+}
+
+/// The report of a standby that lists the members 1 to `last`. One with a higher id is more recent.
+fn report_among(id: u64, last: u64) -> Report {
     Report {
         id,
         cluster_id: CLUSTER,
         applied: id,
         revision: id as i64,
-        members,
+        members: (1..=last).map(seat).collect(),
         ..Report::default()
     }
 }
 
-fn plan_for(reports: [Report; 2]) -> Plan {
-    match begin(&Survey { reports: reports.into(), has_gaps: false }, &[], 1) {
-        Ok(Beginning::New(plan)) => plan,
-        other => panic!("{other:?}"),
-    }
+fn report(id: u64) -> Report {
+    report_among(id, 3)
+}
+
+fn survey(reports: impl IntoIterator<Item = Report>) -> Survey {
+    Survey { reports: reports.into_iter().collect(), ..Survey::default() }
+}
+
+/// Changes the entry of a member in all lists.
+fn change_seat(survey: &mut Survey, id: u64, change: impl Fn(&mut Seat)) {
+    let seats = survey.reports.iter_mut().flat_map(|report| &mut report.members);
+    seats.filter(|seat| seat.id == id).for_each(change);
+}
+
+/// An answer at the client URL of the member `id`.
+fn heard(id: u64, member_id: u64, cluster_id: u64) -> Heard {
+    let url = seat(id).client_urls.remove(0);
+    Heard { url, member_id: Some(member_id), cluster_id: Some(cluster_id) }
+}
+
+fn successor(cluster_id: u64, voters: &[u64]) -> Option<KnownSuccessor> {
+    let peer_urls = voters.iter().flat_map(|id| seat(*id).peer_urls).collect();
+    Some(KnownSuccessor { cluster_id, peer_urls })
+}
+
+fn names(ids: &[u64]) -> Vec<String> {
+    ids.iter().map(|id| seat(*id).name).collect()
+}
+
+fn begin(survey: &Survey, without: &[u64]) -> Result<Takeover, Refusal> {
+    Takeover::begin(survey, &names(without), 1)
+}
+
+fn plan_for(reports: impl IntoIterator<Item = Report>) -> Plan {
+    begin(&survey(reports), &[]).expect("a takeover").plan().clone()
+}
+
+#[test]
+fn the_reports_and_plans_of_earlier_releases_can_be_read() {
+    let plan = plan_for([2, 3].map(report));
+    let mut json =
+        serde_json::to_value(Report { takeover: Some(plan), ..report(2) }).expect("JSON");
+    let fields = json.as_object_mut().expect("a report");
+    fields.retain(|name, _| name != "listings" && name != "successor");
+    json["takeover"].as_object_mut().expect("a plan").remove("left_behind");
+    let report: Report = serde_json::from_value(json).expect("a report");
+    assert!(report.takeover.expect("a plan").is_valid());
 }
 
 #[test]

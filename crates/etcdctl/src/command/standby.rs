@@ -30,7 +30,7 @@ pub(crate) const COMMAND: Command<Action> = Command::parent(
 const YES: Flag = Flag::switch("yes", "do not ask for confirmation");
 const WAIT: Flag = Flag::new("wait", Kind::Duration, "5m0s", "how long to wait for each step");
 const WITHOUT: Flag =
-    Flag::new("without", Kind::List, "[]", "names or ids of the learners that take no part");
+    Flag::new("without", Kind::List, "[]", "names or ids of the standbys that take no part");
 
 /// The pause before a step that is held up is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
@@ -60,30 +60,37 @@ fn age_text(age: Duration) -> String {
     gotext::std_duration(Duration::from_secs(age.as_secs().min(u32::MAX.into()) + 1))
 }
 
-/// Has the operator confirm what was printed, unless `--yes` is given.
-fn confirm(session: &Session) -> Result<(), Exit> {
-    if session.input.bool("yes") {
-        return Ok(());
-    }
-    output::stderr("Type yes to go on: ");
-    let mut answer = String::new();
-    match io::stdin().read_line(&mut answer) {
-        Ok(_) if answer.trim() == "yes" => Ok(()),
-        _ => Err(unchanged("not confirmed; type yes, or add --yes")),
-    }
-}
-
-/// Shows why a step is held up, and ends the wait after `--wait`.
-struct Patience {
+/// Shows why a step is held up, ends the wait after `--wait`, and knows whether the command has acted.
+struct Progress {
     limit: Duration,
     stepped_at: Instant,
     shown: Option<(String, Instant)>,
+    /// Set before each request that may change something.
+    has_acted: bool,
 }
 
-impl Patience {
+impl Progress {
     fn new(session: &Session) -> Self {
         let limit = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
-        Self { limit, stepped_at: Instant::now(), shown: None }
+        Self { limit, stepped_at: Instant::now(), shown: None, has_acted: false }
+    }
+
+    fn failure(&self, why: impl Display) -> Exit {
+        if self.has_acted { failure(why) } else { unchanged(why) }
+    }
+
+    /// Has the operator confirm what was printed, unless `--yes` is given. Returns whether it has asked, which may have taken any time.
+    fn confirm(&mut self, session: &Session) -> Result<bool, Exit> {
+        if session.input.bool("yes") {
+            return Ok(false);
+        }
+        output::stderr("Type yes to go on: ");
+        let mut answer = String::new();
+        if io::stdin().read_line(&mut answer).is_err() || answer.trim() != "yes" {
+            return Err(self.failure("not confirmed; type yes, or add --yes"));
+        }
+        self.stepped_at = Instant::now();
+        Ok(true)
     }
 
     fn on_step(&mut self, done: &str) {
@@ -93,7 +100,7 @@ impl Patience {
 
     fn wait(&mut self, reason: &str) -> Result<(), Exit> {
         if self.stepped_at.elapsed() >= self.limit {
-            return Err(failure(format!(
+            return Err(self.failure(format!(
                 "stopped after --wait; the command can be repeated. Held up by: {reason}"
             )));
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::etcdserverpb::AlarmType;
 use cluster::Member;
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Contact, Refusal, Report, Seat};
+use cluster::standby::{Contact, KnownSuccessor, Listing, Refusal, Report, Seat};
 use rpc::{StandbyCall, State};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -17,7 +17,7 @@ use tracing::{error, warn};
 use super::{RestartToTakeOver, Role, lag};
 use crate::peers::pages::PageClient;
 use crate::peers::requests::PeerRequests;
-use crate::peers::waits::{is_connected, while_expected};
+use crate::peers::waits::{first_answer, is_connected, while_expected};
 use crate::shared::fatal::end_with;
 
 /// The longest that a report waits for its linearizable read, and for members that are not connected. Both may never answer, and
@@ -63,8 +63,9 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
     let asking: JoinSet<_> =
         members.into_iter().map(|it| ask(it, Arc::clone(state), pages.clone(), end)).collect();
     let has_quorum = timeout_at(end, lag::read(role, requests)).await.unwrap_or(false);
-    let mut members = asking.join_all().await;
-    members.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+    let mut answers = asking.join_all().await;
+    answers.sort_by(|(a, _), (b, _)| (&a.name, a.id).cmp(&(&b.name, b.id)));
+    let (members, listings): (Vec<Seat>, Vec<Option<Listing>>) = answers.into_iter().unzip();
     let is_own_damage = |alarm: &apply::Alarm| {
         alarm.member_id == state.member_id && alarm.alarm == i32::from(AlarmType::Corrupt)
     };
@@ -85,15 +86,40 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
         has_alarm: !alarms.is_empty(),
         members,
         takeover: role.takeover.clone(),
+        listings: listings.into_iter().flatten().collect(),
+        successor: known_successor(role),
     }
 }
 
+fn known_successor(role: &Role) -> Option<KnownSuccessor> {
+    let cluster_id = role.successor()?;
+    let lookout = role.lookout.lock();
+    let peer_urls = lookout.successor().iter().flat_map(|it| it.urls()).cloned().collect();
+    Some(KnownSuccessor { cluster_id, peer_urls })
+}
+
 /// A standby that has left for a takeover is not connected, so such members have until `end`.
-async fn ask(seat: Seat, state: Arc<State>, pages: PageClient, end: Instant) -> Seat {
+async fn ask(
+    seat: Seat,
+    state: Arc<State>,
+    pages: PageClient,
+    end: Instant,
+) -> (Seat, Option<Listing>) {
     let member = Member::from(seat.clone());
     let is_expected = || Instant::now() < end || is_connected(&state, member.id);
     let page = while_expected(pages.version_of(&member, false), is_expected).await;
-    Seat { contact: page.and_then(Result::ok).map_or(Contact::Silent, |page| page.contact), ..seat }
+    let contact = page.and_then(Result::ok).map_or(Contact::Silent, |page| page.contact);
+    let seat = Seat { contact, ..seat };
+    if contact == Contact::Silent || member.id == state.member_id {
+        return (seat, None);
+    }
+    // Only this page shows the cluster of a member without `--standby`.
+    let read = |url: String| {
+        let pages = pages.clone();
+        async move { pages.members(&url).await }
+    };
+    let page = while_expected(first_answer(&member.peer_urls, read), || Instant::now() < end).await;
+    (seat, page.and_then(Result::ok).map(|cluster| Listing::new(member.id, &cluster)))
 }
 
 /// Ends the process, unless the plan is refused. A plan that arrives while another is examined gets no answer.

@@ -59,3 +59,51 @@ fn a_move_needs_all_standbys_their_flag_and_a_confirmation() {
     cluster.agree();
     assert_refused(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
 }
+
+#[test]
+fn the_status_shows_an_unfinished_move_if_the_voters_have_the_flag_too() {
+    let mut cluster = sites("standby-move-flags", 1, 1, &["--standby"]);
+    cluster.agree();
+    run(&cluster, 1..2, "standby status").expect("no move has begun");
+    let _: pb::MemberPromoteResponse =
+        cluster.change(0, "Cluster/MemberPromote", &pb::MemberPromoteRequest { id: cluster.id(1) });
+    cluster.agree();
+    assert_refused(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
+
+    let text = run(&cluster, 1..2, "standby move --yes").expect("a move");
+    assert_says(&text, &format!("only these endpoints: {}\n", cluster.endpoint(1)));
+    assert_says(&text, "--join");
+    assert_eq!(cluster.take(0).wait().code(), 0);
+    run(&cluster, 1..2, "standby status").expect("the move is complete");
+}
+
+#[test]
+fn a_standby_that_has_skipped_a_learner_fails_the_status_and_stops_a_move() {
+    let mut cluster = sites("standby-move-lists", 1, 1, &[]);
+    // The voter would refuse the second learner while it sees the low limit.
+    cluster.stop(1);
+    add_learner(&cluster, 2);
+    cluster.insert(1, standby(&cluster, 1).flags(&["--max-learners=1"]).start());
+    eventually("a current standby", || cluster.server(1).client().get(b"first").ok());
+
+    assert_refused(run(&cluster, 1..2, "standby status"), "--max-learners");
+    let text = run(&cluster, 1..2, "standby move --yes").expect_err("a refusal");
+    assert_says(&text, "--max-learners");
+    assert_says(&text, "changed nothing");
+    assert_eq!(voters(&cluster, 0), ["n0"]);
+}
+
+#[test]
+fn a_move_back_to_a_member_with_its_old_data_is_refused() {
+    let mut cluster = sites("standby-move-old", 1, 1, &[]);
+    cluster.agree();
+    cluster.take(0).kill();
+    run(&cluster, 1..2, "standby takeover --yes").expect("a takeover");
+    let add = format!("member add n0 --learner --peer-urls={}", cluster.peer_url(0));
+    run(&cluster, 1..2, &add).expect("a learner");
+    cluster.insert(0, cluster.launch(0, 2, "existing").flags(&["--standby"]).start());
+
+    let line = "standby move --yes --without=n1";
+    assert_refused(run(&cluster, 0..1, line), "n1 answers for another cluster");
+    assert_refused(run(&cluster, 1..2, "standby status"), "different clusters");
+}

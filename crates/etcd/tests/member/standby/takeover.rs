@@ -30,6 +30,8 @@ fn the_most_recent_standby_takes_over_and_the_old_member_stays_apart() {
     let text = run(&cluster, 1..4, TAKEOVER).expect("a takeover");
     assert_says(&text, "with the data of n2");
     assert_says(&text, &format!("MAY BE LOST: all writes after revision {}", old.revision));
+    let endpoints = cluster.endpoints()[1..].join(",");
+    assert_says(&text, &format!("only these endpoints: {endpoints}\n"));
     assert_eq!(voters(&cluster, 1), ["n1", "n2", "n3"]);
     let new = header(&cluster, 1);
     assert_ne!(new.cluster_id, old.cluster_id);
@@ -222,7 +224,11 @@ fn outdated_takeover(name: &str, numbers: &[usize]) -> Cluster {
     cluster.take(0).kill();
     begin_takeover(&cluster, numbers);
     cluster.restart(0);
-    cluster.put(2, "newer");
+    // The standby has learned of the takeover, so it serves no client.
+    let revision = eventually("a write", || cluster.server(0).client().put(b"newer", b"v").ok());
+    eventually("the write at the standby", || {
+        (header(&cluster, 2).revision >= revision).then_some(())
+    });
     cluster
 }
 
@@ -233,19 +239,74 @@ fn an_interrupted_takeover_is_abandoned_if_the_first_site_has_been_back() {
     assert_refused(run(&cluster, 1..4, TAKEOVER), "To abandon it, stop n3");
     cluster.take(0).kill();
     assert_refused(run(&cluster, 1..4, TAKEOVER), "take over with --without=n3");
+    let without = "standby takeover --yes --without=n3";
+    assert_refused(run(&cluster, 1..3, without), "n3 answers for another cluster");
     cluster.stop(3);
-    cluster.stop(1);
-    run(&cluster, 2..3, "standby takeover --yes --without=n1,n3").expect("a takeover");
+    run(&cluster, 1..3, without).expect("a takeover");
     assert_eq!(cluster.server(2).client().get(b"newer"), Ok(Some("v".into())));
+}
+
+#[test]
+fn a_standby_that_was_left_out_founds_no_second_cluster() {
+    let mut cluster = sites("standby-left-out", 1, 2, &[]);
+    cluster.agree();
+    cluster.stop(1);
+    cluster.take(0).kill();
+    let text = run(&cluster, 2..3, "standby takeover --yes --without=n1").expect("a takeover");
+    assert_says(&text, "Keep clients away from n0, n1");
 
     cluster.insert(1, standby(&cluster, 1).start());
     assert_refused(run(&cluster, 1..3, "standby status"), "n1 was left behind");
     assert_refused(run(&cluster, 1..2, "standby status"), "different clusters");
+    let alone = "standby takeover --yes --without=n2";
+    assert_refused(run(&cluster, 1..2, alone), "n2 answers for another cluster");
+    cluster.stop(2);
+    assert_refused(run(&cluster, 1..2, alone), "n1 has old data");
+}
+
+#[test]
+fn a_resumed_takeover_checks_the_members_and_asks_the_first_site_itself() {
+    let mut cluster = sites("standby-resumed", 1, 3, &[]);
+    cluster.agree();
+    cluster.take(0).kill();
+    begin_takeover(&cluster, &[3]);
+    let without = "standby takeover --yes --without=n1";
+    assert_refused(run(&cluster, 2..4, TAKEOVER), "--without=n1");
+    assert_refused(run(&cluster, 2..4, without), "n1 is named in --without, but answers");
+
+    // The standbys find nothing at the voter's peer URL.
+    let hidden = cluster.launch(0, 1, "new").flags(&["--listen-peer-urls", "http://127.0.0.1:0"]);
+    cluster.insert(0, hidden.start());
+    assert_refused(run(&cluster, 1..4, TAKEOVER), "n0 answers again");
+    cluster.take(0).kill();
+    cluster.stop(1);
+    assert_says(&run(&cluster, 2..4, without).expect("a takeover"), "n1 was left out");
+}
+
+#[test]
+fn the_list_of_lost_writes_is_not_called_complete_after_a_forced_start() {
+    let mut cluster = sites("standby-forced", 1, 1, &[]);
+    cluster.agree();
+    cluster.take(0).kill();
+    let text = run(&cluster, 1..2, TAKEOVER).expect("a takeover");
+    let (_, command) = text.split_once("OLD_MEMBERS ").expect("advice");
+    let command = command.lines().next().expect("a command");
+    cluster.restart(0);
+    assert_says(&run(&cluster, 0..1, command).expect("a proof"), "have no write");
+
+    cluster.stop(0);
+    cluster.insert(0, cluster.launch(0, 1, "new").flags(&["--force-new-cluster"]).start());
+    let text = run(&cluster, 0..1, command).expect_err("no proof");
+    assert_says(&text, "may miss writes");
+    assert!(!text.contains("no write"), "{text}");
 }
 
 #[test]
 fn an_interrupted_takeover_that_has_a_majority_names_the_certain_loss() {
     let cluster = outdated_takeover("standby-certain", &[3, 1]);
-    assert_says(&run(&cluster, 1..4, TAKEOVER).expect("a takeover"), "WILL BE LOST: the revisions");
+    eventually("the new cluster", || cluster.server(1).client().get(b"first").ok());
+    let text = run(&cluster, 1..4, TAKEOVER).expect("a takeover");
+    assert_says(&text, "WILL BE LOST: the revisions");
+    assert_says(&text, "WILL BE LOST: the writes that only n0 has");
     assert_eq!(cluster.server(2).client().get(b"newer"), Ok(None));
 }

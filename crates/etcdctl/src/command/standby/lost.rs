@@ -2,6 +2,7 @@
 
 use api::mvccpb::KeyValue;
 use client::{Client, EventType};
+use cluster::standby::lost::{Verdict, Witness};
 use cluster::standby::takeover::Plan;
 use cobra::Command;
 use gotext::quote;
@@ -13,50 +14,75 @@ use crate::session::{Action, Session};
 use crate::{output, printable};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
-    "lost <old cluster id> <revision>",
+    "lost <old cluster id> <revision> [<standby id>]",
     "Lists the writes that a takeover has left on the old members in --endpoints",
     run,
 )
 .long(LONG);
 
 const LONG: &str = "Lists the puts and deletions after <revision> on the most recent of the old members in --endpoints.\n\
-                    `standby takeover` and `standby status` print both arguments. The command changes nothing.\n";
+                    `standby takeover` and `standby status` print the arguments. The command changes nothing.\n\n\
+                    It calls the list complete only if the old members have a quorum, and still list the standby that took over.\n";
+
+const USAGE: &str = "standby lost needs the old cluster's id, a revision and a standby's id, as `etcdctl standby status` prints them";
+const NO_WITNESS: &str = "no old member can be read. They need a quorum for a login, and to serve after a restart, so start a majority. \
+                          If that is impossible, `etcdutl dump-logs DATA_DIR` prints the last writes in a member's log. A start with \
+                          --force-new-cluster on a copy of the directory drops the end of that log, and so misses writes";
 
 /// The keys in one answer, if the history is compacted.
 const PAGE_KEYS: i64 = 500;
 
 /// Says how to run this command after a takeover.
 pub(super) fn advice(plan: &Plan) -> String {
-    let Plan { old_cluster_id, kept_revision, .. } = plan;
+    let Plan { old_cluster_id, kept_revision, source, .. } = plan;
     format!(
-        "To list the lost writes: etcdctl --endpoints=OLD_MEMBERS standby lost {old_cluster_id:x} {kept_revision}"
+        "To list the lost writes: etcdctl --endpoints=OLD_MEMBERS standby lost {old_cluster_id:x} {kept_revision} {source:x}"
     )
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
-    const USAGE: &str = "standby lost needs the old cluster's id and a revision, as `etcdctl standby status` prints them";
-    session.expect_args(2, USAGE)?;
-    let cluster_id = u64::from_str_radix(&session.arg(0), 16).ok();
-    let kept = session.arg(1).parse::<i64>().ok().filter(|revision| *revision > 0);
-    let (cluster_id, kept) = cluster_id.zip(kept).ok_or_else(|| Exit::arguments(USAGE))?;
+    let (cluster_id, kept, source) = arguments(session).ok_or_else(|| Exit::arguments(USAGE))?;
     session.configure(&[])?;
-    let (last, client) = most_recent(session, cluster_id)?;
-    if last <= kept {
-        output::stderr(&format!("These members have no write after revision {kept}\n"));
-        return Ok(());
+    let (witnesses, clients): (Vec<Witness>, Vec<Client>) =
+        ask_all(session, cluster_id)?.into_iter().unzip();
+    let verdict = Verdict::new(&witnesses, kept, source).ok_or_else(|| failure(NO_WITNESS))?;
+    let last = witnesses[verdict.witness].revision;
+    if last > kept {
+        print_writes(session, &clients[verdict.witness], kept, last)?;
     }
-    output::stderr(&format!("Only the old members have the revisions {} to {last}\n", kept + 1));
-    if session.wait(print_events(session, &client, kept, last))? {
-        return Ok(());
+    note(&match verdict.is_proved {
+        true if last > kept => format!("The old cluster ends at revision {last} so far"),
+        true => format!("These members have no write after revision {kept}"),
+        false => format!("This command sees only the revisions up to {last}"),
+    });
+    verdict.doubts.iter().for_each(|doubt| note(&format!("Warning: {doubt}")));
+    note("Changes of leases, users and roles have no revision, so this command does not list them");
+    // An empty list with a success would say that nothing is lost.
+    if last <= kept && verdict.is_suspect() {
+        return Err(failure("it is not known which writes are lost; the lines above say why"));
     }
-    output::stderr(
-        "Their history is compacted. Deletions and earlier values are missing from this list of changed keys\n",
-    );
-    Ok(session.wait(print_changed_keys(&client, kept, last))?)
+    Ok(())
 }
 
-/// The highest revision among the endpoints, and a client of the member that has it.
-fn most_recent(session: &Session, cluster_id: u64) -> Result<(i64, Client), Exit> {
+/// The id of the old cluster, the last revision that was kept, and the id of the source.
+fn arguments(session: &Session) -> Option<(u64, i64, Option<u64>)> {
+    let id = |index| u64::from_str_radix(&session.arg(index), 16).ok();
+    let source = match session.args().len() {
+        2 => None,
+        3 => Some(id(2)?),
+        _ => return None,
+    };
+    let kept = session.arg(1).parse::<i64>().ok().filter(|revision| *revision > 0)?;
+    Some((id(0)?, kept, source))
+}
+
+/// Prints a line that is not part of the list.
+fn note(line: &str) {
+    output::stderr(&(printable::escape(line) + "\n"));
+}
+
+/// The endpoints that answer, each with a client.
+fn ask_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)>, Exit> {
     let mut found = Vec::new();
     for endpoint in session.endpoints() {
         let asked = session.client_at(endpoint).and_then(|client| {
@@ -65,7 +91,10 @@ fn most_recent(session: &Session, cluster_id: u64) -> Result<(i64, Client), Exit
         });
         match asked {
             Ok((header, client)) if header.cluster_id == cluster_id => {
-                found.push((header.revision, client))
+                let current = session.wait(read_current(&client));
+                let revision = current.as_ref().map_or(header.revision, |(revision, _)| *revision);
+                let members = current.map(|(_, members)| members);
+                found.push((Witness { name: endpoint.clone(), revision, members }, client));
             }
             Ok(_) => {
                 return Err(failure(format!(
@@ -74,15 +103,29 @@ fn most_recent(session: &Session, cluster_id: u64) -> Result<(i64, Client), Exit
             }
             Err(exit) => {
                 let why = exit.message.unwrap_or_default();
-                let line =
-                    format!("{endpoint} gives no answer or no login, and may have more: {why}");
-                output::stderr(&(printable::escape(&line) + "\n"));
+                note(&format!("{endpoint} gives no answer or no login, and may have more: {why}"));
             }
         }
     }
-    found.into_iter().max_by_key(|(revision, _)| *revision).ok_or_else(|| {
-        failure("no old member can be read. They need a quorum for a login, and to serve after a restart. Start a majority, or start one with --force-new-cluster on a copy of its data directory")
-    })
+    Ok(found)
+}
+
+/// The revision and the ids of the members after a linearizable read.
+async fn read_current(client: &Client) -> Option<(i64, Vec<u64>)> {
+    let revision = client.get("health").await.ok()?.header?.revision;
+    let list = client.member_list_serializable().await.ok()?;
+    Some((revision, list.members.iter().map(|member| member.id).collect()))
+}
+
+fn print_writes(session: &Session, client: &Client, kept: i64, last: i64) -> Result<(), Exit> {
+    note(&format!("Only the old members have the revisions {} to {last}", kept + 1));
+    if session.wait(print_events(session, client, kept, last))? {
+        return Ok(());
+    }
+    note(
+        "Their history is compacted. Deletions and earlier values are missing from this list of changed keys",
+    );
+    Ok(session.wait(print_changed_keys(client, kept, last))?)
 }
 
 /// Prints the events after `kept`, at least up to `last`. Returns false if they are compacted.

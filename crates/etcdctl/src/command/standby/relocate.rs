@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use api::etcdserverpb::Member;
 use client::Client;
 use cluster::standby::relocation::{Move, Step, View};
-use cluster::standby::{Refusal, Seat};
+use cluster::standby::{Listing, Seat};
 use cobra::{Command, Flag};
 use futures_util::future::join_all;
 
 use super::site::{Round, Site};
-use super::{Patience, WAIT, WITHOUT, YES, confirm, names, say, unchanged};
+use super::{Progress, WAIT, WITHOUT, YES, names, say, unchanged};
 use crate::exit::Exit;
 use crate::session::{Action, CLIENT_LOG, Session};
 
@@ -25,52 +25,71 @@ pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
 const ALLOW_FEWER: Flag = Flag::switch("allow-fewer", "move although fewer than three voters stay");
 
 const LONG: &str = "Promotes the standbys in --endpoints, hands the leadership to one of them, and removes all other voters.\n\n\
-                    Each step waits until all standbys and a majority of the voters are current. If the command is\n\
-                    interrupted, the cluster goes on working; run it again with the same endpoints.\n";
+                    Each step waits until all standbys and a majority of the voters are current, and list the same members.\n\
+                    If the command is interrupted, the cluster goes on working; run it again with the same endpoints.\n";
 
 /// A member that has just completed a linearizable read.
 struct Current {
     client: Client,
     leader: u64,
-    members: Vec<Member>,
+    listing: Listing,
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
-    let round = site.ask_all();
+    let mut round = site.ask_all();
     round.print_failures();
     let input = &site.session.input;
     let plan = Move::new(&round.survey(), input.list("without"), input.bool("allow-fewer"));
-    let plan = plan.map_err(unchanged)?;
-    if !plan.leaving.is_empty() {
-        say(&format!("Voters afterwards: {}", names(&plan.staying)));
-        say(&format!(
-            "Removed for good: {}. Their clients need the new endpoints.",
-            names(&plan.leaving)
-        ));
-        confirm(site.session)?;
-    }
-    let mut patience = Patience::new(site.session);
-    let mut members: Vec<Seat> = plan.staying.iter().chain(&plan.leaving).cloned().collect();
+    let mut plan = plan.map_err(unchanged)?;
+    let mut progress = Progress::new(site.session);
+    let mut is_confirmed = plan.leaving.is_empty();
     loop {
-        let current = site.session.wait(find_current(&site, &round, &members));
+        let survey = round.survey();
+        let current = site.session.wait(find_current(&site, &round, plan.participants(&survey)));
         let view = view_of(&current);
-        members.retain(|seat| {
-            view.members.is_empty() || view.members.iter().any(|it| it.id == seat.id)
-        });
-        let taken = match plan.next_step(&view) {
-            Ok(Some(step)) => site.session.wait(take(&step, &current[&view.leader].client)),
+        match plan.next_step(&survey, &view) {
+            Ok(Some(_)) if !is_confirmed => {
+                say(&format!("Voters afterwards: {}", names(&plan.staying)));
+                say(&format!(
+                    "Removed for good: {}. Their clients need the new endpoints.",
+                    names(&plan.leaving)
+                ));
+                progress.confirm(site.session)?;
+                is_confirmed = true;
+            }
+            Ok(Some(step)) => {
+                progress.has_acted = true;
+                match site.session.wait(take(&step, &current[&view.leader].client)) {
+                    Ok(done) => progress.on_step(&done),
+                    Err(reason) => progress.wait(&reason)?,
+                }
+            }
             Ok(None) => break,
-            Err(refusal @ (Refusal::NoQuorum | Refusal::Behind(_))) => Err(refusal.to_string()),
-            Err(refusal) => return Err(super::failure(refusal)),
-        };
-        match taken {
-            Ok(done) => patience.on_step(&done),
-            Err(reason) => patience.wait(&reason)?,
+            Err(refusal) if refusal.holds_move_up() => progress.wait(&refusal.to_string())?,
+            Err(refusal) => return Err(progress.failure(refusal)),
         }
+        round = site.ask_all();
     }
-    say(&format!("The move is complete: the voters are {}", names(&plan.staying)));
+    print_ending(&plan, &round, progress.has_acted);
     Ok(())
+}
+
+fn print_ending(plan: &Move, round: &Round, has_acted: bool) {
+    say(&format!("The move is complete: the voters are {}", names(&plan.staying)));
+    if !has_acted {
+        say(
+            "They were the only voters before this command. If you have just added them as standbys, they run on old data directories: stop them, and give them no client.",
+        );
+    }
+    round.print_endpoints();
+    say("Stop the members that the move has removed, and do not start them again with --join.");
+    if !plan.left_out.is_empty() {
+        say(&format!(
+            "Still without a vote: {}. Run this command with their endpoints, too, or remove those that are lost with `etcdctl member remove`.",
+            names(&plan.left_out)
+        ));
+    }
 }
 
 async fn take(step: &Step, leader: &Client) -> Result<String, String> {
@@ -82,7 +101,7 @@ async fn take(step: &Step, leader: &Client) -> Result<String, String> {
             (format!("Moved the leadership to {seat}"), leader.move_leader(seat.id).await.map(drop))
         }
         Step::Remove(seat) => {
-            (format!("Removed {seat}"), leader.member_remove(seat.id).await.map(drop))
+            (format!("Removed {seat}"), leader.member_remove_for_good(seat.id).await.map(drop))
         }
     };
     result
@@ -90,23 +109,20 @@ async fn take(step: &Step, leader: &Client) -> Result<String, String> {
         .map_err(|error| format!("the leader has not taken the next step: {error}"))
 }
 
-/// The cluster as its leader sees it; empty if that is not current.
 fn view_of(current: &BTreeMap<u64, Current>) -> View {
-    let Some((_, leader)) = current.iter().find(|(id, member)| member.leader == **id) else {
-        return View::default();
-    };
-    let seat =
-        |Member { id, name, is_learner, .. }| Seat { id, name, is_learner, ..Seat::default() };
+    let leader = current.values().find(|member| member.leader == member.listing.id);
     View {
-        members: leader.members.iter().cloned().map(seat).collect(),
-        current: current.keys().copied().collect(),
-        leader: leader.leader,
+        current: current.values().map(|member| member.listing.clone()).collect(),
+        leader: leader.map_or(0, |member| member.leader),
     }
 }
 
 /// The wait for a member that is down makes the answers of the others old, so those are asked again.
-async fn find_current(site: &Site<'_>, round: &Round, seats: &[Seat]) -> BTreeMap<u64, Current> {
-    let mut seats = seats.to_vec();
+async fn find_current(
+    site: &Site<'_>,
+    round: &Round,
+    mut seats: Vec<Seat>,
+) -> BTreeMap<u64, Current> {
     loop {
         let current = examine_all(site, round, &seats).await;
         let asked = seats.len();
@@ -142,5 +158,14 @@ async fn examine_at(session: &Session, id: u64, url: &str) -> Option<Current> {
     // A URL may be that of a service for all members.
     let headers = [read.header, list.header, status.header];
     let is_same = headers.iter().all(|it| it.is_some_and(|header| header.member_id == id));
-    is_same.then_some(Current { client, leader: status.leader, members: list.members })
+    let cluster_id = list.header?.cluster_id;
+    let seat = |Member { id, name, peer_urls, is_learner, .. }| Seat {
+        id,
+        name,
+        peer_urls,
+        is_learner,
+        ..Seat::default()
+    };
+    let listing = Listing { id, cluster_id, members: list.members.into_iter().map(seat).collect() };
+    is_same.then_some(Current { client, leader: status.leader, listing })
 }

@@ -1,12 +1,14 @@
 //! Asks the standbys at `--endpoints` through their page `/standby`.
 
+use api::etcdserverpb::Member;
 use client::{Client, Error};
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Refusal, Report, Survey};
+use cluster::standby::{Heard, Refusal, Report, Survey};
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::say;
 use crate::access::{Access, Credentials};
 use crate::debug_page::DebugPage;
 use crate::exit::Exit;
@@ -31,6 +33,7 @@ pub(super) struct Round {
     pub(super) answers: Vec<Answer<Report>>,
     /// The others, each with the reason.
     pub(super) failures: Vec<(String, String)>,
+    heard: Vec<Heard>,
 }
 
 impl<'a> Site<'a> {
@@ -49,10 +52,10 @@ impl<'a> Site<'a> {
         Ok(Self { session, client: client.with_timeout(session.timeout()), login })
     }
 
-    pub(super) fn ask_all(&self) -> Round {
+    pub(super) fn ask_standbys(&self) -> Round {
         let endpoints = self.session.endpoints();
         let results = self.session.wait(join_all(endpoints.iter().map(|it| self.post(it, None))));
-        let mut round = Round { answers: Vec::new(), failures: Vec::new() };
+        let mut round = Round { answers: Vec::new(), failures: Vec::new(), heard: Vec::new() };
         for (endpoint, result) in endpoints.iter().cloned().zip(results) {
             match result {
                 Ok(page) => round.answers.push(Answer { endpoint, page }),
@@ -60,6 +63,31 @@ impl<'a> Site<'a> {
             }
         }
         round
+    }
+
+    /// Asks the standbys, and then the other members that they list.
+    pub(super) fn ask_all(&self) -> Round {
+        let round = self.ask_standbys();
+        let others = Member { client_urls: round.survey().urls_to_ask(), ..Member::default() };
+        let asking = self.client.urls_of(&others).into_iter().map(|url| self.hear(url));
+        let heard = self.session.wait(join_all(asking)).into_iter().flatten().collect();
+        Round { heard, ..round }
+    }
+
+    async fn hear(&self, url: String) -> Option<Heard> {
+        // Unlike a call, this ends at once if there is no connection.
+        if let Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) =
+            self.client.http(&url, "/version", None).await
+        {
+            return None;
+        }
+        let header = match self.client.status(&url).await {
+            Ok(status) => status.header,
+            Err(Error::Etcd(_)) => None,
+            Err(_) => return None,
+        };
+        let member_id = header.map(|it| it.member_id);
+        Some(Heard { url, member_id, cluster_id: header.map(|it| it.cluster_id) })
     }
 
     /// Gives a plan to a member, and returns its decision. After an error the member may have accepted it.
@@ -96,11 +124,17 @@ impl<'a> Site<'a> {
 impl Round {
     pub(super) fn survey(&self) -> Survey {
         let reports = self.answers.iter().map(|answer| answer.page.clone()).collect();
-        Survey { reports, has_gaps: !self.failures.is_empty() }
+        Survey { reports, gaps: self.failures.len(), heard: self.heard.clone() }
     }
 
     pub(super) fn answer_of(&self, id: u64) -> Option<&Answer<Report>> {
         self.answers.iter().find(|answer| answer.page.id == id)
+    }
+
+    /// Says where clients belong, after a command has ended with this round.
+    pub(super) fn print_endpoints(&self) {
+        let endpoints: Vec<&str> = self.answers.iter().map(|it| it.endpoint.as_str()).collect();
+        say(&format!("Give clients only these endpoints: {}", endpoints.join(",")));
     }
 
     pub(super) fn print_failures(&self) {

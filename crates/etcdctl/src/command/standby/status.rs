@@ -1,10 +1,12 @@
 //! The command `standby status`.
 
-use cluster::standby::Report;
+use std::thread;
+
+use cluster::standby::{Concern, Report};
 use cobra::Command;
 
 use super::site::Site;
-use super::{age_text, lost, say};
+use super::{RETRY_PAUSE, age_text, lost, say};
 use crate::exit::{ERROR, Exit};
 use crate::member_pages::{Answer, Row, print};
 use crate::session::{Action, Session};
@@ -17,10 +19,16 @@ const HEADER: [&str; 6] =
     ["endpoint", "name", "state", "revision", "revisions behind", "time behind"];
 
 fn run(session: &mut Session) -> Result<(), Exit> {
-    let round = Site::new(session)?.ask_all();
+    let site = Site::new(session)?;
+    let session = site.session;
+    let mut round = site.ask_standbys();
+    if round.survey().concerns().iter().any(Concern::may_pass) {
+        thread::sleep(RETRY_PAUSE);
+        round = site.ask_standbys();
+    }
     let rows: Vec<Row<'_>> = round.answers.iter().map(row).collect();
     output::stdout(print(&round.answers, &HEADER, &rows, session.printer.format).as_bytes());
-    let takeover = round.answers.iter().find_map(|answer| answer.page.takeover.as_ref());
+    let takeover = round.answers.iter().find_map(|answer| answer.page.founding());
     if let Some(plan) = takeover.filter(|_| session.is_simple()) {
         say(&format!("This cluster comes from a takeover. {}", lost::advice(plan)));
     }

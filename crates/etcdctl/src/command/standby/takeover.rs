@@ -2,18 +2,14 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use api::etcdserverpb::Member;
-use cluster::standby::takeover::{self, Beginning, Plan, Step};
-use cluster::standby::{Refusal, Seat, Survey};
+use cluster::standby::takeover::{Ending, Plan, Step, Takeover};
+use cluster::standby::{Refusal, Survey};
 use cobra::Command;
-use futures_util::future::join_all;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::site::{Round, Site};
-use super::{
-    Patience, WAIT, WITHOUT, YES, age_text, confirm, failure, lost, names, say, status, unchanged,
-};
+use super::{Progress, WAIT, WITHOUT, YES, age_text, failure, lost, names, say, status, unchanged};
 use crate::exit::Exit;
 use crate::member_pages::Answer;
 use crate::session::{Action, Session};
@@ -34,70 +30,52 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
     let seed = RandomState::new().hash_one(std::process::id());
     say("Asking the standbys, and looking for the first site");
-    let round = site.ask_all();
+    let mut round = site.ask_all();
     round.answers.iter().for_each(|answer| say(&format!("  {}", status::row(answer).line)));
-    let plan = match decide(&site, &round, seed)? {
-        Beginning::New(plan) => confirm_new(&site, &round, plan, seed)?,
-        Beginning::Resumed(plan) => confirm_resumed(&site, &round, plan)?,
-    };
-    carry_out(&site, &plan, round)?;
-    say(&format!(
-        "The takeover is complete: cluster {:x} serves from revision {} on.",
-        plan.cluster_id, plan.new_revision
-    ));
-    say("Point all clients at this site, and keep them away from the first.");
-    say(&lost::advice(&plan));
-    Ok(())
-}
-
-fn decide(site: &Site<'_>, round: &Round, seed: u64) -> Result<Beginning, Exit> {
     round.print_failures();
-    let survey = round.survey();
     let without = site.session.input.list("without");
-    let beginning = takeover::begin(&survey, without, seed).map_err(unchanged)?;
-    if matches!(beginning, Beginning::New(_)) {
-        // The first site may be cut off from the standbys, and still serve clients.
-        let asking = survey.left_behind().map(|seat| check_silence(site, &survey, seat));
-        site.session.wait(join_all(asking)).into_iter().try_for_each(|it| it.map_err(unchanged))?;
+    let mut takeover = Takeover::begin(&round.survey(), without, seed).map_err(unchanged)?;
+    if takeover.is_founded() {
+        let source = takeover.plan().source_name();
+        say(&format!("A takeover with the data of {source} has begun already."));
     }
-    Ok(beginning)
+    let mut progress = Progress::new(site.session);
+    loop {
+        let survey = round.survey();
+        match takeover.next_step(&survey) {
+            Ok(Step::Confirm(losses)) => {
+                if !takeover.is_founded() {
+                    print_plan(takeover.plan(), &survey);
+                }
+                losses.iter().for_each(|loss| say(&loss.to_string()));
+                if !progress.confirm(site.session)? {
+                    continue;
+                }
+            }
+            Ok(Step::Offer(id)) => offer(&site, &takeover, &round, id, &mut progress)?,
+            Ok(Step::Wait) => progress.wait(&reason_to_wait(&round))?,
+            Ok(Step::Done(ending)) => {
+                print_ending(&takeover, &ending, &round);
+                return Ok(());
+            }
+            Err(refusal) => {
+                if refusal == Refusal::Unanswered {
+                    round.print_failures();
+                }
+                return Err(progress.failure(refusal));
+            }
+        }
+        round = site.ask_all();
+    }
 }
 
-/// Checks that a member does not answer this program either.
-async fn check_silence(site: &Site<'_>, survey: &Survey, seat: &Seat) -> Result<(), Refusal> {
-    let standbys = survey.reports.iter().filter_map(|report| report.seat(report.id));
-    let shared: Vec<&String> = standbys.flat_map(|seat| &seat.client_urls).collect();
-    let member = Member { client_urls: seat.client_urls.clone(), ..Member::default() };
-    for url in site.client.urls_of(&member).iter().filter(|url| !shared.contains(url)) {
-        // Unlike a call, this ends at once if there is no connection.
-        if let Err(client::Error::Unreachable { .. } | client::Error::DeadlineExceeded { .. }) =
-            site.client.http(url, "/version", None).await
-        {
-            continue;
-        }
-        let answers = match site.client.status(url).await {
-            Ok(status) => status.header.is_some_and(|header| header.member_id == seat.id),
-            Err(error) => matches!(error, client::Error::Etcd(_)),
-        };
-        if answers {
-            return Err(Refusal::Answers(seat.to_string()));
-        }
-    }
-    Ok(())
-}
-
-fn confirm_new(site: &Site<'_>, round: &Round, plan: Plan, seed: u64) -> Result<Plan, Exit> {
-    let survey = round.survey();
+fn print_plan(plan: &Plan, survey: &Survey) {
     let source = plan.source_name();
-    say(&format!(
-        "No answer from {}. They will never be members again.",
-        names(survey.left_behind())
-    ));
+    say(&format!("No answer from {}. They will never be members again.", names(&plan.left_behind)));
     say(&format!("New cluster: {}, with the data of {source}.", names(&plan.members)));
     if plan.members.len() < 3 {
         say("With fewer than three voters, any one failure stops the cluster. Add members soon.");
     }
-    print_loss(&plan, &survey);
     say(&match survey.report(plan.source).and_then(|report| report.age) {
         Some(age) => {
             let time = Timestamp::now().checked_sub(age).unwrap_or(Timestamp::MIN);
@@ -109,81 +87,27 @@ fn confirm_new(site: &Site<'_>, round: &Round, plan: Plan, seed: u64) -> Result<
     say(
         "The history is compacted, so watchers list again. A lock that was released may be held again.",
     );
-    confirm(site.session)?;
-    if site.session.input.bool("yes") {
-        return Ok(plan);
-    }
-    // The operator may have taken any time.
-    match decide(site, &site.ask_all(), seed)? {
-        Beginning::New(now) if now.keeps_the_same(&plan) => Ok(now),
-        Beginning::New(now) => Err(unchanged(Refusal::Changed(now.source_name()))),
-        Beginning::Resumed(other) => Err(unchanged(Refusal::Overtaken(other.source_name()))),
-    }
-}
-
-fn confirm_resumed(site: &Site<'_>, round: &Round, plan: Plan) -> Result<Plan, Exit> {
-    say(&format!("A takeover with the data of {} has begun already.", plan.source_name()));
-    let survey = round.survey();
-    if plan.next_step(&survey).map_err(unchanged)? != Step::Done {
-        print_loss(&plan, &survey);
-        confirm(site.session)?;
-    }
-    Ok(plan)
-}
-
-fn print_loss(plan: &Plan, survey: &Survey) {
-    say(&format!(
-        "MAY BE LOST: all writes after revision {}, and the latest changes of leases and users.",
-        plan.kept_revision
-    ));
-    for report in survey.reports.iter().filter(|report| plan.drops_data_of(report)) {
-        let first = plan.kept_revision + 1;
-        say(&format!(
-            "WILL BE LOST: the revisions {first} to {}, which {} has.",
-            report.revision,
-            report.name()
-        ));
-    }
-}
-
-fn carry_out(site: &Site<'_>, plan: &Plan, mut round: Round) -> Result<(), Exit> {
-    let mut patience = Patience::new(site.session);
-    loop {
-        match plan.next_step(&round.survey()).map_err(failure)? {
-            Step::Found => offer(site, plan, &round, plan.source, &mut patience)?,
-            Step::Follow(ids) => {
-                ids.into_iter().try_for_each(|id| offer(site, plan, &round, id, &mut patience))?;
-            }
-            Step::Wait => patience.wait(&reason_to_wait(&round))?,
-            Step::Done => break,
-        }
-        round = site.ask_all();
-    }
-    if round.answers.iter().any(|answer| answer.page.has_alarm) {
-        say("An alarm of the old cluster is still raised, so writes fail. Run `etcdctl doctor`.");
-    }
-    Ok(())
 }
 
 fn offer(
     site: &Site<'_>,
-    plan: &Plan,
+    takeover: &Takeover,
     round: &Round,
     id: u64,
-    patience: &mut Patience,
+    progress: &mut Progress,
 ) -> Result<(), Exit> {
     let Answer { endpoint, page } = round.answer_of(id).expect("steps name members that answer");
+    let plan = takeover.plan();
+    progress.has_acted = true;
     match site.offer(endpoint, plan) {
         Ok(Ok(())) => {
             let deed = if id == plan.source { "founds the new cluster" } else { "follows" };
-            patience.on_step(&format!("{} {deed}", page.name()));
+            progress.on_step(&format!("{} {deed}", page.name()));
             Ok(())
         }
-        Ok(Err(refusal)) if id == plan.source || refusal.abandons_takeover() => {
-            Err(failure(refusal))
-        }
-        Ok(Err(refusal)) => patience.wait(&format!("{} does not follow: {refusal}", page.name())),
-        Err(why) => patience.wait(&format!("{endpoint}: {why}")),
+        Ok(Err(refusal)) if takeover.ends_with(id, &refusal) => Err(failure(refusal)),
+        Ok(Err(refusal)) => progress.wait(&format!("{} does not follow: {refusal}", page.name())),
+        Err(why) => progress.wait(&format!("{endpoint}: {why}")),
     }
 }
 
@@ -192,8 +116,33 @@ fn reason_to_wait(round: &Round) -> String {
     match silent.is_empty() {
         true => "the new cluster has no leader yet".to_owned(),
         false => format!(
-            "no answer yet from {}; a member is silent while it copies the data",
+            "no answer yet from {}. A member is silent while it copies the data. If it has ended, see its log; to go on without it, drop it from --endpoints and name it in --without",
             silent.join(", ")
         ),
     }
+}
+
+fn print_ending(takeover: &Takeover, ending: &Ending, round: &Round) {
+    let Plan { cluster_id, new_revision, .. } = takeover.plan();
+    say(&format!(
+        "The takeover is complete: cluster {cluster_id:x} serves from revision {new_revision} on."
+    ));
+    round.print_endpoints();
+    for seat in &ending.left_out {
+        say(&format!(
+            "{seat} was left out, and still counts as a voter. Start it and run this command with its endpoint, too, or run `etcdctl member remove {:x}`.",
+            seat.id
+        ));
+    }
+    if !ending.left_behind.is_empty() {
+        say(&format!(
+            "Keep clients away from {}. To bring one back, move its data directory away, and add it with `etcdctl member add`.",
+            names(&ending.left_behind)
+        ));
+    }
+    ending.losses.iter().for_each(|loss| say(&loss.to_string()));
+    if round.answers.iter().any(|answer| answer.page.has_alarm) {
+        say("An alarm of the old cluster is still raised, so writes fail. Run `etcdctl doctor`.");
+    }
+    say(&lost::advice(takeover.origin()));
 }

@@ -1,0 +1,90 @@
+//! What the members of the old cluster can prove about the writes that a takeover has lost.
+//!
+//! A member has all acknowledged writes after a linearizable read, unless a forced start has dropped the end of its log. Such a start
+//! removes all other members, and an id is never used again. So a list that still has the source of the takeover rules it out.
+
+/// A member of the old cluster that has answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Witness {
+    /// What the operator calls it.
+    pub name: String,
+    /// The revision of its store.
+    pub revision: i64,
+    /// The ids of the members that it lists after a linearizable read; `None` if it has completed none.
+    pub members: Option<Vec<u64>>,
+}
+
+/// Why writes may be missing from the list. The texts in the variants are the names of witnesses.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Doubt {
+    /// The member has no quorum.
+    #[error(
+        "{0} has no quorum, so this list misses the writes that it has not applied. Start a majority of the old voters, and run this command again. Otherwise `etcdutl dump-logs DATA_DIR` prints the end of a member's log"
+    )]
+    NoQuorum(String),
+    /// The member may have been started with `--force-new-cluster`.
+    #[error(
+        "{0} no longer lists the standby that took over, as after --force-new-cluster. That flag drops the end of the log, so this list may miss writes. Start a majority of the old voters on their original data directories, or read those with `etcdutl dump-logs DATA_DIR`"
+    )]
+    Forced(String),
+    /// The member has only this revision, which is below the kept one.
+    #[error(
+        "{0} is at revision {1}, and lacks writes that even the standbys had. It has not caught up, or runs on an earlier data directory or a forced copy. Start the old voters on their latest directories"
+    )]
+    Earlier(String, i64),
+    /// The source is not known.
+    #[error(
+        "without the third argument, which `etcdctl standby status` prints, this command cannot rule out that --force-new-cluster has dropped writes from the log"
+    )]
+    Unchecked,
+}
+
+/// What the command lists, and what it may claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    /// The index of the witness whose writes are listed.
+    pub witness: usize,
+    /// Whether it is proved that the old cluster has acknowledged no write after that witness's revision.
+    pub is_proved: bool,
+    /// What the operator must be told.
+    pub doubts: Vec<Doubt>,
+}
+
+impl Verdict {
+    /// Judges the old members. `kept` and `source` are those of the takeover's plan. Returns `None` if there is no witness.
+    #[must_use]
+    pub fn new(witnesses: &[Witness], kept: i64, source: Option<u64>) -> Option<Self> {
+        let doubt = |witness: &Witness| witness.doubt(kept, source);
+        let rank = |witness: &Witness| {
+            (witness.revision, doubt(witness).is_none(), witness.members.is_some())
+        };
+        let (index, best) = witnesses.iter().enumerate().max_by_key(|(_, it)| rank(it))?;
+        // A member that was forced has a history of its own, which the others cannot speak for.
+        let is_forced = |witness: &Witness| matches!(doubt(witness), Some(Doubt::Forced(_)));
+        let is_proved = doubt(best).is_none() && !witnesses.iter().any(is_forced);
+        let others = witnesses.iter().filter(|witness| *witness != best).filter_map(doubt);
+        let others = others.filter(|it| matches!(it, Doubt::Forced(_) | Doubt::Earlier(..)));
+        let doubts = doubt(best).into_iter().chain(others).collect();
+        Some(Self { witness: index, is_proved, doubts })
+    }
+
+    /// Whether the members themselves give reason to think that the list is incomplete.
+    #[must_use]
+    pub fn is_suspect(&self) -> bool {
+        !self.is_proved && self.doubts != [Doubt::Unchecked]
+    }
+}
+
+impl Witness {
+    fn doubt(&self, kept: i64, source: Option<u64>) -> Option<Doubt> {
+        let name = self.name.clone();
+        match (&self.members, source) {
+            _ if self.revision < kept => Some(Doubt::Earlier(name, self.revision)),
+            (Some(ids), Some(source)) if !ids.contains(&source) => Some(Doubt::Forced(name)),
+            (Some(ids), None) if ids.len() == 1 => Some(Doubt::Forced(name)),
+            (None, _) => Some(Doubt::NoQuorum(name)),
+            (Some(_), None) => Some(Doubt::Unchecked),
+            (Some(_), Some(_)) => None,
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The decisions of `etcdctl standby move` and `etcdctl standby status`. The voter is 1, and the standbys are 2 and 3.
+
+use cluster::standby::Concern;
+use cluster::standby::relocation::{Move, Step, View};
+
+use super::*;
+
+/// A working cluster with these members, as the standbys and the command see it.
+fn working(members: &[Seat], leader: u64) -> (Survey, View) {
+    let listing =
+        |seat: &Seat| Listing { id: seat.id, cluster_id: CLUSTER, members: members.to_vec() };
+    let current: Vec<Listing> = members.iter().map(listing).collect();
+    let reports = [2, 3].map(|id| Report {
+        has_quorum: true,
+        members: members.to_vec(),
+        listings: current.clone(),
+        ..report(id)
+    });
+    (survey(reports), View { current, leader })
+}
+
+fn members(contact: Contact) -> Vec<Seat> {
+    vec![Seat { contact, ..seat(1) }, seat(2), seat(3)]
+}
+
+#[test]
+fn the_status_fails_from_the_first_step_of_a_move_to_its_last_whatever_the_flags() {
+    for contact in [Contact::Ordinary, Contact::Standby(CLUSTER), Contact::Silent] {
+        let mut members = members(contact);
+        let mut leader = 1;
+        let mut is_content = Vec::new();
+        loop {
+            let (survey, view) = working(&members, leader);
+            is_content.push(survey.concerns().is_empty());
+            let mut plan = Move::new(&survey, &[], true).expect("a move");
+            match plan.next_step(&survey, &view).expect("a step") {
+                Some(Step::Promote(seat)) => members[seat.id as usize - 1].is_learner = false,
+                Some(Step::Lead(seat)) => leader = seat.id,
+                Some(Step::Remove(seat)) => members.retain(|it| it.id != seat.id),
+                None => break,
+            }
+        }
+        assert_eq!(is_content, [true, false, false, false, true]);
+    }
+}
+
+#[test]
+fn a_list_that_differs_stops_a_move_once_that_lasts_and_fails_the_status() {
+    let differences: [fn(&mut Vec<Seat>); 3] = [
+        |members| members.push(seat(4)),
+        |members| members[2].is_learner = false,
+        |members| members[2].peer_urls = vec!["http://other:2380".into()],
+    ];
+    for differ in differences {
+        let (mut survey, same) = working(&members(Contact::Ordinary), 1);
+        for index in 0..3 {
+            let mut view = same.clone();
+            differ(&mut view.current[index].members);
+            let mut plan = Move::new(&survey, &[], true).expect("a move");
+            assert!(plan.next_step(&survey, &view).is_err_and(|it| it.holds_move_up()));
+            assert!(plan.next_step(&survey, &same).is_ok());
+            assert!(plan.next_step(&survey, &view).is_err_and(|it| it.holds_move_up()));
+            assert!(matches!(plan.next_step(&survey, &view), Err(Refusal::ListsDiffer(..))));
+        }
+        survey.reports.truncate(1);
+        differ(&mut survey.reports[0].listings[0].members);
+        let refusal = Refusal::ListsDiffer("m1".into(), "m2".into());
+        assert_eq!(survey.concerns(), [Concern::Obstacle(refusal)]);
+    }
+}
+
+#[test]
+fn any_sign_of_another_cluster_stops_a_move_at_each_step_and_fails_the_status() {
+    let signs: [fn(&mut Report); 3] = [
+        |report| report.members[0].contact = Contact::Standby(8),
+        |report| report.listings[0].cluster_id = 8,
+        |report| report.successor = successor(8, &[]),
+    ];
+    for sign in signs {
+        let (mut survey, view) = working(&members(Contact::Ordinary), 1);
+        let mut plan = Move::new(&survey, &[], true).expect("a move");
+        sign(&mut survey.reports[0]);
+        let refusal = Move::new(&survey, &names(&[1]), true).expect_err("a refusal");
+        assert!(matches!(refusal, Refusal::Elsewhere(_, 8) | Refusal::Superseded(_, 8)));
+        assert_eq!(plan.next_step(&survey, &view), Err(refusal));
+        assert!(!survey.concerns().is_empty());
+    }
+}

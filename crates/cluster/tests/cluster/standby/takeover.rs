@@ -1,0 +1,211 @@
+//! The decisions of `etcdctl standby takeover`. The standbys are 2, 3 and 4, of which 4 is the source.
+
+use cluster::standby::succession::{succeeds, successor_id};
+use cluster::standby::takeover::{Loss, Step};
+
+use super::*;
+
+fn standbys() -> Survey {
+    survey([2, 3, 4].map(|id| report_among(id, 4)))
+}
+
+/// The plan of a takeover, and the survey when the members in `moved` have carried it out, and those in `down` have stopped.
+fn interrupted(moved: &[u64], down: &[u64]) -> (Plan, Survey) {
+    let plan = plan_for(standbys().reports);
+    let mut survey = standbys();
+    for report in survey.reports.iter_mut().filter(|report| moved.contains(&report.id)) {
+        report.cluster_id = plan.cluster_id;
+        report.members.clone_from(&plan.members);
+        report.applied = if moved.len() > 1 { 9 } else { 3 };
+        report.has_quorum = moved.iter().filter(|id| !down.contains(id)).count() > 1;
+        report.takeover = Some(plan.clone());
+    }
+    survey.reports.retain(|report| !down.contains(&report.id));
+    for id in 2..=4 {
+        let cluster_id = if moved.contains(&id) { plan.cluster_id } else { CLUSTER };
+        let contact =
+            if down.contains(&id) { Contact::Silent } else { Contact::Standby(cluster_id) };
+        change_seat(&mut survey, id, |seat| seat.contact = contact);
+    }
+    (plan, survey)
+}
+
+/// The first step of a command after its confirmation.
+fn first_step(survey: &Survey, without: &[u64]) -> Result<Step, Refusal> {
+    let mut takeover = begin(survey, without)?;
+    match takeover.next_step(survey)? {
+        Step::Confirm(_) => takeover.next_step(survey),
+        Step::Offer(_) => panic!("an offer without a confirmation"),
+        step => Ok(step),
+    }
+}
+
+fn losses(takeover: &mut Takeover, survey: &Survey) -> Vec<Loss> {
+    match takeover.next_step(survey) {
+        Ok(Step::Confirm(losses)) => losses,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_takeover_asks_once_and_goes_on_one_member_at_a_time() {
+    let mut takeover = begin(&standbys(), &[]).expect("a takeover");
+    assert!(succeeds(takeover.plan().cluster_id, CLUSTER));
+    assert_eq!(losses(&mut takeover, &standbys()), [Loss::After(4)]);
+    assert_eq!(takeover.next_step(&standbys()), Ok(Step::Offer(4)));
+    let restarting = Survey { gaps: 1, ..interrupted(&[], &[4]).1 };
+    assert_eq!(takeover.next_step(&restarting), Ok(Step::Wait));
+
+    // If one follower refuses, the other is asked.
+    let (_, founded) = interrupted(&[4], &[]);
+    assert_eq!(takeover.next_step(&founded), Ok(Step::Offer(2)));
+    assert_eq!(takeover.next_step(&founded), Ok(Step::Offer(3)));
+    assert_eq!(takeover.next_step(&interrupted(&[3, 4], &[]).1), Ok(Step::Offer(2)));
+    assert!(matches!(takeover.next_step(&interrupted(&[2, 3, 4], &[]).1), Ok(Step::Done(_))));
+    assert!(matches!(takeover.next_step(&standbys()), Err(Refusal::Outdated(_))));
+}
+
+#[test]
+fn a_first_site_that_answers_the_command_or_any_standby_stops_each_step_before_a_majority() {
+    let ways: [fn(&mut Survey); 4] = [
+        |survey| survey.heard.push(heard(1, 1, CLUSTER)),
+        |survey| survey.heard.push(heard(1, 11, CLUSTER)),
+        |survey| survey.heard.push(Heard { member_id: None, cluster_id: None, ..heard(1, 1, 0) }),
+        |survey| survey.reports[1].members[0].contact = Contact::Ordinary,
+    ];
+    for answer in ways {
+        let mut running = begin(&standbys(), &[]).expect("a takeover");
+        losses(&mut running, &standbys());
+        let mut before = standbys();
+        answer(&mut before);
+        assert_eq!(running.next_step(&before), Err(Refusal::Answers("m1".into())));
+
+        let (_, mut founded) = interrupted(&[4], &[]);
+        answer(&mut founded);
+        let refusal = Err(Refusal::Returned("m1".into(), "m4".into()));
+        assert_eq!(running.next_step(&founded), refusal);
+        assert_eq!(first_step(&founded, &[]), refusal);
+    }
+}
+
+#[test]
+fn an_answer_of_a_given_standby_or_of_an_unrelated_cluster_does_not_count() {
+    for heard in [heard(1, 2, CLUSTER), heard(1, 11, 99)] {
+        assert_eq!(
+            first_step(&Survey { heard: vec![heard], ..standbys() }, &[]),
+            Ok(Step::Offer(4))
+        );
+    }
+}
+
+#[test]
+fn a_cluster_that_has_served_names_each_new_loss_before_its_next_step() {
+    let (_, mut survey) = interrupted(&[3, 4], &[]);
+    let mut takeover = begin(&survey, &[]).expect("a takeover");
+    assert_eq!(losses(&mut takeover, &survey), [Loss::After(4)]);
+    survey.heard.push(heard(1, 1, CLUSTER));
+    assert!(losses(&mut takeover, &survey).contains(&Loss::Answers("m1".into())));
+    survey.reports[0].revision = 6;
+    let newer = Loss::Newer { name: "m2".into(), first: 5, last: 6 };
+    assert!(losses(&mut takeover, &survey).contains(&newer));
+    survey.reports[0].revision = 7;
+    assert_eq!(takeover.next_step(&survey), Ok(Step::Offer(2)));
+}
+
+#[test]
+fn a_resumed_takeover_accounts_for_each_of_its_members() {
+    let (_, mut survey) = interrupted(&[4], &[2]);
+    assert_eq!(first_step(&survey, &[]), Err(Refusal::Forgotten("m2".into())));
+    assert_eq!(first_step(&survey, &[2, 3]), Err(Refusal::Unknown("m3".into())));
+    assert_eq!(first_step(&survey, &[2, 9]), Err(Refusal::Unknown("m9".into())));
+    assert_eq!(first_step(&Survey { gaps: 1, ..survey.clone() }, &[]), Ok(Step::Wait));
+    assert_eq!(first_step(&survey, &[2]), Ok(Step::Offer(3)));
+    survey.heard.push(heard(1, 1, CLUSTER));
+    assert!(matches!(first_step(&survey, &[2]), Err(Refusal::InDoubt(_))));
+    survey.heard.push(heard(2, 2, CLUSTER));
+    assert_eq!(first_step(&survey, &[2]), Err(Refusal::NotGone("m2".into())));
+}
+
+#[test]
+fn a_lone_founder_takes_over_again_only_without_its_partners_and_the_first_site() {
+    let (plan, mut survey) = interrupted(&[4], &[2, 3]);
+    assert_eq!(first_step(&survey, &[2]), Err(Refusal::Forgotten("m3".into())));
+    let mut takeover = begin(&survey, &[2, 3]).expect("a takeover");
+    assert!(succeeds(takeover.plan().cluster_id, plan.cluster_id));
+    let earlier = Loss::Earlier { cluster_id: CLUSTER, revision: 4 };
+    assert!(losses(&mut takeover, &survey).contains(&earlier));
+    assert!(survey.urls_to_ask().contains(&seat(1).client_urls[0]));
+    survey.heard.push(heard(1, 1, CLUSTER));
+    assert_eq!(first_step(&survey, &[2, 3]), Err(Refusal::Answers("m1".into())));
+}
+
+#[test]
+fn a_member_that_may_have_returned_with_an_earlier_directory_is_never_needed_for_a_majority() {
+    // The standby 2 may have acknowledged writes that only 3 has besides.
+    let (_, survey) = interrupted(&[3, 4], &[3]);
+    assert_eq!(first_step(&survey, &[3]), Err(Refusal::NoMajority("m2".into())));
+    let (_, mut survey) = interrupted(&[3, 4], &[]);
+    survey.reports[1].has_quorum = false;
+    assert_eq!(first_step(&survey, &[]), Ok(Step::Wait));
+    let (_, survey) = interrupted(&[2, 3], &[]);
+    assert_eq!(first_step(&survey, &[]), Err(Refusal::Outdated("m4".into())));
+}
+
+#[test]
+fn a_known_successor_is_given_up_only_if_it_cannot_have_had_a_majority() {
+    let id = successor_id(CLUSTER, u64::MAX);
+    // The voters of the successor, as far as they are known, then the standbys that are down, and whether the others may take over.
+    let cases: [(&[u64], &[u64], bool); 6] = [
+        (&[2, 3, 4], &[4], true),
+        (&[2, 3, 4], &[3, 4], false),
+        (&[2, 4], &[3, 4], true),
+        (&[4], &[4], false),
+        (&[], &[4], true),
+        (&[], &[3, 4], false),
+    ];
+    for (voters, down, is_allowed) in cases {
+        let (_, mut survey) = interrupted(&[], down);
+        survey.reports[0].successor = successor(id, voters);
+        match begin(&survey, down) {
+            Ok(mut takeover) if is_allowed => {
+                assert!(losses(&mut takeover, &survey).contains(&Loss::Abandoned(id)));
+            }
+            Err(Refusal::Superseded(..)) if !is_allowed => {}
+            other => panic!("{voters:?} {down:?}: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_member_refuses_a_plan_of_any_command_if_another_cluster_may_have_served() {
+    let (_, mut survey) = interrupted(&[], &[3, 4]);
+    let plan = begin(&survey, &[3, 4]).expect("a takeover").plan().clone();
+    assert_eq!(plan.accept(&survey.reports[0]), Ok(()));
+    survey.reports[0].successor = successor(successor_id(CLUSTER, u64::MAX), &[3, 4]);
+    assert!(matches!(plan.accept(&survey.reports[0]), Err(Refusal::Overtaken(_))));
+}
+
+#[test]
+fn a_takeover_judges_all_lists_together() {
+    // The most recent standby has skipped the others.
+    let mut skipped = standbys();
+    skipped.reports[2].members.retain(|seat| [1, 4].contains(&seat.id));
+    assert_eq!(plan_for(skipped.reports.clone()).members.len(), 3);
+    skipped.reports.remove(0);
+    assert_eq!(first_step(&skipped, &[]), Err(Refusal::Forgotten("m2".into())));
+    assert_eq!(first_step(&skipped, &[2]), Err(Refusal::Answers("m2".into())));
+
+    // The oldest has missed that 3 has replaced another member.
+    let mut outdated = standbys();
+    outdated.reports[0].members[2].id = 13;
+    assert_eq!(first_step(&outdated, &[]), Ok(Step::Offer(4)));
+
+    // The standby 3 has itself been replaced.
+    let mut replaced = standbys();
+    replaced.reports[2].members[2].id = 13;
+    assert_eq!(first_step(&replaced, &[]), Err(Refusal::NotListed("m3".into())));
+
+    let mut diverged = standbys();
+    diverged.reports[0].revision = 9;
+    assert_eq!(first_step(&diverged, &[]), Err(Refusal::Diverged("m2".into(), "m4".into())));
+}
