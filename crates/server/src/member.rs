@@ -165,6 +165,10 @@ impl Member {
             true => StartReport::begin(&config)?,
             false => StartReport::default(),
         };
+        if options.extra.standby() {
+            // A key that has gone missing must end the start before a takeover moves any file.
+            options::login(&config)?;
+        }
         let takeover = standby::complete_takeover(&config, &report)?;
         let notices = Notices::new({
             let report = report.clone();

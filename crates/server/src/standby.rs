@@ -21,7 +21,7 @@ use replica::standby::StandbyFiles;
 use rpc::{Standby, StandbyCall, State};
 use settings::ExtraSettings;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tracing::info;
 
 pub(crate) use self::lookout::SharedLookout;
@@ -72,6 +72,8 @@ pub(crate) struct Role {
     takeover: Option<Plan>,
     /// See [`Contact::Busy`].
     is_busy: AtomicBool,
+    /// Held during [`StandbyFiles::check_room`].
+    disk_check: Arc<Mutex<()>>,
     limits: TimeLimits,
     lookout: Arc<SharedLookout>,
 }
@@ -121,7 +123,9 @@ impl Tasks {
         let (standby, calls) = Standby::new(lag);
         let standby = Arc::new(standby);
         let is_busy = AtomicBool::new(false);
-        let role = Role { standby, files, cluster_id, takeover, is_busy, limits, lookout };
+        let disk_check = Arc::default();
+        let role =
+            Role { standby, files, cluster_id, takeover, is_busy, disk_check, limits, lookout };
         Self { role: Arc::new(role), calls }
     }
 

@@ -121,7 +121,9 @@ pub enum Refusal {
     #[error("the plan of the takeover is not valid. Use the etcdctl of this member's release")]
     Invalid,
     /// The disk of a member has failed, with this error.
-    #[error("{0} cannot prepare the takeover: {1}. Make room on its disk, or leave it out")]
+    #[error(
+        "{0} cannot prepare the takeover: {1}. Correct that, or stop it and name it in --without"
+    )]
     Disk(String, String),
     /// A member that is to vote is not current.
     #[error(

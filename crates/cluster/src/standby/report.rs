@@ -7,6 +7,7 @@ use std::time::Duration;
 use known_bugs::known_bug;
 use serde::{Deserialize, Serialize};
 
+use super::Refusal;
 use super::takeover::Plan;
 use crate::{Cluster, Member, hex, is_majority};
 
@@ -43,6 +44,9 @@ pub struct Report {
     /// The cluster that has taken over from its own, if it has learned of one.
     #[serde(default)]
     pub successor: Option<KnownSuccessor>,
+    /// Why its disks would not permit a takeover. It looks only while it has no quorum.
+    #[serde(default)]
+    pub disk_fault: Option<String>,
 }
 
 impl Report {
@@ -70,6 +74,10 @@ impl Report {
             Contact::Standby(id) => Some(id),
             _ => self.listings.iter().find(|it| it.id == seat.id).map(|it| it.cluster_id),
         }
+    }
+
+    pub(super) fn check_disks(&self) -> Result<(), Refusal> {
+        self.disk_fault.clone().map_or(Ok(()), |fault| Err(Refusal::Disk(self.name(), fault)))
     }
 
     pub(super) fn to_listing(&self) -> Listing {

@@ -61,6 +61,8 @@ impl Plan {
         let newest = survey.check()?;
         let left_behind = Self::check_absent(survey, without, newest.cluster_id)?;
         Self::check_successors(survey, None)?;
+        // A follower that refused later would leave the source in a cluster of its own.
+        survey.reports.iter().try_for_each(Report::check_disks)?;
         let source = Self::choose_source(survey)?.ok_or_else(|| Refusal::Damaged(newest.name()))?;
         let seconds = source.age.unwrap_or(AGE_MAX).min(AGE_MAX).as_secs().cast_signed();
         let revision = survey.reports.iter().fold(0, |highest, it| it.revision.max(highest));
@@ -153,6 +155,7 @@ impl Plan {
         if own.cluster_id != self.old_cluster_id || self.has_rival(own) {
             return Err(Refusal::Overtaken(own.name()));
         }
+        own.check_disks()?;
         if own.id == self.source {
             self.accept_as_source(own)
         } else {

@@ -184,7 +184,10 @@ impl<D: Disk> Clearance<D> {
             journal.stage = Stage::Sound;
             journal.notes.history = History::default();
             journal.notes.was_forced = true;
-            files.save(&journal)?;
+            // A start that is refused must change no file.
+            if crate::boot::check_force(files).is_ok() {
+                files.save(&journal)?;
+            }
             return Ok(Some(Start::Forced));
         }
         if is_sound && journal.notes.was_forced {

@@ -1,8 +1,8 @@
 //! Writes the files with which a standby starts in the new cluster.
 
 use backend::Backend;
-use cluster::Alarms;
 use cluster::standby::takeover::{Plan, REVISION_MAX};
+use cluster::{Alarms, Cluster};
 use platform::{Disk, File, Open};
 use raft::HardState;
 use wal::Wal;
@@ -32,10 +32,12 @@ pub(super) fn source<D: Disk>(
     if !(plan.kept_revision..plan.new_revision).contains(&revision) {
         return Err(Error::Revision(revision));
     }
-    let cluster = plan.cluster(plan.source);
+    let former = Cluster::restore(&backend)?;
+    let mut cluster = plan.cluster(plan.source);
     mvcc::bump_revision(&mut backend, plan.new_revision);
     drop_alarms_of_others(plan.source, &mut backend)?;
     founding::prepare_database(&cluster, &mut backend)?;
+    cluster.bar_voters_of(&former, &mut backend);
     if let Some(batch) = backend.freeze() {
         committer.commit(batch)?;
     }

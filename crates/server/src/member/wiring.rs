@@ -200,10 +200,11 @@ impl Disks {
         clock: OsClock,
         start: &Start,
     ) -> Result<(Self, Loaded<MemberDisk>), LaunchError> {
-        let Launch { config, security, .. } = launch;
+        let Launch { config, security, options, .. } = launch;
         let log = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
         let backend = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
-        let loaded = data_dir::load(&log, &backend, config, &security.peers, start)?;
+        let is_standby = options.extra.standby();
+        let loaded = data_dir::load(&log, &backend, config, is_standby, &security.peers, start)?;
         let memory_lock = config.memory_mlock.then(|| MemoryLock::new(&loaded.storage));
         let reclaimer = threads::reclaim::start(clock)?;
         Ok((Self { log, backend, memory_lock, reclaimer }, loaded))

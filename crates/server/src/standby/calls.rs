@@ -63,6 +63,7 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
     let asking: JoinSet<_> =
         members.into_iter().map(|it| ask(it, Arc::clone(state), pages.clone(), end)).collect();
     let has_quorum = timeout_at(end, lag::read(role, requests)).await.unwrap_or(false);
+    let disk_fault = if has_quorum { None } else { find_disk_fault(role).await };
     let mut answers = asking.join_all().await;
     answers.sort_by(|(a, _), (b, _)| (&a.name, a.id).cmp(&(&b.name, b.id)));
     let (members, listings): (Vec<Seat>, Vec<Option<Listing>>) = answers.into_iter().unzip();
@@ -88,7 +89,18 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
         takeover: role.takeover.clone(),
         listings: listings.into_iter().flatten().collect(),
         successor: known_successor(role),
+        disk_fault,
     }
+}
+
+async fn find_disk_fault(role: &Role) -> Option<String> {
+    let turn = Arc::clone(&role.disk_check).lock_owned().await;
+    let files = role.files.clone();
+    let checking = spawn_blocking(move || {
+        let _turn = turn;
+        files.check_room()
+    });
+    checking.await.ok()?.err().map(|error| error.to_string())
 }
 
 fn known_successor(role: &Role) -> Option<KnownSuccessor> {
@@ -161,10 +173,6 @@ async fn take_over(
 async fn prepare(role: &Role, requests: &PeerRequests, plan: &Plan) -> Result<(), Refusal> {
     let own = report(role, requests, plan.members_to_ask(&requests.state.cluster())).await;
     plan.accept(&own)?;
-    let files = role.files.clone();
-    if let Ok(Err(error)) = spawn_blocking(move || files.check_room()).await {
-        return Err(Refusal::Disk(own.name(), error.to_string()));
-    }
     // Apply refuses a command only while many entries wait.
     let written = requests.command(apply::Command::View).await;
     written.map(drop).ok_or_else(|| Refusal::Changed(own.name()))

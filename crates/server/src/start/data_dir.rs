@@ -27,6 +27,7 @@ pub(crate) fn load<D: Disk>(
     disk: &D,
     backend_disk: &D,
     config: &Config,
+    is_standby: bool,
     tls: &Tls,
     start: &Start,
 ) -> Result<Loaded<D>, LaunchError> {
@@ -45,7 +46,7 @@ pub(crate) fn load<D: Disk>(
     }
     let beginning = match Beginning::admitted(start) {
         Some(beginning) => beginning,
-        None => first_start::by_flags(config, tls)?,
+        None => first_start::by_flags(config, is_standby, tls)?,
     };
     let is_repeated = opened.logged_ids.is_some();
     let loaded = opened.begin(beginning, start).map_err(failed)?;

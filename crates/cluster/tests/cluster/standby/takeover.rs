@@ -209,3 +209,16 @@ fn a_takeover_judges_all_lists_together() {
     diverged.reports[0].revision = 9;
     assert_eq!(first_step(&diverged, &[]), Err(Refusal::Diverged("m2".into(), "m4".into())));
 }
+
+#[test]
+fn a_fault_of_any_disk_is_found_before_the_source_gets_the_plan() {
+    let plan = plan_for(standbys().reports);
+    for index in 0..3 {
+        let mut survey = standbys();
+        let report = &mut survey.reports[index];
+        report.disk_fault = Some("no room".to_owned());
+        let refusal = Refusal::Disk(report.name(), "no room".to_owned());
+        assert_eq!(plan.accept(report), Err(refusal.clone()));
+        assert_eq!(first_step(&survey, &[]), Err(refusal));
+    }
+}
