@@ -436,7 +436,7 @@ step_sim_mistakes() { cargo xtask sim --mistakes --seeds 300; }
 step sim-space 15m 'full databases and quotas by prefix' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_space() { cargo xtask sim --space --seeds 300; }
 
-step sim-standby 15m 'moves and takeovers' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
+step sim-standby 15m 'moves, takeovers and failbacks' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_standby() { cargo xtask sim --standby --seeds 1000; }
 
 step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: ' --computes --ignores "$OUTSIDE_THE_CRATES"

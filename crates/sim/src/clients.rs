@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::key_value::KeyValueRef;
 use apply::Outcome;
 use bytes::Bytes;
+use cluster::standby::Passage;
 use mvcc::RangeArgs;
 use replica::Event;
 use replica::admission::Reach;
@@ -22,6 +23,7 @@ pub use self::request::KINDS;
 use self::request::Op;
 use crate::check::linear::{Call, Did, Value};
 use crate::front_door::Write;
+use crate::observer::Observer;
 use crate::plan::{MS, Plan, SECOND};
 use crate::process::Output;
 use crate::rng::Rng;
@@ -34,6 +36,7 @@ struct PendingCall {
     client: usize,
     site: usize,
     life: u64,
+    cluster_id: u64,
     begin: u64,
     /// The highest revision that any client had seen when the call began.
     floor: i64,
@@ -55,10 +58,20 @@ pub struct Lease {
     pub is_given_up: bool,
 }
 
+/// What the clients know of a cluster that is not in focus. [`Clients`] has the same fields for the one that is.
+#[derive(Debug, Default)]
+pub(crate) struct Knowledge {
+    histories: BTreeMap<u64, Vec<Call>>,
+    leases: BTreeMap<i64, Lease>,
+    floor: i64,
+}
+
 /// All clients.
 #[derive(Debug)]
 pub struct Clients {
     pending: BTreeMap<u64, PendingCall>,
+    /// The calls that the gate of a standby has made wait for a linearizable read.
+    catching_up: BTreeSet<u64>,
     busy: BTreeSet<usize>,
     /// The calls on each key that have ended, with or without an answer.
     histories: BTreeMap<u64, Vec<Call>>,
@@ -111,6 +124,7 @@ impl Clients {
     pub fn new(plan: &Plan, rng: Rng) -> Self {
         Self {
             pending: BTreeMap::new(),
+            catching_up: BTreeSet::new(),
             busy: BTreeSet::new(),
             histories: BTreeMap::new(),
             leases: BTreeMap::new(),
@@ -139,14 +153,32 @@ impl Clients {
         }
     }
 
-    /// The calls on each key, including those that still wait for an answer.
+    /// The calls on each key, including those that still wait for an answer. `cluster_id` must be in focus.
     #[must_use]
-    pub fn histories(&self) -> BTreeMap<u64, Vec<Call>> {
+    pub fn histories(&self, cluster_id: u64) -> BTreeMap<u64, Vec<Call>> {
         let mut histories = self.histories.clone();
-        for pending in self.pending.values() {
+        for pending in self.pending.values().filter(|it| it.cluster_id == cluster_id) {
             note_unknown(&mut histories, pending);
         }
         histories
+    }
+
+    pub(crate) fn swap_knowledge(&mut self, other: &mut Knowledge) {
+        std::mem::swap(&mut self.histories, &mut other.histories);
+        std::mem::swap(&mut self.leases, &mut other.leases);
+        std::mem::swap(&mut self.floor, &mut other.floor);
+    }
+
+    /// What the clients expect of a cluster that takes over from the one in focus: the keys of its observer, and the leases that it keeps.
+    pub(crate) fn expect_of(&self, successor: &Observer, keeps: impl Fn(i64) -> bool) -> Knowledge {
+        let floor = successor.revision();
+        let history = |key| {
+            let value = successor.value_at(&key_of(key), floor).and_then(|(bytes, _)| parse(bytes));
+            (key, vec![Call { begin: 0, end: 0, did: Did::Write(value) }])
+        };
+        let mut leases = self.leases.clone();
+        leases.retain(|id, _| keeps(*id));
+        Knowledge { histories: (0..self.keys).map(history).collect(), leases, floor }
     }
 
     /// Whether the client of this call still waits for its answer.
@@ -183,6 +215,13 @@ impl World {
         }
     }
 
+    /// Ends the open calls of a site, as a member does when it is superseded.
+    pub(crate) fn end_calls(&mut self, site: usize) {
+        let pending = self.clients.pending.iter().filter(|(_, pending)| pending.site == site);
+        let waiting: Vec<u64> = pending.map(|(id, _)| *id).collect();
+        waiting.into_iter().for_each(|id| self.handle_timeout(id));
+    }
+
     /// Lets a client begin a call, unless it still waits for an answer.
     pub fn client_turn(&mut self, client: usize) {
         if !self.clients.is_working || self.clients.busy.contains(&client) {
@@ -207,12 +246,15 @@ impl World {
     }
 
     fn call(&mut self, client: usize, turn: u64) {
+        self.focus_on_any();
         let mut op = self.clients.draw(self.now);
         let mut caller = "";
         if self.plan.has_users {
             caller = users::caller(&mut self.clients.rng);
+            // Runs with standbys have few calls, and must get as far as authentication all the same.
+            let changes = if self.has_standbys() { 200_000 } else { 60_000 };
             if let Some((_, known)) = self.observer.users.last_key_value()
-                && self.clients.rng.chance(60_000)
+                && self.clients.rng.chance(changes)
             {
                 op = Op::Users(users::change(known, &mut self.clients.rng));
                 // Such requests of other users are mostly refused.
@@ -243,7 +285,9 @@ impl World {
         let think = self.clients.rng.below(2 * self.clients.think + 1);
         let begin = self.now;
         let asked = op.clone();
-        let pending = PendingCall { client, site, life, begin, floor, think, caller, op: asked };
+        let cluster_id = self.cluster_id;
+        let pending =
+            PendingCall { client, site, life, cluster_id, begin, floor, think, caller, op: asked };
         self.clients.made.push(turn);
         self.trace.say(self.now, || {
             format!("c{client} {caller} asks m{site}: {op:?} ({id:x}, call {turn})")
@@ -257,6 +301,17 @@ impl World {
     }
 
     fn ask(&mut self, site: usize, id: u64, caller: &str, op: &Op) {
+        match self.pass_gate(site, op.need()) {
+            Passage::Now => self.handle_call(site, id, caller, op),
+            Passage::AfterRead => {
+                self.clients.catching_up.insert(id);
+                self.send_event(site, Event::Read { id });
+            }
+            Passage::Denied(_) => self.fail(site, id),
+        }
+    }
+
+    fn handle_call(&mut self, site: usize, id: u64, caller: &str, op: &Op) {
         let process = self.sites[site].process.as_ref();
         let identity = process.map(|process| users::identity(process, caller)).unwrap_or_default();
         let data = self.proposal(id, &identity, op);
@@ -300,11 +355,13 @@ impl World {
             Output::InDoubt(id) => self.on_doubt(site, id),
             Output::ReadReady(id) => {
                 self.note_round_read(site, id);
+                self.note_own_read(site, id);
                 self.read(site, id);
             }
             Output::LeaseAnswer(token, answer) => self.relay_answer(site, token, answer),
             Output::WatchResponse(response) => self.handle_watch_response(site, response),
-            Output::Answer(..) | Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}
+            Output::Answer(token, _) => self.note_written(site, token),
+            Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}
         }
     }
 
@@ -347,7 +404,7 @@ impl World {
     pub fn handle_timeout(&mut self, id: u64) {
         let Some(pending) = self.clients.pending.remove(&id) else { return };
         self.withdraw(pending.site, id);
-        note_unknown(&mut self.clients.histories, &pending);
+        self.with_focus(pending.cluster_id, |it| note_unknown(&mut it.clients.histories, &pending));
         if let Op::KeepAlive(_)
         | Op::TimeToLive(_)
         | Op::Get(_)
@@ -371,6 +428,7 @@ impl World {
             Ok(outcome) => {
                 self.clients.answered += 1;
                 self.judge(&pending, outcome);
+                self.check_write(site);
             }
             // A request that exceeds the quota is applied, although its answer is an error. Later
             // ones are not.
@@ -393,6 +451,9 @@ impl World {
         let Some(pending) = self.clients.pending.get(&id).cloned() else { return };
         if pending.site != site || pending.life != self.sites[site].life {
             return;
+        }
+        if self.clients.catching_up.remove(&id) {
+            return self.handle_call(site, id, pending.caller, &pending.op);
         }
         let (key, range_end) = match pending.op {
             Op::Get(key) | Op::SerializableGet(key) => (key_of(key), Vec::new()),

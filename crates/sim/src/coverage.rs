@@ -62,7 +62,7 @@ pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&
 /// The limits and excuses that so many runs have needed more often than their ceilings allow, each with what was allowed.
 #[must_use]
 pub fn too_frequent(counts: &BTreeMap<&'static str, u64>, runs: u64) -> Vec<(&'static str, u64)> {
-    let ceilings = mistakes::ceilings().chain(healing::CEILINGS).chain(standby::CEILINGS);
+    let ceilings = mistakes::ceilings().chain(healing::CEILINGS);
     let allowed = ceilings.map(|(name, per_thousand)| {
         let expected = per_thousand * runs / 1000;
         // Few runs can be unlucky.

@@ -96,7 +96,7 @@ pub(crate) fn url(site: usize) -> String {
 }
 
 impl Site {
-    fn files(&self) -> Files<MemDisk> {
+    pub(crate) fn files(&self) -> Files<MemDisk> {
         Files {
             disk: self.disk.clone(),
             member_dir: "/data/member".into(),
@@ -152,7 +152,7 @@ impl World {
         let named = self.sites[home].machine.initial_sites.clone();
         let named = named.unwrap_or_else(|| (0..self.plan.members).collect());
         let others = named.into_iter().filter(|other| *other != home);
-        let is_founder = match self.has_mistakes() {
+        let is_founder = match self.has_operator() {
             true => !self.sites[site].machine.says_existing,
             // After a loss, the flags may say either.
             false => !self.sites[site].healer.is_hit || self.rng.chance(500_000),
@@ -162,14 +162,18 @@ impl World {
             name: self.sites[site].identity.name.clone(),
             peer_urls: vec![url(home)],
             is_founder: home < self.plan.members && is_founder,
-            is_standby: false,
+            is_standby: self.sites[site].host.bound.is_some(),
             others: others
                 .map(|it| Member { peer_urls: vec![url(it)], ..Member::default() })
                 .collect(),
-            max_learners: 1,
+            max_learners: self.max_learners(site),
             patience: PATIENCE,
         };
-        let clearance = Box::new(Clearance::new(files, applicant)?);
+        let clearance = Clearance::new(files, applicant)?;
+        let clearance = Box::new(match self.join_options(site) {
+            Some(join) => clearance.with_join(join),
+            None => clearance,
+        });
         self.begin_task(site, Task::Clearance { clearance, since: self.now });
         Ok(())
     }
@@ -226,6 +230,10 @@ impl World {
             Death::Panic(_) => true,
             Death::Refused(_) => false,
             Death::Removed => self.sites[site].monitor().is_some_and(|(monitor, process)| {
+                if let Some(join) = self.join_options(site) {
+                    // The process ends in any case.
+                    let _ = monitor.record_removal(&join.incarnation);
+                }
                 let own = process.applier.cluster();
                 let says_replaced = |other: &Site| {
                     let theirs = other.process.as_ref().map(|it| it.applier.cluster());
@@ -252,13 +260,13 @@ impl World {
         if self.sites[site].paused_until <= self.now {
             self.step_healer(site);
         }
-        // Runs with mistakes must be short, so a task that waits for no answer takes fewer turns there.
-        let is_idle = self.has_mistakes() && self.sites[site].healer.round.is_none();
+        // Runs with an operator must be short, so a task that waits for no answer takes fewer turns there.
+        let is_idle = self.has_operator() && self.sites[site].healer.round.is_none();
         self.after(if is_idle { 3 * TURN } else { TURN }, Action::Heal(site, life));
     }
 
     fn step_healer(&mut self, site: usize) {
-        if !self.has_mistakes() {
+        if !self.has_operator() {
             self.promote_caught_up(site);
         }
         let healer = &mut self.sites[site].healer;
@@ -313,7 +321,8 @@ impl World {
                 }
                 return self.start_admitted(site, &start);
             }
-            Step::Propose { message, .. } => {
+            Step::Propose { cluster_id, message, .. } => {
+                self.sites[site].identity.metadata.cluster_id = cluster_id;
                 self.sites[site].healer.busy_until = self.now;
                 self.expect_lost_log(site);
                 self.judge_proposal(site, &message, &witnesses);

@@ -223,18 +223,17 @@ impl World {
         (member << 48) | (1 << 44) | self.rng.below(1 << 40)
     }
 
-    /// The sites of the cluster's members, as known to the member that has applied the most
+    /// The sites of the members of the cluster in focus, as known to the one that has applied the most
     /// entries.
     #[must_use]
     pub fn members(&self) -> Vec<usize> {
         let applier = self
-            .sites
-            .iter()
-            .filter_map(|site| site.process.as_ref())
+            .in_focus()
+            .filter_map(|site| self.sites[site].process.as_ref())
             .map(|process| &process.applier)
             .max_by_key(|applier| applier.applied_index());
         let Some(applier) = applier else { return Vec::new() };
-        (0..self.sites.len())
+        self.in_focus()
             .filter(|site| {
                 let id = self.sites[*site].identity.metadata.node_id;
                 applier.cluster().member(id).is_some()
@@ -258,5 +257,6 @@ impl World {
         let id = self.sites[sender].identity.metadata.node_id;
         let process = self.sites[receiver].process.as_ref();
         process.is_some_and(|process| process.applier.cluster().is_removed(id))
+            && self.cluster_of(receiver) == self.cluster_of(sender)
     }
 }

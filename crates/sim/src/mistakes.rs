@@ -21,6 +21,7 @@ mod writes;
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+pub(crate) use self::operator::member_at;
 pub use self::operator::{Machine, Operator};
 use self::outcome::{Excuse, Harm, Outcome};
 pub use self::schedule::{Act, Schedule};

@@ -200,12 +200,14 @@ impl World {
         });
         let (fault, name) = KINDS[hit.unwrap_or(0)];
         let site = self.rng.below(self.sites.len() as u64) as usize;
+        self.focus_on(site);
         let site = match self.rng.below(10) {
             0..3 => self.leader().unwrap_or(site),
             3..6 => self.last_struck,
             _ => site,
         };
         self.last_struck = site;
+        self.focus_on(site);
         let strikes = self.strike(fault, site);
         if strikes {
             self.count_fault(name);

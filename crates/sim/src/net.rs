@@ -30,6 +30,15 @@ pub enum Sent {
     Full,
 }
 
+/// A message, with the id of its sender's cluster.
+#[derive(Clone, Debug)]
+pub struct Parcel {
+    /// The id of the cluster. Members of other clusters refuse the message.
+    pub cluster_id: u64,
+    /// The message.
+    pub message: Message,
+}
+
 /// The link from one member to another.
 #[derive(Debug, Default)]
 struct Way {
@@ -37,9 +46,11 @@ struct Way {
     is_blocked: bool,
     /// Whether the same is so because its connection has broken.
     is_broken: bool,
+    /// Whether the same is so because the link between two sites is down. That outlasts the other faults.
+    is_severed: bool,
     /// Whether all messages are held back, in `waiting`.
     is_clogged: bool,
-    waiting: Vec<Message>,
+    waiting: Vec<Parcel>,
     /// Nanoseconds to transmit a byte, and nanoseconds of delay for every message.
     slowness: (u64, u64),
     /// The latest time at which a message sent so far arrives.
@@ -52,7 +63,7 @@ struct Way {
 
 impl Way {
     fn loses_all(&self) -> bool {
-        self.is_blocked || self.is_broken
+        self.is_blocked || self.is_broken || self.is_severed
     }
 
     /// When the link will have transmitted a message that is sent now, after those before it.
@@ -66,7 +77,7 @@ impl Way {
 
 /// A message that is kept to be sent once more: when it was sent, its sender, its receiver, and
 /// itself.
-type Kept = (u64, usize, usize, Box<Message>);
+type Kept = (u64, usize, usize, Box<Parcel>);
 
 /// The links between all members. Members are known by number.
 #[derive(Debug)]
@@ -119,6 +130,12 @@ impl Network {
         self.way(from, to).is_broken = is_broken;
     }
 
+    /// Takes down the link between members of two sites in both directions, or brings it back.
+    pub fn set_severed(&mut self, one: usize, other: usize, is_severed: bool) {
+        self.way(one, other).is_severed = is_severed;
+        self.way(other, one).is_severed = is_severed;
+    }
+
     /// Ends all partitions, and slow links. Clogged links stay clogged.
     pub fn unblock(&mut self) {
         for way in self.ways.values_mut() {
@@ -134,7 +151,7 @@ impl Network {
     }
 
     /// Unclogs a link, and returns the messages that it held back.
-    pub fn release(&mut self, from: usize, to: usize) -> Vec<Message> {
+    pub fn release(&mut self, from: usize, to: usize) -> Vec<Parcel> {
         let way = self.way(from, to);
         way.is_clogged = false;
         std::mem::take(&mut way.waiting)
@@ -170,9 +187,10 @@ impl Network {
         &mut self,
         (from, to): (usize, usize),
         now: u64,
-        message: &Message,
+        parcel: &Parcel,
         is_once: bool,
     ) -> Sent {
+        let message = &parcel.message;
         let limit = self.quality.queue;
         let way = self.ways.entry((from, to)).or_default();
         if way.loses_all() {
@@ -185,7 +203,7 @@ impl Network {
         }
         if way.is_clogged {
             way.under_way += 1;
-            way.waiting.push(message.clone());
+            way.waiting.push(parcel.clone());
             return Sent::Waits;
         }
         if self.rng.chance(self.quality.loss) {
@@ -250,7 +268,7 @@ impl Network {
     }
 
     /// Keeps some of the messages, to send them once more.
-    pub fn keep(&mut self, from: usize, to: usize, now: u64, message: &Message) {
+    pub fn keep(&mut self, from: usize, to: usize, now: u64, parcel: &Parcel) {
         if self.quality.kept == 0 || !self.rng.chance(self.quality.kept) {
             return;
         }
@@ -259,18 +277,18 @@ impl Network {
             let gone = self.rng.below(KEPT_MAX as u64) as usize;
             self.kept.remove(gone);
         }
-        self.kept.push_back((now, from, to, Box::new(message.clone())));
+        self.kept.push_back((now, from, to, Box::new(parcel.clone())));
     }
 
     /// Draws some of the kept messages that were sent before a time, all of one type. Returns
     /// sender, receiver and message of each.
-    pub fn recall(&mut self, before: u64) -> Vec<(usize, usize, Box<Message>)> {
+    pub fn recall(&mut self, before: u64) -> Vec<(usize, usize, Box<Parcel>)> {
         let mut old: Vec<Kept> = self.kept.iter().filter(|kept| kept.0 < before).cloned().collect();
-        let types: BTreeSet<u64> = old.iter().map(|kept| kept.3.msg_type as u64).collect();
+        let types: BTreeSet<u64> = old.iter().map(|kept| kept.3.message.msg_type as u64).collect();
         let types: Vec<u64> = types.into_iter().collect();
         if !types.is_empty() {
             let wanted = *self.rng.pick(&types);
-            old.retain(|kept| kept.3.msg_type as u64 == wanted);
+            old.retain(|kept| kept.3.message.msg_type as u64 == wanted);
         }
         let count = self.rng.between(1, 50).min(old.len() as u64);
         let mut recalled = Vec::new();
@@ -289,9 +307,9 @@ mod tests {
     use super::*;
     use crate::plan::Plan;
 
-    fn message(bytes: usize) -> Message {
+    fn parcel(bytes: usize) -> Parcel {
         let entry = Entry { data: vec![0; bytes].into(), ..Entry::default() };
-        Message { entries: vec![entry], ..Message::default() }
+        Parcel { cluster_id: 1, message: Message { entries: vec![entry], ..Message::default() } }
     }
 
     /// Messages over a link that has been slow must not arrive minutes after it is fast again.
@@ -301,14 +319,14 @@ mod tests {
         let way = (0, 1);
         // Transmits 5 kB a second.
         net.slow_down(0, 1, (200_000, 0));
-        let mut sent = || net.send(way, 0, &message(10_000), true);
+        let mut sent = || net.send(way, 0, &parcel(10_000), true);
         assert!(matches!(sent(), Sent::Arrives(at, None) if at > 2 * SECOND));
         assert!(matches!(sent(), Sent::Arrives(at, None) if at > 4 * SECOND));
         assert_eq!([sent(), sent()], [Sent::Full, Sent::Full]);
         // Messages released from a clogged link are transmitted without the check for room.
-        net.arrival(0, 1, 0, &message(1_000_000));
+        net.arrival(0, 1, 0, &parcel(1_000_000).message);
         net.unblock();
-        let after = net.send(way, SECOND, &message(10), true);
+        let after = net.send(way, SECOND, &parcel(10), true);
         assert!(matches!(after, Sent::Arrives(at, None) if at < 6 * SECOND), "{after:?}");
     }
 }

@@ -35,13 +35,15 @@ pub struct Revoked {
     pub request: u64,
 }
 
-/// What the members have done so far in a run.
+/// What the members of one cluster have done so far in a run.
 #[derive(Debug, Default)]
 pub struct Observer {
     /// The current time in nanoseconds, set by the world.
     pub now: u64,
     /// Term and checksum of committed entries, by index.
     committed: BTreeMap<u64, (u64, u32)>,
+    /// The times at which a higher index became known as committed, each with that index.
+    committed_at: Vec<(u64, u64)>,
     /// Checksums of entries in any log, by term and index.
     logged: BTreeMap<(u64, u64), u32>,
     leaders: BTreeMap<u64, u64>,
@@ -64,6 +66,9 @@ pub struct Observer {
     corrupt: BTreeSet<u64>,
     /// The ids of members that have lost their log.
     pub forgetful: BTreeSet<u64>,
+    /// The ids of learners that were given a lower `--max-learners` than the others. As in etcd they then list other members, so
+    /// their states are not compared. Their entries, events and answers are.
+    pub short_listed: BTreeSet<u64>,
     /// Leases that were revoked, by id.
     pub revoked: BTreeMap<i64, Revoked>,
     /// Users and roles after each entry that has changed them; empty in a run without users.
@@ -131,6 +136,11 @@ impl Observer {
     /// Notes entries that a member takes for committed, and compares them with those of other
     /// members.
     pub fn on_commit(&mut self, id: u64, entries: &[Entry]) {
+        if let Some(last) = entries.last()
+            && last.index > self.committed_index()
+        {
+            self.committed_at.push((self.now, last.index));
+        }
         for entry in entries {
             let found = (entry.term, checksum(entry));
             let known = *self.committed.entry(entry.index).or_insert(found);
@@ -232,6 +242,33 @@ impl Observer {
             checks_all: self.checks_all,
             ..Self::default()
         }
+    }
+
+    /// The observer of a cluster that takes over from this one with the data at `index` and `revision`, and goes on at `new_revision`.
+    #[must_use]
+    pub fn successor(&self, index: u64, revision: i64, new_revision: i64) -> Self {
+        let mut keys = self.keys.clone();
+        keys.values_mut().for_each(|history| history.retain(|at, _| *at <= revision));
+        Self {
+            keys,
+            revisions: [(new_revision, Vec::new())].into(),
+            users: self.users_at(index).map(|users| (0, Arc::clone(users))).into_iter().collect(),
+            requests: self.requests.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether a store has exactly the keys that the changes up to its revision produce.
+    #[must_use]
+    pub fn has_same_keys(&self, reader: &mvcc::Reader) -> bool {
+        let mut found = Vec::new();
+        let all = RangeArgs { key: b"\0", range_end: b"\0", ..RangeArgs::default() };
+        let read = reader.range(&all, |row| {
+            found.extend(KeyValueRef::decode(&row).map(|row| (row.key.to_vec(), row.mod_revision)));
+        });
+        let revision = read.expect("the newest revision can be read").revision;
+        let expected = self.keys.keys();
+        expected.filter_map(|key| Some((key.to_vec(), self.value_at(key, revision)?.1))).eq(found)
     }
 
     /// Takes over what `other` knows of the entries up to `index`.
@@ -355,6 +392,9 @@ impl Observer {
         }
         let index = applier.applied_index();
         self.applied = self.applied.max(index);
+        if self.short_listed.contains(&applier.cluster().local_id()) {
+            return;
+        }
         self.expect_removed(applier);
         if self.is_checked(index) {
             self.compare(applier);
@@ -517,6 +557,12 @@ impl Observer {
     /// The highest index that some member has applied.
     pub fn applied_index(&self) -> u64 {
         self.applied
+    }
+
+    /// The highest index that was known to be committed before this time.
+    pub fn committed_before(&self, time: u64) -> u64 {
+        let earlier = self.committed_at.partition_point(|(at, _)| *at < time);
+        self.committed_at[..earlier].last().map_or(0, |(_, index)| *index)
     }
 
     /// The highest index that is known to be committed.

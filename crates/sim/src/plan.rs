@@ -103,6 +103,8 @@ const LONG_RANGE_KEYS: u64 = 200;
 pub struct Plan {
     /// How many founding members.
     pub members: usize,
+    /// How many standbys a second site has.
+    pub standbys: usize,
     /// How many clients.
     pub clients: usize,
     /// How many watchers.
@@ -195,6 +197,7 @@ impl Plan {
         let is_long = rng.chance(50_000);
         Self {
             members,
+            standbys: 0,
             clients: rng.between(1, 10) as usize,
             watchers: rng.below(5) as usize,
             keys: if has_long_ranges { LONG_RANGE_KEYS } else { *rng.pick(&[1, 2, 4, 8, 30]) },

@@ -24,7 +24,7 @@ use raft::Message;
 use replica::lazy::{Untold, Unwritten};
 use replica::{Event, LeaseAnswer, LogWriter, Persist, Replica};
 
-pub use self::boot::{Identity, Manner, Settings};
+pub use self::boot::{Identity, Settings};
 use crate::observer::Observer;
 
 /// The reactor number in the ids of the server's own requests, as in `rpc`.
@@ -312,6 +312,9 @@ impl Process {
 
     fn run_watch(&mut self, batch: usize, now: Duration, out: &mut Vec<Output>) {
         let mut responses = Vec::new();
+        if self.hub.needs_users() {
+            self.hub.set_users(self.applier.auth(), &mut responses);
+        }
         for input in self.watch.drain(..batch.min(self.watch.len())) {
             match input {
                 WatchInput::Events(batches) => {

@@ -74,7 +74,7 @@ pub struct Options {
     pub heals: bool,
     /// Whether they are those of [`Plan::space`].
     pub is_short_of_space: bool,
-    /// Whether the runs are those of [`crate::standby`].
+    /// Whether they are those of [`Plan::standbys`].
     pub has_standbys: bool,
     /// Whether they are those of [`Plan::mistakes`], each with a twin.
     pub has_mistakes: bool,
@@ -97,15 +97,13 @@ impl Default for Options {
 /// Runs a seed.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
-    if options.has_standbys {
-        return crate::standby::run(seed, options);
-    }
     if options.has_mistakes {
         return crate::mistakes::run(seed, options);
     }
     let mut rng = Rng::new(seed);
     let plan = match options {
         Options { is_short_of_space: true, .. } => Plan::space(&mut rng),
+        Options { has_standbys: true, .. } => Plan::standbys(&mut rng),
         Options { heals: true, .. } => Plan::healing(&mut rng),
         _ => Plan::draw(&mut rng),
     };
@@ -129,7 +127,7 @@ pub fn run_plan(seed: u64, plan: Plan, rng: Rng, options: &Options) -> Report {
             world.live();
         }
         if world.observer.violations.is_empty() {
-            too_hard = world.judge_histories();
+            world.in_each_cluster(|world| too_hard += world.judge_histories());
         }
     }));
     if let Err(panic) = result {
@@ -187,11 +185,15 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
 impl World {
     /// Plays the run: first the faults, then a time in which all must serve, then a rest, and perhaps bursts at a distance.
     fn live(&mut self) {
-        let faults_for = self.plan.faults_for;
-        self.run_until(faults_for);
+        match self.has_standbys() {
+            true => self.live_with_two_sites(),
+            false => self.run_until(self.plan.faults_for),
+        }
         self.heal();
         let healed = self.now;
-        if self.plan.heals {
+        // The operator of a run with standbys has repaired the members already.
+        let loses_data = self.plan.heals && !self.has_standbys();
+        if loses_data {
             self.await_healing();
         }
         self.step_until(self.now + PROGRESS_WITHIN, "serve all clients", |world| {
@@ -213,7 +215,7 @@ impl World {
         self.step_until(stopped + QUIET_WITHIN, "agree", |world| {
             world.now > stopped + SECOND && world.is_quiet()
         });
-        if !self.plan.heals && self.observer.violations.is_empty() {
+        if !self.plan.heals && !self.has_standbys() && self.observer.violations.is_empty() {
             self.check_service_after_loss();
             let served = self.now;
             self.step_until(served + QUIET_WITHIN, "agree again", |world| {
@@ -222,7 +224,7 @@ impl World {
         }
         if self.observer.violations.is_empty() {
             self.check_budgets();
-            self.check_refusals();
+            self.in_each_cluster(Self::check_refusals);
         }
         let what = "give back the budgets of watches";
         self.step_until(self.now + QUIET_WITHIN, what, Self::has_watch_budgets_back);
@@ -231,10 +233,10 @@ impl World {
             self.rest();
             self.compare_states();
         }
-        self.check_leases();
+        self.in_each_cluster(Self::check_leases);
         if self.observer.violations.is_empty() {
             self.check_members();
-            if self.plan.heals {
+            if loses_data {
                 self.try_the_incurable();
             }
         }
@@ -341,7 +343,8 @@ impl World {
                     process.replica.describe()
                 ),
             };
-            text.push_str(&format!("m{number} ({:x}): {state}; ", site.identity.metadata.node_id));
+            let wal::Metadata { node_id, cluster_id } = site.identity.metadata;
+            text.push_str(&format!("m{number} ({node_id:x} of {cluster_id:x}): {state}; "));
         }
         text.push_str(&format!(
             "served {:?}, watchers have heard {}, committed {}, leases left {:?}",
@@ -400,12 +403,12 @@ impl World {
                 early.push(format!("lease {id} of {ttl} s ended {after} ms after it was renewed"));
             }
         }
-        self.observer.violations.append(&mut early);
+        early.into_iter().for_each(|what| self.observer.violation(what));
     }
 
     fn judge_histories(&mut self) -> u64 {
         let mut too_hard = 0;
-        for (key, calls) in self.clients.histories() {
+        for (key, calls) in self.clients.histories(self.cluster_id) {
             match linear::is_linearizable(&calls) {
                 Ok(true) => {}
                 Ok(false) => {

@@ -12,7 +12,7 @@ use apply::{
     Applier, Command, DefragNeed, DefragSlots, Settings, SlotAnswer, SlotStep, SpaceEvent,
 };
 
-use self::tenants::Tenants;
+pub(crate) use self::tenants::Tenants;
 use crate::nemesis::{Fault, KINDS};
 use crate::observer::Observer;
 use crate::plan::{MS, Plan, SECOND};

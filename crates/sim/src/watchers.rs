@@ -2,9 +2,12 @@
 //! revisions. Their responses and commands take the way of the front door, through an [`Outbox`] and [`Commands`].
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use api::key_value::KeyValueRef;
+use api::service::Rpc;
 use bytes::Bytes;
+use cluster::standby::{Need, Passage};
 use mvcc::watch::{Command, Commands, Create, Kind, Options, Outbox, Response, Stats, Unsent};
 use mvcc::{Event, EventKind};
 
@@ -47,6 +50,10 @@ struct Stream {
     /// The responses that were sent and not read.
     socket: VecDeque<Response>,
     unsent: Unsent,
+    /// Whether a standby has let it in without a login.
+    is_anonymous: bool,
+    /// The revisions of that standby's users and keys at a moment when it has required a login.
+    login_seen: Option<(u64, i64)>,
 }
 
 impl Stream {
@@ -176,11 +183,15 @@ impl World {
         self.after(pause, Action::Watcher(number));
         match self.watchers.list[number].stream {
             None => self.open_stream(number),
-            Some(Stream { site, .. }) => self.tend_stream(number, site),
+            Some(Stream { site, .. }) => {
+                self.focus_on(site);
+                self.tend_stream(number, site);
+            }
         }
     }
 
     fn open_stream(&mut self, number: usize) {
+        self.focus_on_any();
         let running = self.serving();
         if running.is_empty() {
             return;
@@ -195,8 +206,14 @@ impl World {
             let floor = self.clients.floor;
             self.watchers.begin_anew(number, floor);
         }
+        let site = *self.watchers.rng.pick(&running);
+        if self.pass_gate(site, Need::of(Rpc::Watch, false)) != Passage::Now {
+            return;
+        }
+        // Other watchers count as those of root.
+        let is_open = self.sites[site].process.as_ref().is_some_and(|it| !it.auth.is_enabled());
+        let gate = self.gate(site).filter(|gate| is_open && gate.is_learner);
         let watchers = &mut self.watchers;
-        let site = *watchers.rng.pick(&running);
         let stream = watchers.next_stream;
         watchers.next_stream += 1;
         watchers.streams.insert(stream, number);
@@ -209,6 +226,7 @@ impl World {
             start_revision: watcher.heard.map_or(0, |heard| heard + 1),
             prev_kv: watcher.prev_kv,
             progress_notify: true,
+            user: gate.is_some_and(|it| it.ends_anonymous_watchers()).then(|| Arc::from("")),
             ..Create::default()
         };
         self.trace.say(self.now, || {
@@ -222,6 +240,8 @@ impl World {
             commands,
             socket: VecDeque::new(),
             unsent: Unsent::default(),
+            is_anonymous: gate.is_some(),
+            login_seen: None,
         });
         self.hand_over(number);
     }
@@ -249,6 +269,15 @@ impl World {
             stream.commands.tick();
         }
         self.hand_over(number);
+    }
+
+    /// Ends the streams of a site, as a member does when it is superseded.
+    pub(crate) fn close_streams(&mut self, site: usize) {
+        for number in 0..self.watchers.list.len() {
+            if self.watchers.list[number].stream.as_ref().is_some_and(|it| it.site == site) {
+                self.close_stream(number);
+            }
+        }
     }
 
     fn close_stream(&mut self, number: usize) {
@@ -302,6 +331,18 @@ impl World {
         let Some(stream) = &mut self.watchers.list[number].stream else { return };
         if stream.site != site || stream.outbox.stream() != response.stream {
             return;
+        }
+        if let Some(process) = &self.sites[site].process
+            && stream.is_anonymous
+            && process.auth.is_enabled()
+        {
+            let users = process.auth.revision();
+            let seen = stream.login_seen.filter(|(seen, _)| *seen == users);
+            let since = seen.map_or(process.reader.current_revision(), |(_, revision)| revision);
+            stream.login_seen = Some((users, since));
+            if response.revision > since && matches!(response.kind, Kind::Events { .. }) {
+                self.observer.violation(format!("m{site} serves w{number} without a login"));
+            }
         }
         if stream.outbox.offer(&response, stream.unsent) {
             stream.send(response);
@@ -360,6 +401,9 @@ impl World {
                 }
                 let watcher = &mut self.watchers.list[number];
                 watcher.heard = Some(heard.max(compact_revision - 1));
+                self.close_stream(number);
+            }
+            Kind::Denied(_) if watcher.stream.as_ref().is_some_and(|it| it.is_anonymous) => {
                 self.close_stream(number);
             }
             Kind::Canceled | Kind::Refused(_) | Kind::Denied(_) | Kind::Damaged => {

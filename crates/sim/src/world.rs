@@ -1,6 +1,7 @@
 //! The simulated world: a clock, and a queue of actions that are carried out one after the other.
 
 mod delivery;
+mod focus;
 mod lifecycle;
 mod site;
 mod stages;
@@ -8,23 +9,24 @@ mod stages;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
+use cluster::standby::{Question, Sighting};
 use cluster::{Cluster, InitialCluster};
-use raft::{Message, Peer};
 
 use self::delivery::SnapshotTransfer;
+use self::focus::Records;
 pub use self::site::Site;
 use crate::clients::Clients;
 use crate::mask::Mask;
 use crate::mistakes::Operator;
 use crate::nemesis::FaultEnd;
-use crate::net::Network;
+use crate::net::{Network, Parcel};
 use crate::observer::Observer;
 use crate::plan::{Distance, MS, Plan, SECOND};
 use crate::process::{Death, Identity, Stage};
 use crate::queue::Queue;
 use crate::relay;
 use crate::rng::Rng;
+use crate::standby::TwoSites;
 use crate::trace::Trace;
 use crate::watchers::Watchers;
 
@@ -38,7 +40,7 @@ pub enum Action {
     /// The consensus stage of a leader checks its pace: site, life.
     CheckPace(usize, u64),
     /// A message arrives: sender, receiver, message.
-    Deliver(usize, usize, Box<Message>),
+    Deliver(usize, usize, Box<Parcel>),
     /// The transfer of a snapshot ends, unless it was broken off before.
     Streamed(u64),
     /// A member's front door handles the oldest of the outputs on their way to it: site, life.
@@ -75,6 +77,10 @@ pub enum Action {
     Heal(usize, u64),
     /// An act of the schedule is due: its number, and how often it may still be repeated.
     Scheduled(usize, u64),
+    /// A member of a run with standbys looks out for a takeover, and measures its lag: site, life.
+    Standby(usize, u64),
+    /// The lookout of a member gets an answer, or gives it up: site, life, question and answer.
+    Sighted(usize, u64, Box<(Question, Option<Sighting>)>),
 }
 
 /// A periodic task of a member.
@@ -103,14 +109,20 @@ pub struct World {
     pub sites: Vec<Site>,
     /// The network.
     pub net: Network,
-    /// The judge of what the members do.
+    /// The id of the cluster in focus. Only runs with standbys have more than one.
+    pub cluster_id: u64,
+    /// The judge of what the members of that cluster do.
     pub observer: Observer,
+    /// The records of the other clusters, by their ids.
+    shelved: BTreeMap<u64, Records>,
     /// The clients.
     pub clients: Clients,
     /// The watchers.
     pub watchers: Watchers,
     /// The operator, in runs with mistakes.
     pub operator: Operator,
+    /// What the operator has done and been told, in runs with standbys.
+    pub(crate) two_sites: TwoSites,
     /// A checksum of everything that has happened.
     pub trace: Trace,
     /// How often each fault has struck.
@@ -145,15 +157,10 @@ pub struct World {
     queue: Queue<Action>,
 }
 
-pub(crate) fn initial_cluster(members: usize) -> Cluster {
+fn initial_cluster(members: usize) -> Cluster {
     let urls = (0..members).map(|number| format!("m{number}=http://m{number}:2380"));
     let initial = InitialCluster::parse(&urls.collect::<Vec<_>>().join(","));
     Cluster::bootstrap(&initial.expect("these are URLs"), "sim").expect("these are members")
-}
-
-/// The members of a new cluster, as raft is told of them.
-pub(crate) fn founders_of(cluster: &Cluster) -> Vec<Peer> {
-    cluster.members().map(|it| Peer { id: it.id, context: Bytes::from(it.to_json()) }).collect()
 }
 
 impl World {
@@ -167,7 +174,6 @@ impl World {
     pub fn new(plan: Plan, mut rng: Rng, trace: Trace) -> Self {
         let names: Vec<String> = (0..plan.members).map(|number| format!("m{number}")).collect();
         let cluster = initial_cluster(plan.members);
-        let founders = founders_of(&cluster);
         let sites = names
             .iter()
             .map(|name| {
@@ -175,7 +181,7 @@ impl World {
                 Site::new(Identity {
                     name: name.clone(),
                     metadata: wal::Metadata { node_id: id, cluster_id: cluster.id() },
-                    founders: founders.clone(),
+                    founders: cluster.members().cloned().collect(),
                 })
             })
             .collect();
@@ -184,8 +190,11 @@ impl World {
             net: Network::new(plan.net.clone(), rng.fork()),
             clients: Clients::new(&plan, rng.fork()),
             watchers: Watchers::new(&plan, rng.fork()),
+            cluster_id: cluster.id(),
             observer: Observer::default(),
+            shelved: BTreeMap::new(),
             operator: Operator::default(),
+            two_sites: TwoSites::default(),
             sites,
             trace,
             faults: BTreeMap::new(),
@@ -225,6 +234,20 @@ impl World {
         world
     }
 
+    /// Adds a site without a member, on which nothing starts until an operator says so.
+    pub(crate) fn add_spare_site(&mut self) {
+        let name = format!("m{}", self.sites.len());
+        let metadata = wal::Metadata { node_id: 0, cluster_id: self.cluster_id };
+        let mut site = Site::new(Identity { name, metadata, founders: Vec::new() });
+        site.is_gone = true;
+        self.sites.push(site);
+    }
+
+    /// Whether an operator chooses the flags and the data directories of the members, and a supervisor restarts them.
+    pub(crate) fn has_operator(&self) -> bool {
+        self.has_mistakes() || self.has_standbys()
+    }
+
     /// Schedules an action.
     pub fn after(&mut self, delay: u64, action: Action) {
         self.queue.add(self.now + delay, action);
@@ -235,8 +258,9 @@ impl World {
         *self.faults.entry(name).or_default() += 1;
     }
 
-    /// Carries out actions until `end`, or until there is a violation.
+    /// Carries out actions until `end`, or until there is a violation. The same cluster is in focus afterwards.
     pub fn run_until(&mut self, end: u64) {
+        let cluster_id = self.cluster_id;
         while self.observer.violations.is_empty()
             && let Some((at, action)) = self.queue.next_until(end)
         {
@@ -244,6 +268,7 @@ impl World {
             self.observer.now = at;
             self.act(action);
         }
+        self.focus(cluster_id);
         if self.observer.violations.is_empty() {
             self.now = end;
             self.observer.now = end;
@@ -251,16 +276,32 @@ impl World {
     }
 
     fn act(&mut self, action: Action) {
+        if let Action::Run(site, ..)
+        | Action::Timer(site, ..)
+        | Action::CheckPace(site, _)
+        | Action::Deliver(_, site, _)
+        | Action::Front(site, _)
+        | Action::DoorTick(site, _)
+        | Action::Relay(site, ..)
+        | Action::Boot(site)
+        | Action::Heal(site, _)
+        | Action::Standby(site, _)
+        | Action::Sighted(site, ..) = action
+        {
+            self.focus_on(site);
+        }
         match action {
             Action::Run(site, life, stage) => self.run_stage(site, life, stage),
             Action::Timer(site, life, timer) => self.timer(site, life, timer),
             Action::CheckPace(site, life) => self.check_pace(site, life),
-            Action::Deliver(from, to, message) => self.deliver(from, to, message),
+            Action::Deliver(from, to, parcel) => self.deliver(from, to, parcel),
             Action::Streamed(number) => self.finish_snapshot(number),
             Action::Disarm => self.disarm_until_quiet(),
             Action::PromoteLearner(learner, tries) => self.promote_learner(learner, tries),
             Action::Heal(site, life) => self.heal_turn(site, life),
             Action::Scheduled(number, tries) => self.perform_act(number, tries),
+            Action::Standby(site, life) => self.standby_turn(site, life),
+            Action::Sighted(site, life, answer) => self.take_sighting(site, life, answer),
             Action::Cut(site) => self.isolate(site),
             Action::Front(site, life) => self.take_output(site, life),
             Action::DoorTick(site, life) => self.door_tick(site, life),
@@ -288,13 +329,13 @@ impl World {
         (0..self.sites.len()).filter(runs).collect()
     }
 
-    /// The sites that serve clients.
+    /// The sites in focus that serve clients.
     #[must_use]
     pub fn serving(&self) -> Vec<usize> {
-        (0..self.sites.len()).filter(|site| self.sites[*site].serves()).collect()
+        self.in_focus().filter(|site| self.sites[*site].serves()).collect()
     }
 
-    /// The site of the member that leads, as far as it knows, in the highest term.
+    /// The site of the member that leads the cluster in focus, as far as it knows, in the highest term.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
         let leadership =
@@ -305,6 +346,6 @@ impl World {
                 .as_ref()
                 .is_some_and(|process| process.leadership.leader == process.id)
         };
-        (0..self.sites.len()).filter(leads).max_by_key(leadership)
+        self.in_focus().filter(leads).max_by_key(leadership)
     }
 }

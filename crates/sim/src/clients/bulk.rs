@@ -40,6 +40,11 @@ impl World {
         }
     }
 
+    /// Writes a short value through a member of any cluster.
+    pub(crate) fn put_through(&mut self, site: usize) {
+        self.with_focus(self.cluster_of(site), |it| it.put_bulk(BULK_CLIENT, site, 10, SECOND));
+    }
+
     fn put_bulk(&mut self, client: usize, site: usize, bytes: u64, patience: u64) {
         let op = Op::PutBulk(self.clients.number(), bytes);
         self.call_out_of_turn(client, site, &op, patience);
@@ -54,6 +59,7 @@ impl World {
             client,
             site,
             life: self.sites[site].life,
+            cluster_id: self.cluster_id,
             begin: self.now,
             floor: self.clients.floor,
             think: 0,

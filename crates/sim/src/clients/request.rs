@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
+use api::service::Rpc;
 use api::wire::Encode;
 use auth::Identity;
 use bytes::Bytes;
+use cluster::standby::Need;
 use prost::Message;
 
 use super::{Clients, Lease, key_of};
@@ -48,6 +50,19 @@ pub(super) enum Op {
     Compact(i64),
     /// Changes users or roles.
     Users(users::Change),
+}
+
+impl Op {
+    /// What the call needs of a standby. All changes count as transactions.
+    pub(super) fn need(&self) -> Need {
+        let rpc = match self {
+            Self::Get(_) | Self::SerializableGet(_) | Self::All => Rpc::KvRange,
+            Self::KeepAlive(_) => Rpc::LeaseKeepAlive,
+            Self::TimeToLive(_) => Rpc::LeaseTimeToLive,
+            _ => Rpc::KvTxn,
+        };
+        Need::of(rpc, matches!(self, Self::SerializableGet(_)))
+    }
 }
 
 impl Clients {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use cluster::{Cluster, InitialCluster, Member, member_id};
 use platform::{MemDisk, Moment};
 use prost::Message as _;
-use raft::{ConfChange, ConfChangeType, Message, MessageType, Peer, SnapshotStatus};
+use raft::{ConfChange, ConfChangeType, Message, MessageType, SnapshotStatus};
 use replica::{ConfProposal, Event, Proposal};
 
 use super::history::{CrashHistory, HistoryStep, Target};
@@ -99,9 +99,6 @@ pub fn identities(target: Target) -> Vec<Identity> {
         founders.iter().map(|name| format!("{name}=http://{name}:2380")).collect();
     let initial = InitialCluster::parse(&urls.join(",")).expect("these are URLs");
     let cluster = Cluster::bootstrap(&initial, "crash").expect("these are members");
-    let peers = cluster.members();
-    let peers: Vec<Peer> =
-        peers.map(|member| Peer { id: member.id, context: member.to_json().into() }).collect();
     let mut identities: Vec<Identity> = founders
         .iter()
         .map(|name| {
@@ -109,7 +106,7 @@ pub fn identities(target: Target) -> Vec<Identity> {
             Identity {
                 name: (*name).to_owned(),
                 metadata: wal::Metadata { node_id: id, cluster_id: cluster.id() },
-                founders: peers.clone(),
+                founders: cluster.members().cloned().collect(),
             }
         })
         .collect();

@@ -30,8 +30,12 @@ impl World {
 
     /// Checks that a member that has itself replaced could not be repaired.
     pub(super) fn expect_lost_log(&mut self, site: usize) {
-        let healer = &self.sites[site].healer;
-        if healer.is_established && !healer.is_log_hit {
+        let Site { healer, host, life, .. } = &self.sites[site];
+        let is_intact = match self.has_standbys() {
+            true => *life > 0 && host.loss.is_none() && !host.joins,
+            false => healer.is_established && !healer.is_log_hit,
+        };
+        if is_intact {
             self.observer.violation(format!("m{site} gives up its id, although its log is intact"));
         }
     }
@@ -47,8 +51,8 @@ impl World {
     pub(super) fn handle_refusal(&mut self, site: usize, refusal: &Refusal) {
         let healer = &mut self.sites[site].healer;
         healer.is_refused = true;
-        // An operator starts a new member without knowing whether it was added.
-        if site < self.plan.members && !healer.is_removed {
+        // An operator starts a new member without knowing whether it was added. With standbys, a move removes the founders.
+        if site < self.plan.members && !healer.is_removed && !self.has_standbys() {
             self.observer.violation(format!("m{site} is refused: {refusal}"));
         }
         self.kill(site);
@@ -83,6 +87,7 @@ impl World {
                 self.observer.violation(format!("m{site} has accepted damaged data"));
             }
         } else if (place.healer.is_hit || !place.healer.is_established)
+            && !self.has_standbys()
             && is_confirmed
             && place.serves()
             && self.is_stored_as_voter(process.id)

@@ -135,12 +135,33 @@ impl World {
         answers.elapsed = Duration::from_nanos(self.now - since);
         let asked = clearance.urls();
         let current = self.still_current(round);
-        for other in self.reachable(site).into_iter().filter(|it| asked.contains(&url(*it))) {
+        let mut reached = self.reachable(site);
+        reached.retain(|other| asked.contains(&url(*other)));
+        for &other in &reached {
             answers.answers.extend(self.answer(other, round).map(|answer| (url(other), answer)));
             let is_current = current.contains(&other);
             let compared = of_copy.or(clearance.revision_to_compare());
             let witness = compared.and_then(|it| self.sites[other].witness(&[it], is_current));
             answers.witnesses.extend(witness.map(|witness| (url(other), witness)));
+            let place = &self.sites[other];
+            answers.superseded_urls.extend(place.knows_successor().then(|| url(other)));
+            if let Some(Task::Clearance { clearance, .. }) = &place.healer.task
+                && clearance.cluster_id() == 0
+                && !clearance.is_empty_founder()
+            {
+                answers.waiting_urls.insert(url(other));
+            }
+        }
+        if clearance.needs_releases(&answers) {
+            for other in reached {
+                let place = &self.sites[other];
+                let process = place.process.as_ref();
+                let runs = process.is_some() || place.is_applying();
+                answers.quorate_urls.extend(runs.then(|| url(other)));
+                answers.standby_urls.extend(process.and(place.host.bound).map(|_| url(other)));
+                let version = process.and_then(|it| it.applier.cluster().version());
+                answers.cluster_version = answers.cluster_version.max(version);
+            }
         }
         answers
     }
@@ -200,10 +221,11 @@ impl World {
         }
         let process = self.sites[site].process.as_ref().expect("a monitor ends with its process");
         for other in self.reachable(site) {
-            // As in the server, the answer from a URL counts for the voter that is listed with it.
+            // As in the server, the answer from a URL counts for the voter that is listed with it, unless it is of another cluster.
             let mut voters = process.applier.cluster().voters();
             if let Some(voter) =
                 voters.find(|it| it.peer_urls == [url(other)] && it.id != process.id)
+                && self.cluster_of(other) == self.cluster_of(site)
             {
                 let witness = self.sites[other].witness(&round.revisions, current.contains(&other));
                 audit.witnesses.extend(witness.map(|witness| (voter.id, witness)));

@@ -12,7 +12,6 @@ use super::writes::{Receipts, Writes};
 use super::{Act, volume};
 use crate::healing::url;
 use crate::plan::MS;
-use crate::process::Identity;
 use crate::world::{Action, Site, World};
 
 /// How often, and at which interval, the operator asks for a change of the members.
@@ -50,7 +49,7 @@ pub struct Machine {
     /// The sites in `--initial-cluster`, if they are not the founders.
     pub(crate) initial_sites: Option<Vec<usize>>,
     /// Whether `--force-new-cluster` is in the configuration, and whether the process was started with it.
-    pub(super) says_force: bool,
+    pub(crate) says_force: bool,
     pub(super) runs_forced: bool,
     /// Whether the next start is a restart by self-healing, and not by the supervisor.
     pub(super) restarts_itself: bool,
@@ -68,7 +67,7 @@ pub struct Machine {
     /// Whether its volume was exchanged during its replacement.
     pub(super) has_lost_journal: bool,
     /// The ids that self-healing has proposed to remove.
-    pub(super) replaced: BTreeSet<u64>,
+    pub(crate) replaced: BTreeSet<u64>,
     /// What the simulator knows of the mounted volume.
     pub(super) facts: VolumeFacts,
     pub(super) unmounted: Option<(MemDisk, VolumeFacts)>,
@@ -103,13 +102,7 @@ pub(super) struct VolumeFacts {
 impl World {
     /// Makes a spare site and one for copies, and queues all acts.
     pub(super) fn prepare_schedule(&mut self) {
-        for _ in 0..2 {
-            let name = format!("m{}", self.sites.len());
-            let metadata = wal::Metadata { node_id: 0, ..self.sites[0].identity.metadata };
-            let mut site = Site::new(Identity { name, metadata, founders: Vec::new() });
-            site.is_gone = true;
-            self.sites.push(site);
-        }
+        (0..2).for_each(|_| self.add_spare_site());
         self.observer.is_blind = true;
         let acts = self.plan.schedule.as_ref().map(|it| it.acts.clone()).unwrap_or_default();
         for (number, (at, act)) in acts.into_iter().enumerate() {
@@ -383,7 +376,7 @@ impl World {
 }
 
 /// The member with the URL of a site.
-pub(super) fn member_at(cluster: &Cluster, site: usize) -> Option<&Member> {
+pub(crate) fn member_at(cluster: &Cluster, site: usize) -> Option<&Member> {
     let url = url(site);
     cluster.members().find(|member| member.peer_urls.contains(&url))
 }

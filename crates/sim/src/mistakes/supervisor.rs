@@ -9,8 +9,8 @@ use super::operator::member_at;
 use super::volume;
 use crate::healing::url;
 use crate::plan::{MS, SECOND};
-use crate::process::{Death, Manner};
-use crate::world::{Action, World, founders_of};
+use crate::process::Death;
+use crate::world::{Action, World};
 
 impl World {
     /// Whether an operator makes mistakes in this run.
@@ -37,24 +37,20 @@ impl World {
         machine.runs_forced
     }
 
-    /// Does what the server does by its flags before it opens its files. Returns how the process starts, or why it exits.
-    pub(crate) fn read_flags(&mut self, site: usize, start: &Start) -> Result<Manner, Death> {
+    /// Does what the server does by its flags before it opens its files. Returns whether it forces a new cluster, or why it exits.
+    pub(crate) fn read_flags(&mut self, site: usize, start: &Start) -> Result<bool, Death> {
         let is_successor = matches!(start, Start::Successor(_));
         let initial = self.initial_cluster();
         let place = &mut self.sites[site];
         let is_founder = !place.machine.says_existing && !is_successor;
-        place.identity.founders = if is_founder { founders_of(&initial) } else { Vec::new() };
+        place.identity.founders = initial.members().filter(|_| is_founder).cloned().collect();
         if volume::has_log(&place.disk) {
-            return Ok(if matches!(start, Start::Forced) {
-                Manner::Forced
-            } else {
-                Manner::AsLogged
-            });
+            return Ok(matches!(start, Start::Forced));
         }
         if is_successor {
             place.machine.facts.is_copied = true;
             place.machine.facts.is_restored = false;
-            return Ok(Manner::AsLogged);
+            return Ok(false);
         }
         let home = place.copy_of.unwrap_or(site);
         let others = self.reachable(site).into_iter().filter(|other| *other != home);
@@ -72,11 +68,11 @@ impl World {
         self.operator.has_forgetful_member |= home == site && self.operator.homes.contains_key(&id);
         self.sites[site].identity.metadata.node_id = id;
         self.judge_founding(site, id, &initial);
-        Ok(Manner::AsLogged)
+        Ok(false)
     }
 
     /// Notes the id under which a process has started.
-    pub(crate) fn note_start(&mut self, site: usize, manner: Manner) {
+    pub(crate) fn note_start(&mut self, site: usize, is_forced: bool) {
         let place = &mut self.sites[site];
         let Some(process) = &place.process else { return };
         place.identity.metadata.node_id = process.id;
@@ -89,7 +85,7 @@ impl World {
         }
         self.operator.homes.insert(process.id, place.copy_of.unwrap_or(site));
         let restarts_itself = std::mem::take(&mut place.machine.restarts_itself);
-        if manner == Manner::Forced {
+        if is_forced {
             self.judge_force(site, restarts_itself);
             self.note_loss(site);
             self.with_causes(|world| {

@@ -6,11 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use apply::Applier;
+use cluster::{Cluster, Member};
 use platform::MemDisk;
-use raft::Peer;
+use replica::boot::{self, Beginning};
 use replica::heal::{Files, Start};
 use replica::lazy::{Untold, Unwritten};
-use replica::{Boot, LogWriter, Replica, TimeLimits, boot};
+use replica::{LogWriter, Replica, TimeLimits};
 
 use super::renewals::Renewals;
 use super::{Death, Leadership, Process, SERVER_REACTOR, disk_error, invariants};
@@ -23,7 +24,7 @@ pub struct Identity {
     /// Its id and the cluster's.
     pub metadata: wal::Metadata,
     /// The founding members; empty for one that joins.
-    pub founders: Vec<Peer>,
+    pub founders: Vec<Member>,
 }
 
 /// The settings that all members of a run share.
@@ -86,17 +87,6 @@ impl Settings {
     }
 }
 
-/// What a process does with the log that it finds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manner {
-    /// It must be the log of the given identity.
-    Strict,
-    /// It runs under the id in the log.
-    AsLogged,
-    /// It also removes all other members, as with `--force-new-cluster`.
-    Forced,
-}
-
 impl Process {
     /// Starts a member with what its disk holds, as `server` does.
     ///
@@ -109,17 +99,24 @@ impl Process {
         seed: u64,
         now: Duration,
     ) -> Result<Self, Death> {
-        Self::boot_in(Manner::Strict, disk, identity.clone(), settings, seed, now)
+        let process = Self::boot_in(&Start::Ordinary, disk, identity, settings, seed, now)?;
+        process.expect_ids(identity).map(|()| process)
     }
 
-    /// Like [`Process::boot`], in any manner.
+    /// Checks that the process has found the log of this identity.
+    pub(crate) fn expect_ids(&self, identity: &Identity) -> Result<(), Death> {
+        let ids = wal::Metadata { node_id: self.id, cluster_id: self.applier.cluster().id() };
+        if ids == identity.metadata { Ok(()) } else { Err(disk_error("the log of another member")) }
+    }
+
+    /// Like [`Process::boot`], for any start. If there is a log, the process runs under its ids.
     ///
     /// # Errors
     /// As [`Process::boot`].
     pub fn boot_in(
-        manner: Manner,
+        start: &Start,
         disk: &MemDisk,
-        mut identity: Identity,
+        identity: &Identity,
         settings: &Settings,
         seed: u64,
         now: Duration,
@@ -133,13 +130,14 @@ impl Process {
             true => invariants::in_directory(disk, Path::new("/data/member/snap"), &files.wal_dir),
             false => Vec::new(),
         };
-        let loaded = load(manner, &files, &mut identity, settings)?;
+        let loaded = load(start, &files, identity, settings)?;
+        let id = loaded.member_id;
         let boot::Storage { mut backend, mut committer, mut log, snapshotter, wal_dir, .. } =
             loaded.storage;
         committer.seal(&mut backend, |_| ()).map_err(disk_error)?;
         let (applier, hub) = Applier::restore(
             backend,
-            apply_options(&identity, settings, seed),
+            apply_options(id, &identity.name, settings, seed),
             loaded.cluster,
             loaded.conf_state,
             loaded.snapshot_index,
@@ -147,10 +145,10 @@ impl Process {
         )
         .map_err(disk_error)?;
         let options = replica::Options {
-            id: identity.metadata.node_id,
+            id,
             tick: settings.tick,
             election_ticks: settings.election_ticks,
-            leader_priority: settings.priority_of(identity.metadata.node_id),
+            leader_priority: settings.priority_of(id),
             hands_over_when_slow: settings.hands_over_when_slow,
             pre_vote: settings.pre_vote,
             change_ticks: settings.time_limits().request_ticks(settings.tick),
@@ -168,16 +166,14 @@ impl Process {
             forced.write(&mut log).map_err(disk_error)?;
         }
         Ok(Self {
-            id: identity.metadata.node_id,
+            id,
             reader: applier.reader(),
             auth: applier.auth().clone(),
             leadership: Leadership::default(),
             findings,
             checked_rows: invariants::CheckedRows::default(),
             replica,
-            untold: Untold::new(
-                ((identity.metadata.node_id & 0xffff) << 48) | (SERVER_REACTOR << 44),
-            ),
+            untold: Untold::new(((id & 0xffff) << 48) | (SERVER_REACTOR << 44)),
             published: 0,
             awaits_applied: true,
             unwritten: Unwritten::default(),
@@ -202,15 +198,17 @@ impl Process {
     }
 }
 
-/// Takes the steps of [`boot`]. The identity gets the ids in the log, if there is one.
+/// Takes the steps of [`boot`]. The identity stands for the flags.
 fn load(
-    manner: Manner,
+    start: &Start,
     files: &Files<MemDisk>,
-    identity: &mut Identity,
+    identity: &Identity,
     settings: &Settings,
 ) -> Result<boot::Loaded<MemDisk>, Death> {
     let failed = |err: boot::Error| match err {
-        boot::Error::Force(_) | boot::Error::TooManyLearners => Death::Refused(err.to_string()),
+        boot::Error::Force(_) | boot::Error::OtherId(..) | boot::Error::TooManyLearners => {
+            Death::Refused(err.to_string())
+        }
         _ => disk_error(err),
     };
     let options = boot::Options {
@@ -224,28 +222,22 @@ fn load(
         log: wal::Options { segment_bytes: settings.segment_bytes, ..wal::Options::default() },
         max_learners: settings.max_learners,
     };
-    let start = if manner == Manner::Forced { Start::Forced } else { Start::Ordinary };
-    boot::prepare(files, &start).map_err(failed)?;
+    boot::prepare(files, start).map_err(failed)?;
     let mut opened = boot::Opened::open(files, &files.disk, &options).map_err(failed)?;
     opened.snapshotter.remove_orphans().map_err(disk_error)?;
-    let state = opened.read_log().map_err(failed)?;
-    let ids = opened.logged_ids.unwrap_or(identity.metadata);
-    if manner == Manner::Strict && ids != identity.metadata {
-        return Err(Death::Disk("the log of another member".to_owned()));
+    if let Some(state) = opened.read_log().map_err(failed)? {
+        return opened.resume(state, start).map_err(failed);
     }
-    identity.metadata = ids;
-    if let Some(state) = state {
-        return opened.resume(state, &start).map_err(failed);
-    }
-    let boot = match identity.founders.iter().any(|founder| founder.id == ids.node_id) {
-        true => Boot::New(identity.founders.clone()),
-        false => Boot::Join,
+    let wal::Metadata { node_id, cluster_id } = opened.logged_ids.unwrap_or(identity.metadata);
+    let initial = Cluster::from_members(cluster_id, identity.founders.clone());
+    let by_flags = || match initial.member(node_id) {
+        Some(_) => Beginning::found(&initial, node_id),
+        None => Beginning::join(&initial, node_id),
     };
-    opened.begin(boot::Beginning { ids, boot, peers: Vec::new() }, &start).map_err(failed)
+    opened.begin(Beginning::admitted(start).unwrap_or_else(by_flags), start).map_err(failed)
 }
 
-fn apply_options(identity: &Identity, settings: &Settings, seed: u64) -> apply::Options {
-    let id = identity.metadata.node_id;
+fn apply_options(id: u64, name: &str, settings: &Settings, seed: u64) -> apply::Options {
     let election_timeout = settings.tick * settings.election_ticks;
     apply::Options {
         member_id: id,
@@ -261,8 +253,8 @@ fn apply_options(identity: &Identity, settings: &Settings, seed: u64) -> apply::
         lease_ttl_min: (3 * election_timeout.as_millis()).div_ceil(2 * 1000) as i64,
         lease_checkpoint_persist: settings.lease_checkpoint,
         attributes: cluster::Attributes {
-            name: identity.name.clone(),
-            client_urls: vec![format!("http://{}:2379", identity.name)],
+            name: name.to_owned(),
+            client_urls: vec![format!("http://{name}:2379")],
         },
         first_request_id: ((id & 0xffff) << 48) | (SERVER_REACTOR << 44) | (seed & 0xfff_ffff_0000),
         watch: crate::watchers::hub_options(settings, seed),

@@ -7,7 +7,9 @@ use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::key_value::KeyValueRef;
 use api::range::prefix_end;
+use api::service::Rpc;
 use bytes::Bytes;
+use cluster::standby::{Need, Passage};
 use mvcc::quota::{Rules, Usage};
 use mvcc::{RangeArgs, Reader};
 use pb::request_op::Request;
@@ -33,7 +35,7 @@ const LIMITS: [&str; 6] = [
 /// The number of the tenants' connection.
 const CLIENT: usize = 300;
 
-pub(super) struct Tenants {
+pub(crate) struct Tenants {
     rng: Rng,
     /// The keys of each folder. With many, the current keys fill the database.
     keys: u64,
@@ -73,11 +75,11 @@ fn fullness(usage: &Usage) -> (bool, bool) {
 }
 
 impl Tenants {
-    pub(super) fn new(mut rng: Rng) -> Self {
+    pub(crate) fn new(mut rng: Rng) -> Self {
         Self { keys: *rng.pick(&[2, 4, 30]), rng, requests: 0, layouts: BTreeMap::new() }
     }
 
-    pub(super) fn draw_rules(&mut self) -> Rules {
+    pub(crate) fn draw_rules(&mut self) -> Rules {
         let layout = *self.rng.pick(&LAYOUTS);
         let rule = |prefix| format!("{prefix} {}", self.rng.pick(&LIMITS));
         let rules =
@@ -87,7 +89,7 @@ impl Tenants {
     }
 
     /// Lets a tenant put or delete through any member.
-    pub(super) fn write(&mut self, world: &mut World) {
+    pub(crate) fn write(&mut self, world: &mut World) {
         let serving = world.serving();
         if serving.is_empty() {
             return;
@@ -164,6 +166,9 @@ impl Tenants {
     }
 
     fn send(&mut self, world: &mut World, site: usize, op: OpRef<'_>) {
+        if world.pass_gate(site, Need::of(Rpc::KvTxn, false)) != Passage::Now {
+            return;
+        }
         self.requests += 1;
         let id = (world.sites[site].identity.metadata.node_id << 48) | (1 << 40) | self.requests;
         let request = InternalRequestRef { id, op: Some(op), ..Default::default() };
@@ -200,7 +205,7 @@ impl Tenants {
     }
 
     /// Compares a member's figures with its keys, unless it is in the middle of counting or deleting them.
-    pub(super) fn check_ledger(&self, world: &mut World, site: usize) {
+    pub(crate) fn check_ledger(&self, world: &mut World, site: usize) {
         let process = world.sites[site].process.as_ref().filter(|it| !it.applier.is_deleting());
         let Some(reader) = process.map(|it| &it.reader) else { return };
         let Some(report) = reader.quotas().filter(|report| !report.is_counting) else { return };

@@ -1,161 +1,314 @@
-//! The rules of runs with standbys. They look at the members' stores and disks, and not at what the members report.
+//! What must hold in a run with standbys, besides the checks that each cluster gets. The checks look at the members' stores and disks,
+//! and not at what the members report.
 
 use std::time::Duration;
 
+use backend::{Bucket, CONSISTENT_INDEX_KEY};
 use cluster::standby::relocation::{Step, View};
-use cluster::standby::takeover::Plan;
+use cluster::standby::succession::succeeds;
+use cluster::standby::takeover::{self, Plan, Takeover};
+use cluster::standby::{Passage, Refusal, Report, Seat};
+use cluster::{Cluster, is_majority};
+use replica::standby::StandbyFiles;
 
-use super::Verdict;
-use super::machine::Running;
-use super::sites::Sites;
+use super::member::TURN;
+use super::{Loss, Told, home, site_at};
+use crate::mistakes::member_at;
+use crate::process::{Process, Stage};
+use crate::world::World;
 
-/// The id and the TTL of a lease that outlasts each run.
-pub(super) const LEASE: i64 = 3600;
-
-/// An acknowledged write. Each has a key of its own.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Write {
-    pub(super) key: u64,
-    pub(super) revision: i64,
-    pub(super) cluster_id: u64,
-    pub(super) at: Duration,
+fn has_site(plan: &Plan, site: usize) -> bool {
+    plan.members.iter().any(|seat| home(seat) == site)
 }
 
-pub(super) fn require(holds: bool, violation: impl FnOnce() -> String) -> Verdict {
-    if holds { Ok(()) } else { Err(violation()) }
+fn voters_of(cluster: &Cluster) -> Vec<usize> {
+    cluster.voters().map(|voter| site_at(&voter.peer_urls[0])).collect()
 }
 
-impl Sites {
-    /// Checks that the members of each cluster agree, that no standby understates its lag, and that only one cluster is founded.
-    pub(super) fn check_always(&mut self) -> Verdict {
-        if let Some(violation) = self.observers.values().find_map(|it| it.violations.first()) {
-            return Err(violation.clone());
+/// The applied index and the revision of a database.
+fn position(rows: &backend::Reader) -> Option<(u64, i64)> {
+    let index = rows.get(Bucket::Meta, CONSISTENT_INDEX_KEY).ok()??;
+    let index = u64::from_be_bytes(*index.first_chunk()?);
+    Some((index, mvcc::stored_revision(rows).ok()?.max(1)))
+}
+
+impl World {
+    fn require(&mut self, holds: bool, violation: impl FnOnce() -> String) {
+        if !holds {
+            self.observer.violation(violation());
         }
-        for number in self.second.clone() {
-            let Some(running) = &self.machines[number].running else { continue };
-            let age = running.lag.age(self.now).unwrap_or(self.now);
-            require(self.has_writes_before(running, self.now - age), || {
-                format!("m{number} lacks a write that is older than its lag of {age:?}")
-            })?;
-            if let Some(plan) = &running.takeover {
-                let first = self.founded.get_or_insert_with(|| plan.clone());
-                require(first == plan, || "two takeovers have founded a cluster each".to_owned())?;
-            }
-        }
-        Ok(())
     }
 
-    pub(super) fn has_writes_before(&self, running: &Running, time: Duration) -> bool {
-        let revision = running.revision();
-        let own = self.writes.iter().filter(|write| write.cluster_id == running.cluster().id());
-        own.take_while(|write| write.at < time).all(|write| write.revision <= revision)
+    /// Whether a site runs, and has applied all that its cluster had committed before this time.
+    fn has_all_before(&self, site: usize, time: u64) -> bool {
+        let committed = self.observer_of(self.cluster_of(site)).committed_before(time);
+        self.sites[site].process.as_ref().is_some_and(|it| it.applier.applied_index() >= committed)
     }
 
-    /// Checks that a step of a move counts only on members that have all writes from before `since`.
-    pub(super) fn check_step(&self, step: &Step, view: &View, since: Duration) -> Verdict {
-        let is_fit = |id| {
-            self.running(self.number_of(id)).is_some_and(|it| self.has_writes_before(it, since))
+    /// Whether the keys, users and roles of a site are no older than this on its own clock, which may be slow by a twentieth.
+    fn is_within(&self, site: usize, age: Duration) -> bool {
+        self.has_all_before(site, self.now.saturating_sub((age + age / 16).as_nanos() as u64))
+    }
+
+    /// Whether a site is neither in the cluster that the clients were last told to use, nor in one that takes over from that.
+    fn is_astray(&self, site: usize) -> bool {
+        let own = self.cluster_of(site);
+        let told = self.two_sites.told.as_ref();
+        told.is_some_and(|told| own != told.cluster_id && !succeeds(own, told.cluster_id))
+    }
+
+    fn has_served(&self, plan: &Plan) -> bool {
+        self.observer_of(plan.cluster_id).committed_index() > plan.members.len() as u64
+    }
+
+    /// Whether a standby is astray, does not know that, and reaches no member that could tell it. No member can decide this case, so the
+    /// partition then cuts the standby off from the old cluster, too.
+    pub(super) fn cannot_learn_of_takeover(&self, site: usize) -> bool {
+        let Some((role, process)) = self.sites[site].role() else { return false };
+        let can_tell = |other: usize| {
+            self.sites[other].process.is_some()
+                && !self.is_astray(other)
+                && member_at(process.applier.cluster(), other).is_some()
         };
-        let voters = view.members.iter().filter(|seat| match step {
+        self.is_astray(site)
+            && role.lookout.successor().is_none()
+            && !self.reachable(site).into_iter().any(can_tell)
+    }
+
+    /// Checks that a standby neither understates its lag nor keeps a silent leader, and that a removed voter has not come back by itself.
+    pub(super) fn check_member(&mut self, site: usize) {
+        let now = self.clock(site);
+        let silence = self.plan.settings.time_limits().lookout().silence.as_nanos() as u64;
+        let Some((role, process)) = self.sites[site].role_mut() else { return };
+        let is_standby = role.lag.is_some() && process.applier.cluster().is_local_learner();
+        role.silent_turns += u64::from(is_standby && !process.has_work(Stage::Consensus));
+        let has_leader = process.leadership.leader != raft::NONE;
+        let is_deaf = is_standby && has_leader && role.silent_turns * TURN > 2 * silence;
+        let age =
+            role.lag.filter(|_| role.has_data(process)).and_then(|it| it.age(now - role.launched));
+        let id = process.id;
+        self.require(!is_deaf, || format!("m{site} names a leader after a long silence"));
+        let is_honest = age.is_none_or(|age| self.is_within(site, age));
+        self.require(is_honest, || {
+            format!("m{site} lacks an entry that is older than its lag of {age:?}")
+        });
+        // A member that has removed itself first keeps its place, and the move's removal has then failed.
+        let barred = self.two_sites.barred.get(&(self.cluster_of(site), site));
+        let is_back = barred
+            .is_some_and(|old| *old != id && !self.sites[site].machine.replaced.contains(old));
+        let votes = is_back && self.is_voter(site);
+        self.require(!votes, || format!("m{site} was removed for good, and votes again"));
+    }
+
+    /// Checks what a standby does with a call. The check of each answer covers the logins that its own users require.
+    pub(super) fn check_passage(&mut self, site: usize, bound: Duration, passage: Passage) {
+        if matches!(passage, Passage::Denied(_)) {
+            return self.count_fault("call refused by a standby");
+        }
+        self.count_fault("call served by a standby");
+        let knows = self.sites[site].knows_successor();
+        self.require(!knows, || format!("m{site} knows of a takeover, and serves a call"));
+        let can_vouch = passage == Passage::AfterRead || self.is_within(site, bound);
+        self.require(can_vouch, || {
+            format!("m{site} serves a call with keys or users beyond its bound")
+        });
+    }
+
+    /// Checks that the endpoints of the clients, and the standbys that start after a takeover, acknowledge writes for one cluster only.
+    pub(crate) fn check_write(&mut self, site: usize) {
+        let (Some(told), Some((role, _))) = (&self.two_sites.told, self.sites[site].role()) else {
+            return;
+        };
+        let is_standby = role.lag.is_some() && !self.is_voter(site) && role.launched_at > told.at;
+        let is_wrong = (is_standby || told.endpoints.contains(&site)) && self.is_astray(site);
+        self.require(!is_wrong, || {
+            format!("m{site} acknowledges a write for a cluster that was left")
+        });
+    }
+
+    /// Checks that an endpoint of the clients which has lost its disk starts in no other cluster.
+    pub(super) fn check_return(&mut self, site: usize) {
+        let is_told = self.two_sites.told.as_ref().is_some_and(|it| it.endpoints.contains(&site));
+        let is_wrong =
+            is_told && self.sites[site].host.loss == Some(Loss::Emptied) && self.is_astray(site);
+        self.require(!is_wrong, || {
+            format!("m{site} has lost its disk, and returns to a cluster that was left")
+        });
+    }
+
+    /// Whether some of these sites vote, and another one does, too.
+    pub(super) fn is_moving(&self, endpoints: &[usize]) -> bool {
+        let sites = (0..self.sites.len())
+            .filter(|it| self.cluster_of(*it) == self.cluster_of(endpoints[0]));
+        let processes = sites.filter_map(|site| self.sites[site].process.as_ref());
+        let newest = processes.max_by_key(|process| process.applier.applied_index());
+        let voters = newest.map(|it| voters_of(it.applier.cluster())).unwrap_or_default();
+        let given = voters.iter().filter(|voter| endpoints.contains(voter)).count();
+        (1..voters.len()).contains(&given)
+    }
+
+    /// Checks that these sites are in one cluster, and that those with the same entries list the same members.
+    pub(super) fn check_lists(&mut self, when: &str, sites: &[usize]) {
+        let state = |site: usize| {
+            let applier = &self.sites[site].process.as_ref()?.applier;
+            Some((self.cluster_of(site), applier.applied_index(), applier.cluster().conf_state()))
+        };
+        let states: Vec<_> = sites.iter().filter_map(|site| state(*site)).collect();
+        let agree = states.iter().all(|(cluster_id, index, list)| {
+            states.iter().all(|it| it.0 == *cluster_id && (it.1 != *index || it.2 == *list))
+        });
+        self.require(agree, || format!("{when}, although the members differ: {states:x?}"));
+    }
+
+    /// Checks that a step of a move counts only on members that agree, and have all entries from before `since`.
+    pub(super) fn check_step(&mut self, step: &Step, view: &View, since: u64) {
+        let current: Vec<usize> =
+            view.current.iter().filter_map(|it| self.site_of_id(it.id)).collect();
+        self.check_lists("a move takes a step", &current);
+        let is_fit = |seat: &Seat| self.has_all_before(home(seat), since);
+        let leader = view.current.iter().filter(|listing| listing.id == view.leader);
+        let voters = leader.flat_map(|listing| &listing.members).filter(|seat| match step {
             Step::Promote(promoted) if promoted == *seat => true,
             Step::Remove(removed) if removed == *seat => false,
             _ => !seat.is_learner,
         });
-        let fit = voters.clone().filter(|seat| is_fit(seat.id)).count();
-        require(fit > voters.count() / 2, || {
-            format!("the quorum needs a member that is down or behind after {step:x?}")
-        })
+        let fit: Vec<bool> = voters.map(is_fit).collect();
+        let is_safe = is_majority(fit.iter().filter(|is_fit| **is_fit).count(), fit.len())
+            && !matches!(step, Step::Promote(promoted) if !is_fit(promoted));
+        self.require(is_safe, || {
+            format!("a move counts on a member that is down or behind: {step:x?}")
+        });
     }
 
-    /// Checks that a new plan keeps all that any of its members has.
-    pub(super) fn check_plan(&self, plan: &Plan) -> Verdict {
-        let mut members = plan.members.iter().filter_map(|it| self.running(self.number_of(it.id)));
-        require(members.all(|member| member.revision() <= plan.kept_revision), || {
-            format!("{} is not the most recent standby", plan.source_name())
-        })
-    }
-
-    /// Checks that the source reaches none of the members that it leaves behind.
-    pub(super) fn check_silence(&self, plan: &Plan, source: &Running) -> Verdict {
-        let left = source
-            .cluster()
-            .members()
-            .filter(|it| plan.members.iter().all(|seat| seat.id != it.id));
-        left.map(|member| self.number_of(member.id)).try_for_each(|number| {
-            require(self.running(number).is_none() || !self.reaches(number), || {
-                format!("a takeover is accepted while m{number} answers")
-            })
-        })
-    }
-
-    /// Checks that a follower gives up newer data only for a cluster that has a majority without it.
-    pub(super) fn check_follower(&self, plan: &Plan, follower: &Running) -> Verdict {
-        let running = self.second.clone().filter_map(|number| self.running(number));
-        let moved = running.filter(|it| it.cluster().id() == plan.cluster_id).count();
-        require(follower.revision() <= plan.kept_revision || moved > plan.members.len() / 2, || {
-            "a follower gives up newer data for a cluster that has never served".to_owned()
-        })
-    }
-
-    /// Checks that these members are the only voters, and have each write from before `since` that no takeover has named.
-    pub(super) fn check_end(&self, numbers: &[usize], since: Duration) -> Verdict {
-        for &number in numbers {
-            let running = self.running(number).ok_or_else(|| format!("m{number} is down"))?;
-            let mut voters: Vec<_> =
-                running.cluster().voters().map(|it| self.number_of(it.id)).collect();
-            voters.sort_unstable();
-            require(voters == numbers, || format!("m{number} has the voters {voters:?}"))?;
-            for write in self.writes.iter().filter(|it| it.at < since && !self.is_named(it)) {
-                require(running.revision_of(write.key) == Some(write.revision), || {
-                    format!("m{number} has lost {write:?}")
-                })?;
-            }
-            require(has_lease(running), || format!("m{number} has lost the lease"))?;
-            if let Some(plan) = &self.founded {
-                self.check_takeover(number, running, plan)?;
-            }
+    /// Checks that a command has named all that is lost if the member with this report accepts the plan.
+    pub(super) fn check_offer(&mut self, plan: &Plan, report: &Report, named: &[takeover::Loss]) {
+        use takeover::Loss::{After, Answers, LeftOut, Newer};
+        let kept = plan.kept_revision;
+        let is_named = named.contains(&After(kept))
+            && (report.revision <= kept || named.iter().any(|loss| matches!(loss, Newer { .. })));
+        self.require(is_named, || format!("a takeover has not named the revisions after {kept}"));
+        for seat in report.members.iter().filter(|seat| !has_site(plan, home(seat))) {
+            let is_old = self.cluster_of(home(seat)) == plan.old_cluster_id;
+            let answers =
+                is_old && !seat.client_urls.is_empty() && self.answers_operator(home(seat));
+            let is_named = !answers || named.iter().any(|loss| matches!(loss, Answers(_)));
+            self.require(is_named, || {
+                format!("a takeover goes on without a word about {seat}, which answers")
+            });
+            let is_standby = seat.is_learner && report.id == plan.source;
+            let is_named = !is_standby || named.iter().any(|loss| matches!(loss, LeftOut(_)));
+            self.require(is_named, || format!("a takeover forgets the standby {seat}"));
         }
-        Ok(())
+        let mut members =
+            plan.members.iter().filter_map(|it| self.sites[home(it)].process.as_ref());
+        let is_best =
+            report.id != plan.source || members.all(|it| it.reader.current_revision() <= kept);
+        self.require(is_best, || format!("{} is not the most recent standby", plan.source_name()));
     }
 
-    /// Whether a takeover has said that this write may be lost.
-    pub(super) fn is_named(&self, write: &Write) -> bool {
-        let founded = self.founded.as_ref();
-        founded.is_some_and(|it| {
-            write.cluster_id == it.old_cluster_id && write.revision > it.kept_revision
-        })
-    }
-
-    fn check_takeover(&self, number: usize, running: &Running, plan: &Plan) -> Verdict {
-        let compacted = running.process.reader.compact_revision();
-        let mut old = self.writes.iter().filter(|write| write.cluster_id != plan.cluster_id);
-        require(old.all(|write| write.revision < compacted), || {
-            format!("a watcher of the old cluster could resume at m{number}")
-        })?;
-        let machine = &self.machines[number];
-        let aside = machine.files().aside(plan);
-        let file = bolt::open_read_only(&machine.disk, &aside.join("snap/db")).ok();
-        let revision =
-            file.and_then(|it| mvcc::stored_revision(&backend::Reader::of_file(it)).ok());
-        let has_log = wal::exists(&machine.disk, &aside.join("wal")).unwrap_or(false);
-        require(has_log && revision.is_some_and(|it| (2..compacted).contains(&it)), || {
-            format!("m{number} has not kept its old files")
-        })
-    }
-
-    /// Checks that no write since this time has reached a member of another cluster.
-    pub(super) fn check_apart(&self, since: Duration) -> Verdict {
-        for write in self.writes.iter().filter(|write| write.at >= since) {
-            let running = self.machines.iter().filter_map(|machine| machine.running.as_ref());
-            let mut others = running.filter(|it| it.cluster().id() != write.cluster_id);
-            require(others.all(|it| it.revision_of(write.key).is_none()), || {
-                format!("both clusters have {write:?}")
-            })?;
+    /// Checks that a source reaches no member that it leaves behind, and that a follower gives up newer data only for a cluster that has a
+    /// majority without it.
+    pub(super) fn check_acceptance(&mut self, site: usize, plan: &Plan) {
+        let Some(process) = &self.sites[site].process else { return };
+        if process.id == plan.source {
+            let answering = self.reachable(site).into_iter().find(|other| {
+                self.sites[*other].process.is_some()
+                    && !has_site(plan, *other)
+                    && member_at(process.applier.cluster(), *other).is_some()
+            });
+            if let Some(other) = answering {
+                self.observer.violation(format!("a takeover is accepted while m{other} answers"));
+            }
+        } else if process.reader.current_revision() > plan.kept_revision {
+            let moved =
+                self.two_sites.moved.iter().filter(|(id, _)| *id == plan.cluster_id).count();
+            self.require(is_majority(moved, plan.members.len()), || {
+                format!("m{site} gives up newer data for a cluster that has never served")
+            });
         }
-        Ok(())
     }
-}
 
-pub(super) fn has_lease(running: &Running) -> bool {
-    running.process.applier.leases().table().get(LEASE).is_some_and(|lease| lease.ttl == LEASE)
+    /// Counts a refusal. One that advises to abandon a cluster must be right that this has never served.
+    pub(super) fn note_refusal(&mut self, who: &str, refusal: &Refusal) {
+        self.trace.say(self.now, || format!("{who} refuses: {refusal}"));
+        self.count_fault(match refusal {
+            Refusal::Answers(_) => "refused: a member answers",
+            Refusal::Forgotten(_) => "refused: a standby is forgotten",
+            Refusal::Overtaken(_) => "refused: another takeover",
+            Refusal::Alarm => "refused: an alarm is raised",
+            _ if refusal.holds_move_up() => "move held up",
+            _ => "refused for another reason",
+        });
+        let has_served = self.two_sites.founded.last().is_some_and(|plan| self.has_served(plan));
+        self.require(!has_served || !refusal.abandons_takeover(), || {
+            format!("a cluster that has served is to be abandoned: {refusal}")
+        });
+    }
+
+    /// Checks that a member which starts in a new cluster has kept its old files. If it is the source, the new cluster gets its records
+    /// from those of the old one, and must begin with all that the plan has promised to keep.
+    pub(super) fn check_takeover(&mut self, site: usize, process: &Process, plan: &Plan) {
+        let disk = &self.sites[site].disk;
+        let aside = StandbyFiles(self.sites[site].files()).aside(plan);
+        let has_log = wal::exists(disk, &aside.join("wal")).unwrap_or(false);
+        let rows =
+            bolt::open_read_only(disk, &aside.join("snap/db")).ok().map(backend::Reader::of_file);
+        let old = rows.as_ref().and_then(position);
+        let old =
+            old.filter(|(index, revision)| has_log && *index > 0 && *revision < plan.new_revision);
+        let (Some(rows), Some((index, revision))) = (rows, old) else {
+            return self.observer.violation(format!("m{site} has not kept its old files"));
+        };
+        if process.id != plan.source {
+            return;
+        }
+        let has_rival = self.two_sites.founded.iter().any(|it| {
+            let has_source = plan.members.iter().any(|seat| seat.id == it.source);
+            it.old_cluster_id == plan.old_cluster_id && (has_source || self.has_served(it))
+        });
+        self.require(!has_rival, || "two takeovers have founded a cluster each".to_owned());
+        self.focus(plan.old_cluster_id);
+        let observer = self.observer.successor(index, revision, plan.new_revision);
+        let is_whole = revision >= plan.kept_revision && observer.has_same_keys(&process.reader);
+        self.require(is_whole, || {
+            format!("m{site} has not kept the keys of revision {}", plan.kept_revision)
+        });
+        let keeps =
+            |id: i64| rows.get(Bucket::Lease, &id.to_be_bytes()).is_ok_and(|it| it.is_some());
+        let knowledge = self.clients.expect_of(&observer, keeps);
+        self.add_cluster(plan.cluster_id, observer, knowledge);
+        for seat in plan.left_behind.iter().filter(|seat| !seat.is_learner) {
+            self.two_sites.barred.insert((plan.cluster_id, home(seat)), seat.id);
+        }
+        self.two_sites.founded.push(plan.clone());
+    }
+
+    /// Notes that a move or a takeover has told the clients to use these sites, and puts their cluster in focus. After a move they must
+    /// be its only voters. After a takeover no watcher of the old cluster may resume there.
+    pub(super) fn tell_clients(&mut self, endpoints: &[usize], takeover: Option<&Takeover>) {
+        let plan = takeover.map(Takeover::plan);
+        let cluster_id = plan.map_or(self.cluster_id, |plan| plan.cluster_id);
+        self.trace.say(self.now, || {
+            format!("the clients are told to use {endpoints:?} of {cluster_id:x}")
+        });
+        for &site in endpoints {
+            let is_ready = self.sites[site].process.as_ref().is_some_and(|it| match plan {
+                Some(plan) => it.reader.compact_revision() >= plan.new_revision,
+                None => it.applier.cluster().voters().count() == endpoints.len(),
+            });
+            let votes =
+                self.cluster_of(site) == cluster_id && self.is_voter(site) && !self.is_astray(site);
+            self.require(is_ready && votes, || {
+                format!("a command is complete, but m{site} is not")
+            });
+        }
+        let earlier = self.two_sites.told.take().filter(|told| told.cluster_id == cluster_id);
+        self.two_sites.told = Some(Told {
+            cluster_id,
+            endpoints: endpoints.to_vec(),
+            at: earlier.map_or(self.now, |told| told.at),
+            origin: takeover.map(|it| it.origin().clone()),
+        });
+        self.focus(cluster_id);
+    }
 }

@@ -1,260 +1,318 @@
-//! What `etcdctl standby` and the page `/standby` do around the decisions of [`cluster::standby`].
+//! The commands of `etcdctl standby`. Time passes while they run, and the operator confirms all that they ask.
 
-use std::time::Duration;
-
+use cluster::standby::lost::{Verdict, Witness};
 use cluster::standby::relocation::{self, Move, View};
-use cluster::standby::takeover::{self, Beginning, Plan};
-use cluster::standby::{Contact, Refusal, Report, Seat, Survey};
-use raft::{ConfChange, ConfChangeType};
-use replica::{ConfProposal, Event};
+use cluster::standby::takeover::{Loss, Step, Takeover};
+use cluster::standby::{Concern, Heard, Listing, Need, Passage, Refusal, Seat, Survey};
+use raft::ConfChangeType;
+use replica::Event;
 
-use super::Verdict;
-use super::machine::{Decision, Running};
-use super::sites::{Sites, TICK};
-use crate::process::Death;
+use super::member::{READ_TIME, Read};
+use super::page::Decision;
+use super::{home, site_at};
+use crate::plan::{MS, SECOND};
+use crate::world::World;
 
-/// The ticks after which a linearizable read has failed.
-const READ_TICKS: u32 = 5;
+/// The pause between two steps of a command.
+const PAUSE: u64 = 100 * MS;
 
 /// The flags of a command.
-#[derive(Clone)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Flags {
     pub(super) endpoints: Vec<usize>,
     pub(super) without: Vec<String>,
 }
 
-impl Flags {
-    pub(super) fn leave_out(&mut self, number: usize) {
-        self.endpoints.retain(|it| *it != number);
-        self.without.push(format!("m{number}"));
+/// One run of `standby takeover`. It is taken step by step, so that it can be interrupted, suspended, and run beside another.
+#[derive(Debug, Default)]
+pub(super) struct Command {
+    flags: Flags,
+    takeover: Option<Takeover>,
+    /// What the operator has confirmed.
+    named: Vec<Loss>,
+    /// The site and the id of the member that gets the plan in the next step.
+    pub(super) chosen: Option<(usize, u64)>,
+    /// The same for the member that has got it in the last step.
+    offered: Option<(usize, u64)>,
+}
+
+impl Command {
+    pub(super) fn new(flags: &Flags) -> Self {
+        Self { flags: flags.clone(), ..Self::default() }
     }
 }
 
-/// Where a command stands after a step.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Progress {
-    GoesOn,
-    Refused,
-    Done,
-}
+impl World {
+    /// Lets a moment pass, and more until a condition holds or `limit` has passed.
+    pub(super) fn wait_for(&mut self, limit: u64, is_so: impl Fn(&Self) -> bool) {
+        let end = self.now + limit;
+        self.run_until(self.now + 20 * MS);
+        while self.now < end && self.observer.violations.is_empty() && !is_so(self) {
+            self.run_until(self.now + 20 * MS);
+        }
+    }
 
-fn seats(running: &Running) -> Vec<Seat> {
-    running.cluster().members().cloned().map(Seat::from).collect()
-}
+    /// Has the members at these sites read, and waits for the results.
+    fn read_at(&mut self, sites: Vec<usize>) -> Vec<Read> {
+        let reads: Vec<Read> = sites.into_iter().map(|site| self.begin_read(site)).collect();
+        self.wait_for(READ_TIME, |world| reads.iter().all(|read| world.has_ended(read)));
+        reads
+    }
 
-impl Sites {
-    /// Has members make a linearizable read, and returns when that began.
-    pub(super) fn read_at(
-        &mut self,
-        numbers: impl Iterator<Item = usize> + Clone,
-    ) -> Verdict<Duration> {
-        let since = self.now;
-        numbers.clone().for_each(|number| self.read(number));
-        for _ in 0..READ_TICKS {
-            self.tick()?;
-            let mut running = numbers.clone().filter_map(|number| self.running(number));
-            if running.all(|it| it.has_read(since, self.now)) {
-                break;
+    fn listing(&self, site: usize) -> Option<Listing> {
+        let process = self.sites[site].process.as_ref()?;
+        Some(Listing::new(process.id, process.applier.cluster()))
+    }
+
+    fn survey(&mut self, endpoints: &[usize]) -> Survey {
+        let mut drafts = Vec::new();
+        for &site in endpoints {
+            if let Some(listing) = self.listing(site).filter(|_| self.has_page(site)) {
+                drafts.push(self.begin_report(site, listing.members));
             }
         }
-        Ok(since)
-    }
-
-    pub(super) fn survey(&mut self, flags: &Flags) -> Verdict<Survey> {
-        let since = self.read_at(flags.endpoints.iter().copied())?;
-        let running = flags.endpoints.iter().copied().filter_map(|number| self.running(number));
-        let answering = running.filter(|it| it.serves() && it.offer.is_none());
-        let reports: Vec<Report> = answering.map(|it| self.report(it, seats(it), since)).collect();
-        Ok(Survey { has_gaps: reports.len() < flags.endpoints.len(), reports })
-    }
-
-    fn report(&self, running: &Running, mut members: Vec<Seat>, since: Duration) -> Report {
-        for seat in &mut members {
-            let number = self.number_of(seat.id);
-            seat.contact = match self.running(number).filter(|_| self.reaches(number)) {
-                Some(_) if self.first.contains(&number) => Contact::Ordinary,
-                Some(other) => other.contact(),
-                None => Contact::Silent,
-            };
+        self.wait_for(READ_TIME, |world| drafts.iter().all(|draft| world.has_ended(&draft.read)));
+        let reports: Vec<_> = drafts.into_iter().filter_map(|it| self.finish_report(it)).collect();
+        let mut survey =
+            Survey { gaps: endpoints.len() - reports.len(), reports, heard: Vec::new() };
+        for url in
+            survey.urls_to_ask().into_iter().filter(|url| self.answers_operator(site_at(url)))
+        {
+            let ids = self.sites[site_at(&url)].identity.metadata;
+            survey.heard.push(Heard {
+                url,
+                member_id: Some(ids.node_id),
+                cluster_id: Some(ids.cluster_id),
+            });
         }
-        Report {
-            id: running.process.id,
-            cluster_id: running.cluster().id(),
-            applied: running.process.applier.applied_index(),
-            revision: running.revision(),
-            age: running.lag.age(self.now),
-            has_quorum: running.has_read(since, self.now),
-            has_alarm: running.has_alarm(),
-            members,
-            takeover: running.takeover.clone(),
-            ..Report::default()
+        self.trace.say(self.now, || describe(&survey));
+        survey
+    }
+
+    /// Runs `standby status`.
+    pub(super) fn run_status(&mut self, endpoints: &[usize]) {
+        let was_moving = self.is_moving(endpoints);
+        let mut survey = self.survey(endpoints);
+        if survey.concerns().iter().any(Concern::may_pass) {
+            self.run_until(self.now + PAUSE);
+            survey = self.survey(endpoints);
+        }
+        let concerns = survey.concerns();
+        self.trace.say(self.now, || format!("status says {concerns:x?}"));
+        if survey.gaps > 0 || !concerns.is_empty() {
+            return self.count_fault("status is concerned");
+        }
+        self.count_fault("status is content");
+        self.check_lists("status is content", endpoints);
+        if was_moving && self.is_moving(endpoints) {
+            self.observer.violation("status is content in an unfinished move".to_owned());
         }
     }
 
-    fn refused(&mut self, refusal: &Refusal) -> Progress {
-        self.say(|| refusal.to_string());
-        self.count(match refusal {
-            Refusal::Answers(_) => "refused: a member answers",
-            Refusal::Forgotten(_) => "refused: a standby is forgotten",
-            Refusal::Alarm => "refused: an alarm is raised",
-            Refusal::Overtaken(_) => "refused: another takeover",
-            Refusal::Behind(_) | Refusal::NoQuorum => "move held up",
-            _ => "refused for another reason",
-        });
-        Progress::Refused
+    /// Runs `standby lost` at the first site, if the last command was a takeover.
+    pub(super) fn run_lost(&mut self) {
+        let Some(plan) = self.two_sites.told.as_ref().and_then(|it| it.origin.clone()) else {
+            return;
+        };
+        let written = self.observer_of(plan.old_cluster_id).revision();
+        let is_old = |site: &usize| self.cluster_of(*site) == plan.old_cluster_id;
+        let sites =
+            (0..self.plan.members).filter(is_old).filter(|it| self.answers_operator(*it)).collect();
+        let reads = self.read_at(sites);
+        let witness = |read: &Read| {
+            let process = self.sites[read.site].process.as_ref()?;
+            let ids = process.applier.cluster().members().map(|member| member.id);
+            let members = self.has_succeeded(read).then(|| ids.collect());
+            let revision = process.reader.current_revision();
+            Some(Witness { name: format!("m{}", read.site), revision, members })
+        };
+        let witnesses: Vec<Witness> = reads.iter().filter_map(witness).collect();
+        let Some(verdict) = Verdict::new(&witnesses, plan.kept_revision, Some(plan.source)) else {
+            return;
+        };
+        self.trace.say(self.now, || format!("lost says {verdict:?} of {witnesses:?}"));
+        self.count_fault(if verdict.is_proved { "lost has a proof" } else { "lost has a doubt" });
+        let last = witnesses[verdict.witness].revision;
+        if verdict.is_proved && last < written {
+            self.observer.violation(format!(
+                "lost claims that no write follows revision {last}, but there is {written}"
+            ));
+        }
     }
 
-    /// Runs `standby move` for at most so many steps. Returns whether it has completed.
-    pub(super) fn run_move(&mut self, flags: &Flags, steps: u64) -> Verdict<bool> {
-        let planned = Move::new(&self.survey(flags)?, &flags.without, true);
-        let Ok(plan) = planned.map_err(|refusal| self.refused(&refusal)) else { return Ok(false) };
+    /// Runs `standby move` for at most so many steps. Returns whether it is complete.
+    pub(super) fn run_move(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
+        self.trace.say(self.now, || format!("COMMAND move with {flags:?}"));
+        self.advance_move(flags, steps).inspect_err(|refusal| self.note_refusal("move", refusal))
+    }
+
+    fn advance_move(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
+        let mut survey = self.survey(&flags.endpoints);
+        let mut plan = Move::new(&survey, &flags.without, true)?;
         for _ in 0..steps {
-            let since = self.read_at(0..self.machines.len())?;
-            let view = self.view(since);
-            match plan.next_step(&view).map_err(|refusal| self.refused(&refusal)) {
-                Ok(Some(step)) => {
-                    self.check_step(&step, &view, since)?;
-                    self.take_step(&step, view.leader)?;
+            let (view, since) = self.view(&plan.participants(&survey));
+            match plan.next_step(&survey, &view) {
+                // As in etcd, the last of two voters may forget the removal of the other if its power fails.
+                Ok(Some(relocation::Step::Remove(_)))
+                    if self.is_hostile && plan.staying.len() == 1 =>
+                {
+                    break;
                 }
-                Ok(None) => return Ok(true),
-                Err(_) => {}
+                Ok(Some(step)) => {
+                    self.trace.say(self.now, || format!("move takes the step {step:x?}"));
+                    self.check_step(&step, &view, since);
+                    self.take_step(&step, &view);
+                }
+                Ok(None) => {
+                    self.tell_clients(&flags.endpoints, None);
+                    return Ok(true);
+                }
+                Err(refusal) if refusal.holds_move_up() => self.note_refusal("move", &refusal),
+                Err(refusal) => return Err(refusal),
             }
+            self.run_until(self.now + PAUSE);
+            survey = self.survey(&flags.endpoints);
         }
-        self.count("interrupted move");
+        self.record("interrupted move");
         Ok(false)
     }
 
-    fn view(&self, since: Duration) -> View {
-        let reached = (0..self.machines.len()).filter(|number| self.reaches(*number));
-        let current =
-            reached.filter_map(|it| self.running(it)).filter(|it| it.has_read(since, self.now));
-        let leader = current.clone().find(|it| it.process.leadership.leader == it.process.id);
-        leader.map_or_else(View::default, |leader| View {
-            members: seats(leader),
-            current: current.map(|it| it.process.id).collect(),
-            leader: leader.process.id,
-        })
+    /// Also returns when the reads began. The wait for a member that fails makes the other answers old, so those are asked again.
+    fn view(&mut self, seats: &[Seat]) -> (View, u64) {
+        let is_there = |seat: &&Seat| self.sites[home(seat)].identity.metadata.node_id == seat.id;
+        let mut sites: Vec<usize> = seats.iter().filter(is_there).map(home).collect();
+        loop {
+            let since = self.now;
+            let reads = self.read_at(sites);
+            let serves =
+                |site| self.gate(site).is_some_and(|it| it.judge(Need::Service) == Passage::Now);
+            sites = reads
+                .iter()
+                .filter(|read| self.has_succeeded(read))
+                .map(|read| read.site)
+                .collect();
+            sites.retain(|site| self.answers_operator(*site) && serves(*site));
+            if sites.len() == reads.len() {
+                let mut processes =
+                    sites.iter().filter_map(|site| self.sites[*site].process.as_ref());
+                let leader =
+                    processes.find(|it| it.leadership.leader == it.id).map_or(0, |it| it.id);
+                let current = sites.iter().filter_map(|site| self.listing(*site)).collect();
+                return (View { current, leader }, since);
+            }
+        }
     }
 
-    fn take_step(&mut self, step: &relocation::Step, leader: u64) -> Verdict {
-        self.say(|| format!("{step:x?}"));
-        let id = self.next_id();
-        let event = match step {
+    fn take_step(&mut self, step: &relocation::Step, view: &View) {
+        let Some(leader) = self.site_of_id(view.leader) else { return };
+        match step {
             relocation::Step::Promote(seat) => {
-                Event::ProposeConfChange(ConfProposal::promotion(seat.id, id))
+                // A voter that goes back to an earlier log breaks the assumptions of raft.
+                self.sites[home(seat)].host.earlier.take_if(|(id, _)| *id == seat.id);
+                self.propose_change(
+                    leader,
+                    ConfChangeType::AddNode,
+                    seat.id,
+                    cluster::promote_context(seat.id),
+                );
             }
-            relocation::Step::Lead(seat) => Event::TransferLeader(seat.id),
+            relocation::Step::Lead(seat) => self.send_event(leader, Event::TransferLeader(seat.id)),
             relocation::Step::Remove(seat) => {
-                let change_type = ConfChangeType::RemoveNode;
-                let change =
-                    ConfChange { change_type, node_id: seat.id, id, ..ConfChange::default() };
-                Event::ProposeConfChange(ConfProposal { change, needs_ready_learner: false })
-            }
-        };
-        self.send(self.number_of(leader), event);
-        self.pause(2)
-    }
-
-    /// Runs `standby takeover` up to the confirmation.
-    pub(super) fn plan_takeover(&mut self, flags: &Flags) -> Verdict<Result<Plan, Refusal>> {
-        let survey = self.survey(flags)?;
-        match takeover::begin(&survey, &flags.without, self.rng.draw()) {
-            Ok(Beginning::New(plan)) => {
-                if survey.reports.iter().any(|report| report.has_alarm) {
-                    self.count("takeover during an alarm");
+                let change = cluster::removal(seat.id, true);
+                if self.propose_change(leader, change.change_type, change.node_id, change.context) {
+                    self.two_sites.barred.insert((self.cluster_of(leader), home(seat)), seat.id);
                 }
-                self.check_plan(&plan).map(|()| Ok(plan))
-            }
-            Ok(Beginning::Resumed(plan)) => {
-                self.count("resumed takeover");
-                Ok(plan.next_step(&survey).map(|_| plan))
-            }
-            Err(refusal) => {
-                self.refused(&refusal);
-                Ok(Err(refusal))
             }
         }
     }
 
-    /// Takes a step of a takeover. It does not wait for the members' answers, so that another command can come in between.
-    pub(super) fn push_takeover(&mut self, plan: &Plan, survey: &Survey) -> Progress {
-        let source = self.number_of(plan.source);
-        if self.machines[source].refusal.take().is_some() {
-            return Progress::Refused;
-        }
-        match plan.next_step(survey) {
-            Ok(takeover::Step::Found) => self.offer(plan.source, plan),
-            Ok(takeover::Step::Follow(ids)) => ids.into_iter().for_each(|id| self.offer(id, plan)),
-            Ok(takeover::Step::Wait) => {}
-            Ok(takeover::Step::Done) => return Progress::Done,
-            Err(refusal) => return self.refused(&refusal),
-        }
-        Progress::GoesOn
+    /// The site that has this id, in whichever cluster.
+    pub(super) fn site_of_id(&self, id: u64) -> Option<usize> {
+        self.sites.iter().position(|site| site.identity.metadata.node_id == id)
     }
 
-    fn offer(&mut self, id: u64, plan: &Plan) {
-        let number = self.number_of(id);
-        self.say(|| {
-            format!(
-                "m{number} is offered the cluster {:x} of {}",
-                plan.cluster_id,
-                plan.source_name()
-            )
-        });
-        self.read(number);
-        if let Some(running) = &mut self.machines[number].running {
-            running.offer.get_or_insert((plan.clone(), Decision::Asking(self.now)));
-        }
+    /// Runs `standby takeover` for at most so many steps. Returns whether it is complete.
+    pub(super) fn run_takeover(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
+        let mut command = Command::new(flags);
+        (0..steps)
+            .map(|_| self.step_takeover(&mut command))
+            .find(|it| *it != Ok(false))
+            .unwrap_or(Ok(false))
     }
 
-    /// Lets a member take the next step with the plan that it was offered.
-    pub(super) fn decide(&mut self, number: usize) -> Verdict {
-        let Some((plan, decision)) = self.running(number).and_then(|it| it.offer.clone()) else {
-            return Ok(());
-        };
-        let next = match decision {
-            Decision::Asking(since) if self.now >= since + TICK * READ_TICKS => {
-                self.accepts(number, &plan, since)?.then_some(Decision::Writing)
+    /// Decides what to do next, or gives the plan to the member that the last step has chosen.
+    pub(super) fn step_takeover(&mut self, command: &mut Command) -> Result<bool, Refusal> {
+        if let Some(takeover) = &command.takeover {
+            if let Some((site, _)) = command.chosen {
+                self.offer(site, takeover.plan());
+                command.offered = command.chosen.take();
+                return Ok(false);
             }
-            Decision::Asking(_) | Decision::Writing => return Ok(()),
-            Decision::Written => {
-                self.endanger(number);
-                let machine = &self.machines[number];
-                let recorded = machine.files().accept(machine.id(), &plan);
-                self.survive(number, recorded.map_err(|err| Death::Disk(err.to_string())))?;
-                Some(Decision::Recorded)
-            }
-            Decision::Recorded => {
-                self.machines[number].running = None;
-                None
-            }
-        };
-        if let Some(running) = &mut self.machines[number].running {
-            running.offer = next.map(|next| (plan, next));
-            if next == Some(Decision::Writing) {
-                running.process.command(0, apply::Command::View);
+            if let Some((site, id)) = command.offered.take() {
+                self.wait_for(2 * SECOND, |world| {
+                    let offer = world.sites[site].role().and_then(|(role, _)| role.offer.as_ref());
+                    matches!(offer, None | Some((_, Decision::Recorded)))
+                });
+                let refusal = self.sites[site].host.refusal.take();
+                refusal.filter(|it| takeover.ends_with(id, it)).map_or(Ok(()), Err)?;
             }
         }
-        Ok(())
+        self.advance_takeover(command).inspect_err(|refusal| self.note_refusal("takeover", refusal))
     }
 
-    fn accepts(&mut self, number: usize, plan: &Plan, since: Duration) -> Verdict<bool> {
-        let running = self.running(number).expect("it has an offer");
-        let own = self.report(running, plan.members_to_ask(running.cluster()), since);
-        match plan.accept(&own) {
-            Ok(()) if own.id == plan.source => self.check_silence(plan, running).map(|()| true),
-            Ok(()) => self.check_follower(plan, running).map(|()| true),
-            Err(refusal) => {
-                self.refused(&refusal);
-                if own.id == plan.source
-                    && own.cluster_id == plan.old_cluster_id
-                    && matches!(refusal, Refusal::Overtaken(_))
-                {
-                    self.count("second source");
+    fn advance_takeover(&mut self, command: &mut Command) -> Result<bool, Refusal> {
+        let Command { flags, takeover, named, chosen, .. } = command;
+        self.trace.say(self.now, || format!("COMMAND takeover with {flags:?}"));
+        let survey = self.survey(&flags.endpoints);
+        if takeover.is_none()
+            && takeover.insert(Takeover::begin(&survey, &flags.without, self.now)?).is_founded()
+        {
+            self.record("resumed takeover");
+        }
+        let takeover = takeover.as_mut().expect("it has begun");
+        loop {
+            let step = takeover.next_step(&survey)?;
+            self.trace.say(self.now, || format!("takeover takes the step {step:x?}"));
+            match step {
+                Step::Confirm(losses) => {
+                    named.extend(losses);
+                    continue;
                 }
-                self.machines[number].refusal = Some(refusal);
-                Ok(false)
+                Step::Offer(id) => {
+                    self.check_offer(
+                        takeover.plan(),
+                        survey.report(id).expect("it has answered"),
+                        named,
+                    );
+                    *chosen = self.site_of_id(id).map(|site| (site, id));
+                }
+                Step::Wait => self.run_until(self.now + 3 * PAUSE),
+                Step::Done(_) => {
+                    self.tell_clients(&flags.endpoints, Some(&*takeover));
+                    return Ok(true);
+                }
             }
+            return Ok(false);
         }
     }
+}
+
+/// A survey in one line of the story.
+fn describe(survey: &Survey) -> String {
+    let reports = survey.reports.iter().map(|it| {
+        let seats = it.members.iter().map(|seat| (seat.to_string(), seat.is_learner, seat.contact));
+        format!(
+            "{} of {:x}: applied {}, revision {}, quorum {}, successor {:x?}, disk {:?}, members {:x?}; ",
+            it.name(),
+            it.cluster_id,
+            it.applied,
+            it.revision,
+            it.has_quorum,
+            it.successor,
+            it.disk_fault,
+            seats.collect::<Vec<_>>()
+        )
+    });
+    let heard: Vec<&String> = survey.heard.iter().map(|heard| &heard.url).collect();
+    format!("survey: {}{} gaps; heard {heard:?}", reports.collect::<String>(), survey.gaps)
 }

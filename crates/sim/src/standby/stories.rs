@@ -1,282 +1,365 @@
-//! What happens to the sites, and what the operator does about it.
+//! What happens to the two sites. Each part begins among faults and mistakes, and is finished without them.
 
-use api::etcdserverpb as pb;
-use api::internal::OpRef;
+use std::ops::Range;
+use std::time::Duration;
+
 use cluster::Member;
-use cluster::standby::Refusal;
-use cluster::standby::takeover::Plan;
-use prost::Message as _;
-use raft::{ConfChange, ConfChangeType};
-use replica::{ConfProposal, Event};
+use platform::{MemDisk, Survival};
 
-use super::Verdict;
-use super::checks::{LEASE, has_lease};
-use super::commands::{Flags, Progress};
-use super::machine::Running;
-use super::sites::{Sites, TICK};
+use super::Loss;
+use super::commands::{Command, Flags};
+use crate::nemesis::FaultEnd;
+use crate::plan::{MS, SECOND};
+use crate::rng::Rng;
+use crate::space::Tenants;
+use crate::world::{Action, World};
 
-/// How often something is tried without faults before the run counts as stuck.
-const TRIES: u64 = 100;
+/// The state of the first site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FirstSite {
+    Up,
+    /// It has no power.
+    Down,
+    /// Nothing passes between the sites.
+    Cut,
+    /// The members do not reach those of the other site, but the operator does.
+    PeersCut,
+}
 
-impl Sites {
-    pub(super) fn play(&mut self) -> Verdict {
-        self.set_up()?;
-        self.faults.are_on = true;
-        self.pause(15)?;
-        let flags = self.draw_flags();
-        match self.rng.below(6) {
-            0 | 1 => {
-                self.interrupt_moves(&flags)?;
-                self.finish_move(&flags)
+const OUTAGES: [FirstSite; 2] = [FirstSite::Down, FirstSite::Cut];
+
+pub(super) struct Run<'a> {
+    pub(super) world: &'a mut World,
+    /// The generator for the story, so that leaving out a fault changes little of it.
+    pub(super) rng: Rng,
+    /// The right flags for the commands.
+    pub(super) flags: Flags,
+    tenants: Option<Tenants>,
+}
+
+impl World {
+    /// Plays a plan of [`Plan::standbys`](crate::plan::Plan::standbys), until only the endpoints of the clients are left.
+    pub(crate) fn live_with_two_sites(&mut self) {
+        let rng = self.rng.fork();
+        let flags = Flags { endpoints: self.second_site().collect(), without: Vec::new() };
+        let mut run = Run { world: self, rng, flags, tenants: None };
+        for part in
+            [Run::set_up, Run::leave_first_site, Run::look_back, Run::fail_back, Run::check_space]
+        {
+            if run.world.observer.violations.is_empty() {
+                part(&mut run);
             }
-            2 => {
-                self.interrupt_moves(&flags)?;
-                self.count("takeover during a move");
-                self.lose_first_site(&flags)
-            }
-            _ => self.lose_first_site(&flags),
         }
     }
 
-    /// Repeats an attempt, with a tick after each, until it succeeds.
-    fn insist(
-        &mut self,
-        goal: &str,
-        mut attempt: impl FnMut(&mut Self) -> Verdict<bool>,
-    ) -> Verdict {
-        for _ in 0..TRIES {
-            if attempt(self)? {
-                return Ok(());
-            }
-            self.tick()?;
+    fn second_site(&self) -> Range<usize> {
+        self.plan.members..self.plan.members + self.plan.standbys
+    }
+}
+
+impl Run<'_> {
+    fn set_up(&mut self) {
+        let world = &mut *self.world;
+        world.second_site().for_each(|_| world.add_spare_site());
+        let joins = world.plan.heals && self.rng.chance(300_000);
+        world.sites.iter_mut().for_each(|site| site.host.joins = joins);
+        if !world.plan.has_users && self.rng.chance(500_000) {
+            world.two_sites.space = Some(apply::Settings {
+                auto_free_retention: Some(Duration::from_secs(1)),
+                prefix_quotas: self.tenants.insert(Tenants::new(self.rng.fork())).draw_rules(),
+                ..apply::Settings::default()
+            });
         }
-        Err(format!("stuck without faults: {goal}"))
-    }
-
-    fn set_up(&mut self) -> Verdict {
-        self.first.clone().for_each(|number| self.switch_on(number));
-        self.insist("the first start", |sites| Ok(sites.running(0).is_some_and(Running::serves)))?;
-        let id = self.next_id();
-        let grant = pb::LeaseGrantRequest { ttl: LEASE, id: LEASE };
-        self.propose(0, id, OpRef::LeaseGrant(&grant.encode_to_vec()));
-        self.put(0);
-        self.second.clone().try_for_each(|number| self.add_standby(number))?;
-        self.insist("the start of the standbys", |sites| {
-            let is_ready =
-                |it: &Running| has_lease(it) && it.cluster().members().all(Member::is_published);
-            Ok(sites.second.clone().all(|number| sites.running(number).is_some_and(is_ready)))
-        })?;
-        // A standby that has never written its database is not one yet.
-        for machine in &mut self.machines[self.second.clone()] {
-            machine.running.iter_mut().for_each(|it| it.process.command(0, apply::Command::View));
-        }
-        self.insist("the first commit", |sites| {
-            let mut running = sites.second.clone().filter_map(|number| sites.running(number));
-            Ok(running.all(Running::is_written))
-        })
-    }
-
-    fn add_standby(&mut self, number: usize) -> Verdict {
-        let id = self.machines[number].id();
-        let peer_urls = vec![format!("http://m{number}:2380")];
-        let member = Member { id, peer_urls, is_learner: true, ..Member::default() };
-        let change = ConfChange {
-            change_type: ConfChangeType::AddLearnerNode,
-            node_id: id,
-            context: member.to_json().into(),
-            id: self.next_id(),
-        };
-        self.send(0, Event::ProposeConfChange(ConfProposal { change, needs_ready_learner: false }));
-        self.switch_on(number);
-        self.insist("the addition of a standby", |sites| {
-            Ok(sites.running(0).is_some_and(|it| it.cluster().member(id).is_some()))
-        })
-    }
-
-    /// The right flags. Sometimes the last standby is lost for good first.
-    fn draw_flags(&mut self) -> Flags {
-        let mut flags = Flags { endpoints: self.second.clone().collect(), without: Vec::new() };
-        if flags.endpoints.len() > 1 && self.rng.chance(150_000) {
-            flags.leave_out(self.second.end - 1);
-            self.switch_off(self.second.end - 1);
-        }
-        flags
-    }
-
-    fn interrupt_moves(&mut self, flags: &Flags) -> Verdict {
-        for _ in 0..self.rng.between(1, 2) {
-            let steps = self.rng.between(1, 6);
-            self.run_move(flags, steps)?;
-        }
-        Ok(())
-    }
-
-    fn finish_move(&mut self, flags: &Flags) -> Verdict {
         self.end_faults();
-        if flags.endpoints.len() == 1 {
-            // A member that was down at its removal starts once more before it learns of that.
-            (0..20).try_for_each(|_| self.tick())?;
+        if self.flags.endpoints.len() > 1 && self.rng.chance(120_000) {
+            self.world.sites[self.flags.endpoints[0]].host.max_learners = Some(1);
         }
-        let is_alone = flags.endpoints.len() == 1
-            && self.first.clone().all(|number| self.machines[number].starts_at.is_none());
-        if is_alone && self.has_forgotten_removal(flags.endpoints[0])? {
-            // The commit index is not synced, so a power failure can bring back the second of two voters, which has left.
-            self.count(super::FORGOTTEN_REMOVAL);
-            return self.finish_takeover(flags);
+        self.enlist();
+        self.insist("see all members start", |run| {
+            let mut processes = run.world.sites.iter().map(|site| site.process.as_ref());
+            processes.all(|it| {
+                it.is_some_and(|it| it.applier.cluster().members().all(Member::is_published))
+            })
+        });
+        self.resume_faults();
+        for &site in &self.flags.endpoints {
+            let place = &mut self.world.sites[site];
+            let image = place.disk.crashed_with(Survival::All, |_| 0);
+            place.host.earlier = Some((place.identity.metadata.node_id, image));
         }
-        self.insist("the move", |sites| sites.run_move(flags, 20))?;
-        self.count("completed move");
-        self.finish(flags)
     }
 
-    fn has_forgotten_removal(&mut self, number: usize) -> Verdict<bool> {
-        self.insist("a restart", |sites| Ok(sites.running(number).is_some()))?;
-        Ok(self.running(number).is_some_and(|it| it.cluster().voters().count() > 1))
+    /// Lets up to this much time pass, and then writes through each member.
+    fn pause(&mut self, most: u64) {
+        let world = &mut *self.world;
+        world.run_until(world.now + self.rng.between(most / 2, most));
+        for site in 0..world.sites.len() {
+            if world.sites[site].serves() {
+                world.put_through(site);
+            }
+        }
+        if let Some(tenants) = &mut self.tenants {
+            (0..3).for_each(|_| tenants.write(world));
+            let site = self.rng.below(world.sites.len() as u64) as usize;
+            let is_full = world.is_hostile && self.rng.chance(400_000);
+            self.set_disk_full(site, is_full);
+        }
+        self.world.run_until(self.world.now + 100 * MS);
     }
 
-    fn lose_first_site(&mut self, flags: &Flags) -> Verdict {
-        if self.rng.chance(200_000) {
-            self.say(|| "the operator does not wait for the outage".to_owned());
-            let plans = self.plan_takeover(flags)?.into_iter().collect();
-            self.push_all(plans, flags, 2)?;
+    fn any_endpoint(&mut self) -> usize {
+        *self.rng.pick(&self.flags.endpoints)
+    }
+
+    /// Restarts a site with its earlier data directory, if it has one and `keeps_earlier` is set, or else with an empty one.
+    fn lose_directory(&mut self, site: usize, keeps_earlier: bool) {
+        let world = &mut *self.world;
+        let loss = match world.sites[site].host.earlier.take().filter(|_| keeps_earlier) {
+            Some((_, disk)) => {
+                world.kill(site);
+                world.sites[site].disk = disk;
+                Loss::Earlier
+            }
+            None => {
+                world.with_focus(world.cluster_of(site), |world| world.empty_disk(site));
+                Loss::Emptied
+            }
+        };
+        world.trace.say(world.now, || format!("m{site} loses its directory: {loss:?}"));
+        world.count_fault(if loss == Loss::Earlier { "earlier directory" } else { "emptied disk" });
+        world.sites[site].host.loss = Some(loss);
+        world.mend_disk(site);
+        world.switch_on(site);
+    }
+
+    /// Whether a founder may lose its disk. Without self-healing or other founders, it would found an empty cluster.
+    fn may_empty_founder(&self) -> bool {
+        self.world.plan.heals && self.world.plan.members > 1
+    }
+
+    fn leave_first_site(&mut self) {
+        self.pause(SECOND);
+        let last = self.world.sites.len() - 1;
+        let has_spare = self.flags.endpoints.len() > 1;
+        // A member with a low --max-learners would skip a successor, too, even once it votes.
+        let may_lose = self.world.sites.iter().all(|site| site.host.max_learners.is_none());
+        match self.rng.below(10) {
+            0 | 1 if has_spare => self.leave_out(|_, site| site == last),
+            2 | 3 if has_spare && may_lose => {
+                let site = self.any_endpoint();
+                let keeps_earlier = self.rng.chance(500_000);
+                self.lose_directory(site, keeps_earlier);
+            }
+            4 if may_lose && self.may_empty_founder() => self.lose_directory(0, false),
+            _ => {}
         }
-        self.set_outage(true);
-        if self.rng.chance(300_000) {
-            self.pause(40)?;
+        self.pause(SECOND);
+        self.world.run_status(&self.flags.endpoints);
+        let story = self.rng.below(20);
+        if story < 8 {
+            self.interrupt_moves();
         }
-        self.forget_a_standby(flags)?;
-        let mut plans: Vec<Plan> = self.plan_takeover(flags)?.into_iter().collect();
-        if self.rng.chance(400_000) {
-            self.flap(plans.first())?;
-            plans.extend(self.plan_takeover(flags)?);
+        if story < 5 {
+            self.finish_move();
+            return self.world.record("completed move");
         }
+        if story < 8 {
+            self.world.record("takeover during a move");
+        }
+        self.lose_first_site();
+    }
+
+    fn interrupt_moves(&mut self) {
+        for _ in 0..self.rng.between(1, 2) {
+            if self.rng.chance(300_000) {
+                let site = self.any_endpoint();
+                self.hold_back(site, SECOND);
+                self.pause(200 * MS);
+            }
+            let _ = self.world.run_move(&self.flags, self.rng.between(1, 6));
+            self.world.run_status(&self.flags.endpoints);
+        }
+    }
+
+    /// Lets nothing from the other site reach a site for a while.
+    fn hold_back(&mut self, site: usize, time: u64) {
+        let world = &mut *self.world;
+        world.trace.say(world.now, || format!("m{site} is held back for {} ms", time / MS));
+        for other in (0..world.sites.len()).filter(|other| !self.flags.endpoints.contains(other)) {
+            world.net.set_broken(other, site, true);
+            world.after(time, Action::EndFault(FaultEnd::Break(other, site)));
+        }
+    }
+
+    fn set_first_site(&mut self, states: &[FirstSite]) {
+        let state = *self.rng.pick(states);
+        let world = &mut *self.world;
+        world.trace.say(world.now, || format!("the first site is {state:?}"));
+        world.two_sites.is_cut = state == FirstSite::Cut;
+        for site in 0..world.plan.members {
+            for other in world.second_site() {
+                world.net.set_severed(
+                    site,
+                    other,
+                    matches!(state, FirstSite::Cut | FirstSite::PeersCut),
+                );
+            }
+            if state == FirstSite::Down { world.switch_off(site) } else { world.switch_on(site) }
+        }
+    }
+
+    fn lose_first_site(&mut self) {
         if self.rng.chance(150_000) {
-            self.set_outage(false);
-        }
-        let steps = self.rng.between(1, 6);
-        self.push_all(plans, flags, steps)?;
-        if self.rng.chance(200_000) {
-            self.flap(None)?;
-        }
-        self.set_outage(true);
-        self.finish_takeover(flags)
-    }
-
-    /// Cuts the first site off or switches it off, or brings it back.
-    fn set_outage(&mut self, is_out: bool) {
-        self.say(|| format!("the first site is out: {is_out}"));
-        if !is_out {
-            self.faults.is_split = false;
-            self.first.clone().for_each(|number| self.switch_on(number));
-        } else if self.rng.chance(600_000) {
-            self.faults.is_split = true;
-        } else {
-            self.first.clone().for_each(|number| self.switch_off(number));
-        }
-    }
-
-    /// Sometimes tries a takeover without the last standby, which has no vote unless a move has begun.
-    fn forget_a_standby(&mut self, flags: &Flags) -> Verdict {
-        let mut wrong = flags.clone();
-        let forgotten = wrong.endpoints.pop().expect("there is a standby");
-        if wrong.endpoints.is_empty() || !self.rng.chance(200_000) {
-            return Ok(());
+            // The operator does not wait for the outage.
+            let _ = self.world.run_takeover(&self.flags, 4);
         }
         if self.rng.chance(500_000) {
-            wrong.leave_out(forgotten);
+            let site = self.any_endpoint();
+            self.hold_back(site, SECOND);
+            self.pause(200 * MS);
         }
-        match self.plan_takeover(&wrong)? {
-            Ok(_) if self.founded.is_none() && self.running(forgotten).is_some() => {
-                Err(format!("a takeover leaves out m{forgotten}, which runs"))
+        self.set_first_site(&OUTAGES);
+        self.pause(1500 * MS);
+        if self.flags.endpoints.len() > 1 && self.rng.chance(200_000) {
+            self.forget_standby();
+        }
+        if self.rng.chance(250_000) {
+            self.take_over_twice();
+        } else {
+            // After two steps, only the source has the plan.
+            let _ = self.world.run_takeover(&self.flags, *self.rng.pick(&[2, 2, 2, 5, 8, 16]));
+        }
+        if self.rng.chance(500_000) {
+            self.pause(SECOND);
+            self.set_first_site(&[FirstSite::Up, FirstSite::Up, FirstSite::PeersCut]);
+            self.pause(2500 * MS);
+            if self.rng.chance(500_000) {
+                self.world.run_status(&self.flags.endpoints);
+                let _ = self.world.run_takeover(&self.flags, 6);
             }
-            _ => Ok(()),
+            self.set_first_site(&OUTAGES);
+        }
+        self.finish_takeover();
+        if self.world.two_sites.told.as_ref().is_some_and(|told| told.origin.is_some()) {
+            self.world.record("completed takeover");
         }
     }
 
-    /// Brings the first site back for a moment, in which the source of a plan falls behind the other standbys.
-    fn flap(&mut self, plan: Option<&Plan>) -> Verdict {
-        if let Some(source) = plan.map(|plan| self.number_of(plan.source)) {
-            self.faults.clogged_until[source] = self.now + 10 * TICK;
-        }
-        self.set_outage(false);
-        self.pause(8)?;
-        self.set_outage(true);
-        Ok(())
+    /// Begins a takeover without the last standby, and interrupts it before any member has the plan.
+    fn forget_standby(&mut self) {
+        let mut flags = self.flags.clone();
+        let forgotten = flags.endpoints.pop().filter(|_| self.rng.chance(500_000));
+        flags.without.extend(forgotten.map(|site| format!("m{site}")));
+        let _ = self.world.run_takeover(&flags, 1);
     }
 
-    /// Runs commands side by side for at most so many steps. Returns whether one has completed.
-    fn push_all(&mut self, mut plans: Vec<Plan>, flags: &Flags, steps: u64) -> Verdict<bool> {
-        for _ in 0..steps {
-            if plans.is_empty() {
-                break;
-            }
-            let survey = self.survey(flags)?;
-            for plan in std::mem::take(&mut plans) {
-                match self.push_takeover(&plan, &survey) {
-                    Progress::GoesOn => plans.push(plan),
-                    Progress::Refused => {}
-                    Progress::Done => return Ok(true),
-                }
-                self.pause(3)?;
-            }
+    /// Suspends a command that has chosen its source. The first site returns for a moment, so that a second command chooses another.
+    fn take_over_twice(&mut self) {
+        let mut first = Command::new(&self.flags);
+        let _ = self.world.step_takeover(&mut first);
+        if let Some((source, _)) = first.chosen {
+            self.hold_back(source, 3 * SECOND);
+            self.set_first_site(&[FirstSite::Up]);
+            self.pause(2500 * MS);
+            self.set_first_site(&OUTAGES);
         }
-        Ok(false)
+        let mut second = Command::new(&self.flags);
+        let _ = self.world.step_takeover(&mut second);
+        let mut commands = vec![first, second];
+        commands.rotate_left(self.rng.below(2) as usize);
+        for _ in 0..self.rng.between(1, 6) {
+            commands.retain_mut(|command| {
+                let delay = *self.rng.pick(&[0, 0, 300 * MS, SECOND]);
+                self.world.run_until(self.world.now + delay);
+                self.world.step_takeover(command) == Ok(false)
+            });
+        }
     }
 
-    /// Repeats the command as its messages advise, and then lets the first site return.
-    fn finish_takeover(&mut self, flags: &Flags) -> Verdict {
+    /// Lets all sites return with the flags that they have had. One may have lost its directory, unless the quorum needs it.
+    fn look_back(&mut self) {
+        self.resume_faults();
+        let victim = self.rng.below(self.world.sites.len() as u64) as usize;
+        let may_empty = self.may_empty_founder() || self.world.sites[victim].machine.says_existing;
+        if may_empty && !self.flags.endpoints.contains(&victim) && self.rng.chance(400_000) {
+            self.lose_directory(victim, false);
+        }
+        self.set_first_site(&[FirstSite::Up]);
+        self.world.second_site().for_each(|site| self.world.switch_on(site));
+        self.pause(1500 * MS);
+        if self.flags.endpoints.len() > 2 && self.rng.chance(700_000) {
+            let site = self.any_endpoint();
+            let keeps_earlier = self.rng.chance(500_000);
+            self.lose_directory(site, keeps_earlier);
+        }
+        let has_taken_over =
+            self.world.two_sites.told.as_ref().is_some_and(|it| it.origin.is_some());
+        for _ in 0..3 {
+            self.pause(SECOND);
+            match self.rng.below(3) {
+                0 => self.world.run_lost(),
+                1 if has_taken_over => drop(self.world.run_takeover(&self.flags, 3)),
+                _ => self.world.run_status(&self.flags.endpoints),
+            }
+        }
+        if has_taken_over
+            && self.world.cluster_of(0) != self.world.cluster_id
+            && self.rng.chance(200_000)
+        {
+            self.force_old_member();
+        }
+        self.tidy_up();
+    }
+
+    /// Runs `standby lost` at an old member that was started with `--force-new-cluster`, and then empties it. The flag drops entries, so
+    /// the old cluster is not judged any further.
+    fn force_old_member(&mut self) {
         self.end_faults();
-        let flags = &mut flags.clone();
-        self.insist("the takeover", |sites| match sites.plan_takeover(flags)? {
-            Ok(plan) => sites.push_all(vec![plan], flags, 20),
-            Err(refusal) if refusal.abandons_takeover() => {
-                sites.abandon(flags);
-                Ok(false)
-            }
-            Err(Refusal::HasQuorum) => {
-                sites.disarm_lost_site(flags.endpoints[0]);
-                sites.run_move(flags, 20)
-            }
-            Err(_) => Ok(false),
-        })?;
-        let since = self.now;
-        self.set_outage(false);
-        self.crash(flags.endpoints[0]);
-        self.pause(12)?;
-        self.finish(flags)?;
-        if self.founded.is_some() {
-            self.count("completed takeover");
-        }
-        if let Some(last) = self.writes.iter().rfind(|write| self.is_named(write)).copied() {
-            self.count("lost write that was named");
-            if last.at > since {
-                self.count("write in the old cluster afterwards");
-            }
-        }
-        self.check_apart(since)
+        let world = &mut *self.world;
+        world.stop_strays();
+        world.with_focus(world.cluster_of(0), |world| world.observer.is_blind = true);
+        world.sites[0].machine.says_force = true;
+        world.switch_on(0);
+        world.run_until(world.now + SECOND);
+        world.run_lost();
+        world.switch_off(0);
+        world.sites[0].machine.says_force = false;
+        world.sites[0].disk = MemDisk::new();
     }
 
-    /// Stops the source for good. A write that its cluster has acknowledged would be missed in the end.
-    fn abandon(&mut self, flags: &mut Flags) {
-        self.count("abandoned takeover");
-        let plan = self.founded.take().expect("only a cluster that exists is abandoned");
-        let source = self.number_of(plan.source);
-        self.switch_off(source);
-        flags.leave_out(source);
+    /// Sometimes adds the machines of the first site as standbys, and moves back to them.
+    fn fail_back(&mut self) {
+        if !self.rng.chance(200_000) {
+            return;
+        }
+        self.flags =
+            Flags { endpoints: (0..self.world.plan.members).collect(), without: Vec::new() };
+        self.enlist();
+        self.resume_faults();
+        if self.rng.chance(400_000) {
+            let site = self.any_endpoint();
+            self.lose_directory(site, true);
+            self.pause(SECOND);
+        }
+        self.interrupt_moves();
+        self.finish_move();
+        self.world.record("failback");
+        self.look_back();
     }
 
-    fn finish(&mut self, flags: &Flags) -> Verdict {
-        let since = self.now;
-        self.insist("a read at each member", |sites| {
-            let survey = sites.survey(flags)?;
-            Ok(!survey.has_gaps && survey.reports.iter().all(|report| report.has_quorum))
-        })?;
-        for &number in &flags.endpoints {
-            self.insist("the end of the alarms", |sites| sites.is_space_in_order(number))?;
+    /// Checks that the alarms end by themselves, and that the members have counted the keys of the tenants.
+    fn check_space(&mut self) {
+        let Some(tenants) = self.tenants.take() else { return };
+        self.insist("see the alarms end", |run| {
+            let mut processes = run.world.sites.iter().filter_map(|site| site.process.as_ref());
+            processes.all(|it| {
+                it.applier.alarms().is_empty()
+                    && it.reader.quotas().is_none_or(|it| !it.is_counting)
+            })
+        });
+        for site in self.world.running() {
+            tenants.check_ledger(self.world, site);
         }
-        if self.observers.values().any(|it| it.space_events.contains_key("compaction for room")) {
-            self.count("compacted for room");
-        }
-        self.check_end(&flags.endpoints, since)
+        self.world.in_each_cluster(|world| world.faults.append(&mut world.observer.space_events));
     }
 }

@@ -5,7 +5,7 @@ use raft::{Message, SnapshotStatus};
 use replica::Event;
 
 use super::{Action, World};
-use crate::net::Sent;
+use crate::net::{Parcel, Sent};
 use crate::plan::MS;
 use crate::process::{Death, Stage};
 
@@ -23,7 +23,8 @@ impl World {
         if self.has_mistakes() {
             return self.address_of(from, id);
         }
-        self.sites.iter().position(|site| site.identity.metadata.node_id == id)
+        let ids = wal::Metadata { node_id: id, cluster_id: self.cluster_of(from) };
+        self.sites.iter().position(|site| site.identity.metadata == ids)
     }
 
     pub(crate) fn send(&mut self, from: usize, message: Message) {
@@ -35,32 +36,34 @@ impl World {
         };
         // A doubled proposal would be applied twice, so the transport must not double it.
         let is_once = message.msg_type == raft::MessageType::Prop;
+        let receiver = message.to;
+        let parcel = Box::new(Parcel { cluster_id: self.cluster_of(from), message });
         if !is_once {
-            self.net.keep(from, to, self.now, &message);
+            self.net.keep(from, to, self.now, &parcel);
         }
-        let (first, second) = match self.net.send((from, to), self.now, &message, is_once) {
+        let (first, second) = match self.net.send((from, to), self.now, &parcel, is_once) {
             Sent::Arrives(first, second) => (first, second),
             Sent::Waits => return,
-            Sent::Lost => return self.report_some_losses(from, message.to),
-            Sent::Full => return self.report_unreachable(from, message.to),
+            Sent::Lost => return self.report_some_losses(from, receiver),
+            Sent::Full => return self.report_unreachable(from, receiver),
         };
         if let Some(at) = second {
-            self.after(at - self.now, Action::Deliver(from, to, Box::new(message.clone())));
+            self.after(at - self.now, Action::Deliver(from, to, parcel.clone()));
         }
-        self.after(first - self.now, Action::Deliver(from, to, Box::new(message)));
+        self.after(first - self.now, Action::Deliver(from, to, parcel));
     }
 
     /// Sends a message that always arrives, after the usual delay.
-    pub fn post(&mut self, from: usize, to: usize, message: Box<Message>) {
-        let at = self.net.arrival(from, to, self.now, &message);
-        self.after(at - self.now, Action::Deliver(from, to, message));
+    pub fn post(&mut self, from: usize, to: usize, parcel: Box<Parcel>) {
+        let at = self.net.arrival(from, to, self.now, &parcel.message);
+        self.after(at - self.now, Action::Deliver(from, to, parcel));
     }
 
     /// Unclogs a link, and sends on the messages that it held back.
     pub fn release(&mut self, from: usize, to: usize) {
-        for message in self.net.release(from, to) {
+        for parcel in self.net.release(from, to) {
             self.net.handle_arrival(from, to);
-            self.post(from, to, Box::new(message));
+            self.post(from, to, Box::new(parcel));
         }
     }
 
@@ -136,25 +139,30 @@ impl World {
         self.schedule(site);
     }
 
-    pub(super) fn deliver(&mut self, from: usize, to: usize, message: Box<Message>) {
+    pub(super) fn deliver(&mut self, from: usize, to: usize, parcel: Box<Parcel>) {
         let life = self.sites[to].life;
         let wait = self.wait_of(to, life).filter(|_| !self.net.is_blocked(from, to));
         if let Some(wait) = wait.filter(|wait| *wait > 0) {
-            return self.after(wait, Action::Deliver(from, to, message));
+            return self.after(wait, Action::Deliver(from, to, parcel));
         }
+        let Parcel { cluster_id, message } = *parcel;
         self.net.handle_arrival(from, to);
         if wait.is_none() {
             return self.report_some_losses(from, message.to);
         }
         self.trace.add(self.now, &[3, from as u64, to as u64, message.msg_type as u64]);
-        if self.tells_of_removal(from, to) {
+        let is_foreign = [from, to].map(|site| self.cluster_of(site)) != [cluster_id; 2];
+        if is_foreign || self.tells_of_removal(from, to) {
             return;
         }
-        if self.is_refused(to, &message) || self.refuses_history(from, to) {
+        if self.is_refused(to, &message)
+            || self.refuses_history(from, to)
+            || !self.takes(to, &message)
+        {
             return;
         }
         if self.is_resting {
-            return self.deliver_at_rest(to, *message);
+            return self.deliver_at_rest(to, message);
         }
         // The message is encoded and decoded, as on the wire.
         let decoded = Message::decode(message.encode_to_vec().into());
@@ -167,7 +175,7 @@ impl World {
     /// Whether the transport refuses a message, because a successor has taken the place of its sender or its receiver.
     fn is_refused(&self, to: usize, message: &Message) -> bool {
         let receiver =
-            self.sites[to].process.as_ref().filter(|_| self.plan.heals || self.has_mistakes());
+            self.sites[to].process.as_ref().filter(|_| self.plan.heals || self.has_operator());
         receiver
             .is_some_and(|it| it.id != message.to || it.applier.cluster().is_removed(message.from))
     }
@@ -195,8 +203,10 @@ impl World {
         let receiver = message.to;
         if self.net.is_blocked(from, to)
             || self.sites[to].process.is_none()
+            || self.cluster_of(from) != self.cluster_of(to)
             || self.is_refused(to, &message)
             || self.refuses_history(from, to)
+            || !self.takes(to, &message)
         {
             return self.report_snapshot(from, receiver, SnapshotStatus::Failure);
         }

@@ -1,6 +1,7 @@
 //! The start and the end of a member's process, with or without a power failure.
 
 use platform::Survival;
+use replica::boot;
 use replica::heal::Start;
 
 use super::site::Applying;
@@ -8,20 +9,19 @@ use super::{Action, Timer, World};
 use crate::front_door::FrontDoor;
 use crate::nemesis::{Fault, FaultEnd};
 use crate::plan::{MS, SECOND};
-use crate::process::{Death, Manner, Process, guarded};
+use crate::process::{Death, Process, Settings, guarded};
 use crate::relay::Relaying;
 
 impl World {
     pub(crate) fn handle_death(&mut self, site: usize, death: &Death) {
         self.trace.say(self.now, || format!("m{site} ends: {death:?}"));
-        if self.has_mistakes()
-            && self.sites[site].disk.failures() == self.sites[site].failures_before
-        {
+        let has_sound_disk = self.sites[site].disk.failures() == self.sites[site].failures_before;
+        if (self.has_mistakes() && has_sound_disk) || self.is_caused_by_operator(site, death) {
             return self.supervise(site, death);
         }
         // A process may end by itself only after an error of its disk.
         if let Death::Disk(why) = death
-            && self.sites[site].disk.failures() == self.sites[site].failures_before
+            && has_sound_disk
         {
             self.observer
                 .violation(format!("m{site} ends, with nothing wrong with its disk: {why}"));
@@ -81,6 +81,7 @@ impl World {
         place.relaying = Relaying::default();
         place.applying = Applying::default();
         place.healer.task = None;
+        place.host.role = None;
         place.scheduled = Default::default();
         place.life += 1;
         place.paused_until = 0;
@@ -118,6 +119,9 @@ impl World {
             self.mend_disk(site);
         }
         self.sites[site].failures_before = self.sites[site].disk.failures();
+        if let Err(death) = self.complete_takeover(site) {
+            return self.handle_death(site, &death);
+        }
         let forces = self.take_force_flag(site);
         if self.plan.heals {
             self.boot_healing(site, forces);
@@ -128,24 +132,28 @@ impl World {
 
     /// Starts a process, or schedules another attempt. Returns whether the start failed although the disk worked.
     pub(crate) fn start_process(&mut self, site: usize, start: &Start) -> bool {
-        let manner = match self.has_mistakes() {
+        let is_forced = match self.has_mistakes() {
             true => self.read_flags(site, start),
-            false => Ok(Manner::Strict),
+            false => self.ask_for_ids(site, start).map(|()| false),
         };
+        let keeps_ids = !self.has_operator();
+        let max_learners = self.max_learners(site);
+        let settings = Settings { max_learners, ..self.plan.settings.clone() };
         let place = &mut self.sites[site];
         place.life += 1;
         let life = place.life;
         let seed = self.rng.draw();
         let now = self.clock(site);
         let place = &mut self.sites[site];
-        let identity = place.identity.clone();
-        let settings = &self.plan.settings;
-        let booted = guarded(|| {
-            Process::boot_in(manner.clone()?, &place.disk, identity, settings, seed, now)
+        let booted = is_forced.clone().and_then(|_| {
+            guarded(|| Process::boot_in(start, &place.disk, &place.identity, &settings, seed, now))
         });
         let booted = booted.and_then(|process| {
-            if self.plan.heals && !matches!(start, Start::Damaged(_) | Start::Forced) {
-                replica::heal::check_pages(process.reader.backend()).map_err(Death::Disk)?;
+            if keeps_ids {
+                process.expect_ids(&place.identity)?;
+            }
+            if self.plan.heals {
+                boot::check_pages(start, process.reader.backend()).map_err(Death::Disk)?;
             }
             Ok(process)
         });
@@ -156,26 +164,37 @@ impl World {
             Ok(mut process) => {
                 place.failed_boots = 0;
                 place.is_corrupted = false;
-                // The member is not to blame for damaged files, or for volumes that an operator has mixed up.
-                if place.has_flipped_bit || self.has_mistakes() {
+                if self.has_standbys() {
+                    self.note_boot(site, &process);
+                }
+                // The member is not to blame for damaged files, or for volumes and flags that an operator has mixed up.
+                if self.sites[site].has_flipped_bit
+                    || self.has_mistakes()
+                    || self.observer.short_listed.contains(&process.id)
+                {
                     process.findings.clear();
                 }
                 let mut out = Vec::new();
                 let result = process.begin(&mut out, &mut self.observer);
                 self.sites[site].process = Some(Box::new(process));
-                if let Ok(manner @ (Manner::AsLogged | Manner::Forced)) = manner {
-                    self.note_start(site, manner);
+                if self.has_mistakes() {
+                    self.note_start(site, is_forced == Ok(true));
+                } else if self.has_standbys() {
+                    self.begin_role(site);
                 }
                 for timer in [Timer::Tick, Timer::Apply, Timer::Watch, Timer::Purge] {
                     let delay = self.rng.below(100 * MS);
                     self.after(delay, Action::Timer(site, life, timer));
                 }
-                let id = self.sites[site].identity.metadata.node_id;
-                self.trace.say(self.now, || format!("m{site} starts as {id:x}"));
+                let wal::Metadata { node_id, cluster_id } = self.sites[site].identity.metadata;
+                self.trace
+                    .say(self.now, || format!("m{site} starts as {node_id:x} of {cluster_id:x}"));
                 self.after_step(site, out, result);
             }
             Err(death) => {
-                place.failed_boots += 1;
+                // With standbys, a start may be refused until the operator adds the member anew.
+                let counts = self.plan.standbys == 0 || !matches!(death, Death::Refused(_));
+                place.failed_boots += u64::from(counts);
                 self.repair_disk_after_kill(site);
                 let place = &mut self.sites[site];
                 self.trace.say(self.now, || {

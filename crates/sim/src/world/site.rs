@@ -9,6 +9,7 @@ use crate::healing::Healer;
 use crate::mistakes::Machine;
 use crate::process::{Identity, Output, Process, STAGES, Stage};
 use crate::relay::Relaying;
+use crate::standby::Host;
 
 /// The time that an apply stage spends on entries. It passes before they take effect.
 #[derive(Debug, Default)]
@@ -77,6 +78,8 @@ pub struct Site {
     pub healer: Healer,
     /// Its flags and volumes, in runs with mistakes.
     pub machine: Machine,
+    /// What it has besides those in runs with standbys.
+    pub(crate) host: Host,
     /// The site whose name and URL its process has copied. That URL does not lead here.
     pub copy_of: Option<usize>,
     /// Whether each stage is scheduled for its next turn.
@@ -117,6 +120,7 @@ impl Site {
             has_flipped_bit: false,
             healer: Healer::default(),
             machine: Machine::default(),
+            host: Host::default(),
             copy_of: None,
             scheduled: [false; STAGES.len()],
             outputs: VecDeque::new(),

@@ -1,0 +1,174 @@
+//! The page `/standby` of a member: its report, and its decision about a plan.
+
+use cluster::standby::succession::Successor;
+use cluster::standby::takeover::Plan;
+use cluster::standby::{Contact, KnownSuccessor, Listing, Report, Seat};
+use replica::standby::StandbyFiles;
+
+use super::home;
+use super::member::{Read, TAKEOVER_TOKEN};
+use crate::plan::MS;
+use crate::process::Death;
+use crate::world::{Action, World};
+
+/// The number of disk operations among which a takeover may be interrupted. It has about as many.
+const TAKEOVER_OPERATIONS: u64 = 80;
+
+/// A report that waits for its read.
+#[derive(Debug)]
+pub(super) struct Draft {
+    pub(super) read: Read,
+    report: Box<Report>,
+}
+
+/// How far a member has come with a plan.
+#[derive(Debug)]
+pub(super) enum Decision {
+    Asking(Draft),
+    /// It waits until the database's file has everything.
+    Writing,
+    Written,
+    Recorded,
+}
+
+impl World {
+    /// Whether the operator gets an answer at the client port of a site.
+    pub(super) fn answers_operator(&self, site: usize) -> bool {
+        let place = &self.sites[site];
+        let is_open = place.serves() || (place.process.is_some() && place.host.bound.is_some());
+        let is_cut = self.two_sites.is_cut && site < self.plan.members;
+        is_open && !is_cut && place.paused_until <= self.now
+    }
+
+    /// Whether the operator gets a report of a site, and can give it a plan.
+    pub(super) fn has_page(&self, site: usize) -> bool {
+        let is_ready = self.sites[site].role().is_some_and(|(role, process)| {
+            role.lag.is_some() && role.offer.is_none() && role.has_data(process)
+        });
+        is_ready && self.answers_operator(site)
+    }
+
+    pub(super) fn begin_report(&mut self, site: usize, members: Vec<Seat>) -> Draft {
+        let mut report = Box::new(Report { members, ..Report::default() });
+        self.ask_members(site, &mut report);
+        Draft { read: self.begin_read(site), report }
+    }
+
+    /// Asks those members of a report that have been silent so far.
+    fn ask_members(&self, site: usize, report: &mut Report) {
+        let reachable = self.reachable(site);
+        let is_due =
+            |seat: &&mut Seat| seat.contact == Contact::Silent && reachable.contains(&home(seat));
+        for seat in report.members.iter_mut().filter(is_due) {
+            let other = home(seat);
+            let Some((role, process)) = self.sites[other].role() else {
+                // A clearance declines the request, which is an answer, too.
+                if self.sites[other].is_applying() {
+                    seat.contact = Contact::Ordinary;
+                }
+                continue;
+            };
+            seat.contact = match role.lag {
+                None => Contact::Ordinary,
+                Some(_) if role.offer.is_some() => Contact::Busy,
+                Some(_) => Contact::Standby(self.cluster_of(other)),
+            };
+            if other != site {
+                report.listings.push(Listing::new(seat.id, process.applier.cluster()));
+            }
+        }
+    }
+
+    /// Completes a report, unless its process has ended.
+    pub(super) fn finish_report(&self, Draft { read, mut report }: Draft) -> Option<Report> {
+        let place = &self.sites[read.site];
+        let (role, process) = place.role().filter(|_| place.life == read.life)?;
+        self.ask_members(read.site, &mut report);
+        let has_quorum = role.has_started && self.has_succeeded(&read);
+        let urls = role.lookout.successor().into_iter().flat_map(Successor::urls);
+        let peer_urls = urls.cloned().collect();
+        let room = if has_quorum { Ok(()) } else { StandbyFiles(place.files()).check_room() };
+        Some(Report {
+            id: process.id,
+            cluster_id: self.cluster_of(read.site),
+            applied: process.applier.applied_index(),
+            revision: process.reader.current_revision(),
+            age: role.lag?.age(self.clock(read.site) - role.launched),
+            has_quorum,
+            has_alarm: !process.applier.alarms().is_empty(),
+            takeover: place.host.takeover.clone(),
+            successor: role
+                .lookout
+                .successor_id()
+                .map(|cluster_id| KnownSuccessor { cluster_id, peer_urls }),
+            disk_fault: room.err().map(|err| err.to_string()),
+            ..*report
+        })
+    }
+
+    /// Gives a plan to a member, which decides about it in its next turns.
+    pub(super) fn offer(&mut self, site: usize, plan: &Plan) {
+        self.sites[site].host.refusal = None;
+        let Some((_, process)) = self.sites[site].role().filter(|_| self.has_page(site)) else {
+            return;
+        };
+        let members = plan.members_to_ask(process.applier.cluster());
+        self.trace.say(self.now, || {
+            format!(
+                "m{site} is offered the cluster {:x} of {}",
+                plan.cluster_id,
+                plan.source_name()
+            )
+        });
+        let draft = self.begin_report(site, members);
+        if let Some((role, _)) = self.sites[site].role_mut() {
+            role.offer = Some((plan.clone(), Decision::Asking(draft)));
+        }
+    }
+
+    /// Lets a member take the next step with the plan that it was offered.
+    pub(super) fn decide(&mut self, site: usize) {
+        let offer = self.sites[site].role_mut().and_then(|(role, _)| role.offer.take());
+        let Some((plan, decision)) = offer else { return };
+        let next = match decision {
+            Decision::Asking(draft) if self.has_ended(&draft.read) => {
+                let Some(own) = self.finish_report(draft) else { return };
+                if let Err(refusal) = plan.accept(&own) {
+                    self.note_refusal(&format!("m{site}"), &refusal);
+                    self.sites[site].host.refusal = Some(refusal);
+                    return;
+                }
+                self.check_acceptance(site, &plan);
+                if let Some(process) = &mut self.sites[site].process {
+                    process.command(TAKEOVER_TOKEN, apply::Command::View);
+                }
+                self.schedule(site);
+                Decision::Writing
+            }
+            Decision::Written => {
+                let place = &self.sites[site];
+                let id = place.identity.metadata.node_id;
+                if let Err(err) = StandbyFiles(place.files()).accept(id, &plan) {
+                    return self.handle_death(site, &Death::Disk(err.to_string()));
+                }
+                Decision::Recorded
+            }
+            Decision::Recorded => return self.restart_to_take_over(site),
+            waiting @ (Decision::Asking(_) | Decision::Writing) => waiting,
+        };
+        if let Some((role, _)) = self.sites[site].role_mut() {
+            role.offer = Some((plan, next));
+        }
+    }
+
+    fn restart_to_take_over(&mut self, site: usize) {
+        self.trace.say(self.now, || format!("m{site} restarts to take over"));
+        self.kill(site);
+        if self.is_hostile && self.rng.chance(300_000) {
+            self.record("crash during a takeover");
+            let with_power = self.rng.chance(500_000);
+            self.end_within(site, TAKEOVER_OPERATIONS, with_power);
+        }
+        self.after(20 * MS, Action::Boot(site));
+    }
+}
