@@ -76,11 +76,29 @@ pub(crate) fn is_decided(version: Option<Version>) -> bool {
     version >= Some(Version::STORAGE_MIN)
 }
 
-/// Checks that all members accept another learner. `max_learners` is the caller's flag, and `others` are the other members, with
-/// their releases as far as those are known. etcd does not tell its limit, so it counts as the default of one.
+/// Checks that all members accept another learner. `limit` is the caller's [`learner_limit`], and `others` are the other
+/// members, with their releases as far as those are known. etcd does not tell its limit, so it counts as the default of one.
+/// Only the members for which `counts` holds can be in doubt.
+fn check_room<'a>(
+    limit: usize,
+    others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
+    counts: impl Fn(&(&Member, Option<PeerRelease>)) -> bool,
+) -> Result<(), ProposalError> {
+    let learners = others.clone().filter(|(member, _)| member.is_learner).count();
+    if learners >= limit {
+        return Err(ProposalError::NoRoom);
+    }
+    if learners == 0 || known_bug!("second-learner") {
+        return Ok(());
+    }
+    let in_doubt = first_in_doubt(others.filter(|other| counts(other)), learners + 1);
+    in_doubt.map_or(Ok(()), |id| Err(ProposalError::NoRoomAt(id)))
+}
+
+/// Checks that the `others` accept the learner with which a member heals or joins. `max_learners` is the caller's flag.
 ///
-/// A learner of an unknown release does not count, so that a site with standbys may be down while a voter is replaced. If it refuses
-/// the change later, only its own list is wrong, and no quorum depends on that. Until the version is decided, it may be etcd 3.5.
+/// A learner of an unknown release does not count, so that a voter is replaced while a site with standbys is down. That learner may
+/// skip the change later, and then warns. Until the version is decided, it may be etcd 3.5, which would stop.
 ///
 /// # Errors
 /// If a member may refuse the learner.
@@ -89,17 +107,9 @@ pub fn check_room_for_learner<'a>(
     max_learners: usize,
     others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
 ) -> Result<(), ProposalError> {
-    let learners = others.clone().filter(|(member, _)| member.is_learner).count();
-    if learners >= learner_limit(version, max_learners) {
-        return Err(ProposalError::NoRoom);
-    }
-    if learners == 0 || known_bug!("second-learner") {
-        return Ok(());
-    }
-    let counted = others.filter(|(member, release)| {
+    check_room(learner_limit(version, max_learners), others, |(member, release)| {
         !member.is_learner || release.is_some() || !is_decided(version)
-    });
-    first_in_doubt(counted, learners + 1).map_or(Ok(()), |id| Err(ProposalError::NoRoomAt(id)))
+    })
 }
 
 /// The first member that runs or has started, and is not known to be quorate with room for this many learners.
@@ -162,7 +172,7 @@ impl Cluster {
             let own = Some(PeerRelease::Quorate { max_learners: self.max_learners() });
             let local = self.member(self.local_id).map(|member| (member, own));
             let members = self.others(releases).chain(local);
-            return check_room_for_learner(self.version(), self.max_learners(), members);
+            return check_room(self.learner_limit(), members, |_| true);
         }
         self.member(change.node_id).ok_or(ProposalError::NotFound)?;
         // A learner with a wrong URL keeps a new cluster from getting its version, so the members' releases count then.

@@ -82,7 +82,7 @@ fn a_second_learner_is_proposed_only_if_all_members_have_room() {
 }
 
 #[test]
-fn a_learner_that_is_down_holds_up_another_only_if_it_is_known_or_may_be_etcd_3_5() {
+fn a_learner_that_is_down_holds_up_healing_only_if_it_is_known_or_may_be_etcd_3_5() {
     for minor in VERSIONS {
         let mut backend = backend();
         let standby = Member { is_learner: true, ..member(3, "c") };
@@ -96,9 +96,9 @@ fn a_learner_that_is_down_holds_up_another_only_if_it_is_known_or_may_be_etcd_3_
         {
             let mut releases = BTreeMap::from([(2, quorate(2))]);
             releases.extend(known.map(|release| (3, release)));
-            let checked = cluster.check_proposal(&add(&learner(4)), &releases);
+            let checked = cluster.check_room_for_learner(&releases);
             assert_eq!(checked.is_ok(), has_room, "{minor:?} {known:?}");
-            assert_eq!(cluster.check_room_for_learner(&releases), checked);
+            cluster.check_proposal(&add(&learner(4)), &releases).expect_err("an operator waits");
         }
     }
 }

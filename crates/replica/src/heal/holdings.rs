@@ -95,10 +95,9 @@ impl Holdings {
         let applied = applied.unwrap_or_default();
         let snapshot = snapshots.last().filter(|snapshot| snapshot.index > applied.index);
         let after = snapshot.map_or(applied, |it| EntryId { index: it.index, term: it.term });
-        let has_requests = record_log(&mut self.history, files, after);
+        let (cluster_id, has_requests) = record_log(&mut self.history, files, after);
+        self.cluster_id = cluster_id;
         self.has_unapplied = has_requests || snapshot.is_some();
-        let read = wal::read_until_damage(&files.disk, &files.wal_dir, after.index);
-        self.cluster_id = read.map_or(0, |(log, _)| log.metadata.cluster_id);
     }
 }
 
@@ -116,21 +115,22 @@ pub(super) fn add_missing_stamp<D: Disk>(
     }
 }
 
-/// Adds the committed entries after this one, if the log reaches back to it. Returns whether any is a request.
-fn record_log<D: Disk>(history: &mut History, files: &Files<D>, after: EntryId) -> bool {
+/// Adds the committed entries after this one, if the log reaches back to it. Returns the log's cluster id or 0, and whether
+/// any of them is a request.
+fn record_log<D: Disk>(history: &mut History, files: &Files<D>, after: EntryId) -> (u64, bool) {
     history.jump_to(after);
     let read = wal::read_until_damage(&files.disk, &files.wal_dir, after.index);
-    let Ok((mut log, _)) = read else { return false };
+    let Ok((mut log, _)) = read else { return (0, false) };
     let snapshot = wal::valid_snapshots(&files.disk, &files.wal_dir).unwrap_or_default().pop();
     let snapshot = snapshot.map(|it| EntryId { index: it.index, term: it.term });
     // Entries that do not lead to a later snapshot may never have been committed.
     let leads_to = |snapshot| log.entries.iter().any(|entry| entry.id() == snapshot);
     if snapshot.is_some_and(|it| it.index > after.index && !leads_to(it)) {
-        return false;
+        return (log.metadata.cluster_id, false);
     }
     log.entries.retain(|entry| entry.index <= log.hard_state.commit);
     history.record(&log.entries);
-    log.entries.iter().any(|entry| !entry.data.is_empty())
+    (log.metadata.cluster_id, log.entries.iter().any(|entry| !entry.data.is_empty()))
 }
 
 /// The last entry that a database has applied.

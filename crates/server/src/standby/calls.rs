@@ -48,8 +48,14 @@ async fn answer(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall)
         // A report would be out of date at once, and make the command repeat its plan.
         StandbyCall::Report(_) if role.contact() == Contact::Busy => {}
         StandbyCall::Report(reply) => {
-            let members = requests.state.cluster().members().cloned().map(Seat::from).collect();
-            let _ = reply.send(report(&role, &requests, members).await);
+            let list = || requests.state.cluster().members().cloned().map(Seat::from).collect();
+            let members: Vec<Seat> = list();
+            let mut answer = report(&role, &requests, members.clone()).await;
+            // The command ranks the lists by the applied index, so a list must not be older than that.
+            if list() != members {
+                answer = report(&role, &requests, list()).await;
+            }
+            let _ = reply.send(answer);
         }
         StandbyCall::Takeover(plan, reply) => take_over(&role, &requests, plan, reply).await,
     }

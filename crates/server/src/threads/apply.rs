@@ -16,7 +16,7 @@ use replica::Event;
 use replica::lazy::Untold;
 use rpc::{Inbox, PEER_REACTOR, ReactorMessage, RequestIds, SERVER_REACTOR, SharedTask, Token};
 use tokio::sync::mpsc;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use self::slow_entries::Stopwatch;
 use super::commit::CommitInput;
@@ -233,11 +233,11 @@ impl ApplyStage {
             warn!(index, reason, "skipped a committed entry that this release can't read");
         }
         for id in out.refused_learners.drain(..) {
-            error!(
+            warn!(
                 "learner-id" = cluster::hex(id),
                 "max-learners" = self.applier.cluster().max_learners(),
-                advice = "if the other members list this learner, this member's list is wrong from now on. Give it their --max-learners, remove it with `etcdctl member remove`, and add it again with an empty data directory",
-                "skipped the committed addition of a learner, because it exceeds this member's --max-learners"
+                advice = "nothing is wrong unless the other members list this learner. In that case give this member their --max-learners, remove it with `etcdctl member remove`, and add it again with an empty data directory",
+                "skipped the committed addition of a learner, because this member allows no further learner"
             );
         }
         let now = self.clock.monotonic();
