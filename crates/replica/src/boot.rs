@@ -129,7 +129,7 @@ pub enum Error {
     State(#[from] cluster::RestoreError),
     /// The database is older than the snapshot, and the database of the snapshot is missing.
     #[error("failed to find database snapshot file ({0})")]
-    NoDatabase(wal::Error),
+    NoDatabase(Box<wal::Error>),
     /// The member has no log, although its database shows that it has run.
     #[error("no log in {}, but the database {} has applied index {applied}", wal_dir.display(), db.display())]
     LostLog {

@@ -114,7 +114,10 @@ pub(super) fn newer_database<D: Disk>(
     record: &SnapshotRecord,
 ) -> Result<Option<PathBuf>, Error> {
     let is_behind = backend.consistent_index().index < record.index && !known_bug!("13922");
-    is_behind.then(|| snapshotter.db_path(record.index)).transpose().map_err(Error::NoDatabase)
+    is_behind
+        .then(|| snapshotter.db_path(record.index))
+        .transpose()
+        .map_err(|err| Error::NoDatabase(Box::new(err)))
 }
 
 impl State {
