@@ -120,7 +120,10 @@ impl ReactorState {
         if !self.is_capable {
             self.is_capable = self.link.state.cluster_version.read().is_some();
             if !self.is_capable {
-                return Err(Error::NotCapable);
+                // An empty standby has opened its ports early. This error would end a watch that reconnects, and the gate's does not.
+                let is_starting = self.link.state.standby().is_some_and(|it| !it.has_started());
+                let is_gated = is_starting && Need::of(head.rpc, false) != Need::Nothing;
+                return if is_gated { Ok(()) } else { Err(Error::NotCapable) };
             }
         }
         let kind = head.rpc.method().kind;

@@ -176,6 +176,22 @@ fn a_voter_with_the_flag_answers_from_its_data_only_once_it_has_had_a_quorum() {
 }
 
 #[test]
+fn an_empty_standby_sends_watchers_to_another_member() {
+    let mut cluster = sites("standby-empty", 2, 0, &["--standby"]);
+    add_learner(&cluster, 2);
+    cluster.agree();
+    (0..2).for_each(|number| cluster.stop(number));
+    cluster.restart(0);
+    let _empty = standby(&cluster, 2).start_waiting();
+    let address = cluster.address(2);
+    eventually("the port", || std::net::TcpStream::connect(&address).ok());
+    let create = RequestUnion::CreateRequest(pb::WatchCreateRequest::default());
+    let create = pb::WatchRequest { request_union: Some(create) };
+    let client = Client::connect(&address).with_metadata("hasleader", "true");
+    assert!(is_unavailable(client.call::<()>("Watch/Watch", &create), "has not caught up"));
+}
+
+#[test]
 fn nothing_promotes_a_standby_that_joins_or_heals() {
     let flags = ["--self-heal", "--feature-gates=AutoPromoteLearners=true"];
     let mut cluster = sites("standby-stays", 1, 1, &flags);
