@@ -4,6 +4,7 @@
 //! far one is behind. [`relocation`] moves a working cluster to the standbys, and [`takeover`] makes a new cluster of them. The
 //! [`Lookout`] of each member finds out that this has happened, and the [`Gate`] decides which calls a member serves.
 
+mod announcement;
 mod concern;
 mod gate;
 mod lag;
@@ -16,6 +17,7 @@ pub mod succession;
 mod survey;
 pub mod takeover;
 
+pub use announcement::Announcement;
 pub use concern::Concern;
 pub use gate::{Denial, Gate, Need, Passage};
 pub use lag::Lag;

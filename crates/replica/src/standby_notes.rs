@@ -1,13 +1,15 @@
-//! The small files in which a member keeps what it has learned about its cluster's successor, and about its clocks.
+//! The small files in which a member keeps what it has learned about a move, about its cluster's successor, and about its clocks.
 
 use std::io;
 use std::time::Duration;
 
+use cluster::standby::Announcement;
 use cluster::standby::succession::Successor;
 use platform::Disk;
 
 use crate::standby::StandbyFiles;
 
+const ANNOUNCEMENT: &str = "move";
 const SUCCESSOR: &str = "successor";
 /// The file with the readings of two clocks at one moment, in seconds: the time since 1970, and since the start of the machine.
 const CLOCKS: &str = "standby-clocks";
@@ -15,6 +17,22 @@ const CLOCKS: &str = "standby-clocks";
 const ROUNDING: Duration = Duration::from_secs(2);
 
 impl<D: Disk> StandbyFiles<D> {
+    /// Stores the announcement of a move.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn note_announcement(&self, announcement: &Announcement) -> io::Result<()> {
+        let json = serde_json::to_vec(announcement).expect("numbers and text can be written");
+        self.0.replace(&self.0.member_dir.join(ANNOUNCEMENT), &json)
+    }
+
+    /// The announcement that was [noted](Self::note_announcement) for this cluster, or else the default.
+    pub fn announcement(&self, cluster_id: u64) -> Announcement {
+        let bytes = self.0.read(&self.0.member_dir.join(ANNOUNCEMENT)).ok().flatten();
+        let noted = bytes.and_then(|bytes| serde_json::from_slice::<Announcement>(&bytes).ok());
+        noted.filter(|it| it.cluster_id == cluster_id).unwrap_or_default()
+    }
+
     /// Stores the successor of the member's cluster, or that there is none any more.
     ///
     /// # Errors

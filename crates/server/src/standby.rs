@@ -72,18 +72,13 @@ pub(crate) struct Role {
     takeover: Option<Plan>,
     /// See [`Contact::Busy`].
     is_busy: AtomicBool,
-    /// Held during [`StandbyFiles::check_room`].
-    disk_check: Arc<Mutex<()>>,
+    /// Held while a request to `/standby` uses the disk.
+    disk_turn: Arc<Mutex<()>>,
     limits: TimeLimits,
     lookout: Arc<SharedLookout>,
 }
 
 impl Role {
-    /// The id of the cluster that has taken over from this member's, if it has learned of one.
-    pub(crate) fn successor(&self) -> Option<u64> {
-        self.lookout.lock().successor_id()
-    }
-
     /// Notes a message of another member, and returns whether raft gets it.
     pub(crate) fn takes(&self, message: &raft::Message, state: &State) -> bool {
         let is_taken = self.lookout.admits(message, state.is_learner.load(Ordering::Relaxed));
@@ -123,9 +118,9 @@ impl Tasks {
         let (standby, calls) = Standby::new(lag);
         let standby = Arc::new(standby);
         let is_busy = AtomicBool::new(false);
-        let disk_check = Arc::default();
+        let disk_turn = Arc::default();
         let role =
-            Role { standby, files, cluster_id, takeover, is_busy, disk_check, limits, lookout };
+            Role { standby, files, cluster_id, takeover, is_busy, disk_turn, limits, lookout };
         Self { role: Arc::new(role), calls }
     }
 

@@ -24,7 +24,7 @@ use crate::rng::Rng;
 use crate::world::World;
 
 /// What must happen in a run over many seeds.
-pub const EVENTS: [&str; 26] = [
+pub const EVENTS: [&str; 27] = [
     "completed move",
     "interrupted move",
     "move held up",
@@ -32,6 +32,7 @@ pub const EVENTS: [&str; 26] = [
     "resumed takeover",
     "abandoned takeover",
     "takeover during a move",
+    "promoted standby lost",
     "failback",
     "refused: a member answers",
     "refused: a standby is forgotten",

@@ -108,10 +108,13 @@ impl Survey {
         Some(Concern::Obstacle(Refusal::ListsDiffer(first, second)))
     }
 
-    /// From the first step of a move to its last, the given members share the votes with others. No flag shows to which site a voter
-    /// belongs, so any voter that is not given counts.
+    /// From the first promotion of a move to its last step, the given members share the votes with others. A move of an earlier release
+    /// is not announced, so any voter that is not given counts, unless it may be at an endpoint that has not answered.
     fn about_move(&self, own: &Report) -> Option<Concern> {
-        let other = own.members.iter().find(|seat| self.is_other_voter(seat))?;
+        let mut others = own.members.iter().filter(|seat| self.is_other_voter(seat));
+        let is_leaving =
+            |seat: &&Seat| own.unfinished_move().is_some_and(|it| it.is_leaving(seat.id));
+        let other = others.clone().find(is_leaving).or(others.next().filter(|_| self.gaps == 0))?;
         let votes = own.seat(own.id).is_some_and(|seat| !seat.is_learner);
         votes.then(|| Concern::UnfinishedMove(other.to_string()))
     }

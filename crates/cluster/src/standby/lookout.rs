@@ -5,6 +5,7 @@
 //!
 //! A learner with `--standby` also keeps the messages of each new or returning leader from raft, until a round has ended that began
 //! after the first of them. So it passes nothing to the first site before it has looked at the second, whichever returns first.
+//! A standby that an unfinished move has promoted does the same with all messages, but only after a silence.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use known_bugs::known_bug;
 use raft::{Message, MessageType};
 
 use super::succession::Successor;
+use super::{Announcement, KnownSuccessor};
 use crate::{Cluster, Member};
 
 /// The pause between two rounds with `--standby`.
@@ -55,7 +57,7 @@ pub struct Sighting {
     pub successor: Option<u64>,
 }
 
-/// Whether a learner gives the messages of a leader to raft.
+/// Whether a standby gives the messages of a leader to raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hold {
     /// It has heard no leader yet.
@@ -83,7 +85,7 @@ struct Round {
     witness: Option<Witness>,
 }
 
-/// A voter of this cluster that knows of a successor. A learner believes it, since the members of the successor may all be down.
+/// A voter of this cluster that knows of a successor. A standby believes it, since the members of the successor may all be down.
 #[derive(Debug)]
 struct Witness {
     url: String,
@@ -97,6 +99,9 @@ pub struct Lookout {
     limits: LookoutLimits,
     successor: Option<Successor>,
     witness: Option<Witness>,
+    announcement: Announcement,
+    /// Whether the announced move was unfinished at the last poll.
+    is_moving: bool,
     /// The leader that was heard last.
     leader: u64,
     hold: Hold,
@@ -121,6 +126,8 @@ impl Lookout {
             limits,
             successor,
             witness: None,
+            announcement: Announcement::default(),
+            is_moving: false,
             leader: raft::NONE,
             hold: Hold::Unheard,
             round: None,
@@ -128,6 +135,18 @@ impl Lookout {
             due_at: if is_standby { now } else { now + INTERVAL / 2 },
             has_looked: false,
         }
+    }
+
+    /// Takes the announcement of a move, once the owner has stored it, and again at each start.
+    pub fn on_announcement(&mut self, announcement: Announcement) {
+        self.is_moving = !announcement.leaving.is_empty();
+        self.announcement = announcement;
+    }
+
+    /// The last announcement.
+    #[must_use]
+    pub fn announcement(&self) -> &Announcement {
+        &self.announcement
     }
 
     /// The successor that this member has seen itself. The owner stores it whenever it changes.
@@ -143,12 +162,29 @@ impl Lookout {
         self.successor.as_ref().map(|successor| successor.cluster_id).or(told)
     }
 
+    /// What a report says about that cluster.
+    #[must_use]
+    pub fn known_successor(&self) -> Option<KnownSuccessor> {
+        let peer_urls = match &self.successor {
+            Some(successor) => successor.urls().cloned().collect(),
+            None if self.is_moving => self.announcement.staying_urls().cloned().collect(),
+            None => Vec::new(),
+        };
+        Some(KnownSuccessor { cluster_id: self.successor_id()?, peer_urls })
+    }
+
     /// Whether the member must serve no client, because clients of a successor may have its address. Other voters only warn, since
     /// the takeover may have been a drill.
     #[must_use]
     pub fn is_superseded(&self, own: &Cluster) -> bool {
-        (self.successor_id().is_some() && self.stands_by(own))
-            || self.successor.as_ref().is_some_and(|successor| successor.has_place_of(own))
+        let is_of_own_site = |successor: &Successor| {
+            let is_partner = |url| self.announcement.staying_urls().any(|it| it == url);
+            self.stands_by(own)
+                || successor.has_place_of(own)
+                || (self.is_in_move(own) && successor.urls().any(is_partner))
+        };
+        self.successor.as_ref().is_some_and(is_of_own_site)
+            || self.witness.as_ref().is_some_and(|witness| self.believes(own, &witness.url))
     }
 
     /// Whether a round has ended that began when the member was in its own list.
@@ -164,21 +200,26 @@ impl Lookout {
     }
 
     /// Whether a member with `--standby` gives a message of another member to raft. If not, it drops the message, and calls
-    /// [`Lookout::poll`]. A voter takes all, because its leader may need it for a quorum.
+    /// [`Lookout::poll`]. A voter takes all, because its leader may need it for a quorum, unless a move is unfinished.
     ///
     /// A snapshot always passes: it only follows messages that have passed, and is costly to repeat.
     pub fn admits(&mut self, message: &Message, is_learner: bool, now: Duration) -> bool {
-        use MessageType::{App, Heartbeat, ReadIndexResp};
-        if !is_learner || !matches!(message.msg_type, App | Heartbeat | ReadIndexResp) {
+        use MessageType::{App, Heartbeat, ReadIndexResp, Snap};
+        let is_from_leader = matches!(message.msg_type, App | Heartbeat | ReadIndexResp);
+        if message.msg_type == Snap || (is_learner && !is_from_leader) {
             return true;
         }
-        self.leader = message.from;
+        if !is_learner && !self.is_moving {
+            self.hold = Hold::Lifted { term: None, at: now };
+            return true;
+        }
+        self.leader = if is_from_leader { message.from } else { raft::NONE };
         self.hold = match self.hold {
             Hold::Unheard => Hold::RoundDue { asks_all: true },
             Hold::Lifted { at, .. } if now.saturating_sub(at) > self.limits.silence => {
                 Hold::RoundDue { asks_all: true }
             }
-            Hold::Lifted { term: Some(term), .. } if message.term > term => {
+            Hold::Lifted { term: Some(term), .. } if is_learner && message.term > term => {
                 Hold::RoundDue { asks_all: false }
             }
             Hold::Lifted { term, .. } => {
@@ -197,6 +238,7 @@ impl Lookout {
         is_connected: impl Fn(u64) -> bool,
         now: Duration,
     ) -> Vec<Question> {
+        self.is_moving = self.is_in_move(own);
         let is_listed = own.member(own.local_id()).is_some();
         let is_first = self.is_standby && is_listed && !self.has_looked;
         let asks_all = self.hold == Hold::RoundDue { asks_all: true };
@@ -243,6 +285,7 @@ impl Lookout {
         answer: Option<Sighting>,
         now: Duration,
     ) -> Vec<Question> {
+        let is_believed = self.believes(own, &question.url);
         let Some(round) = self.round.as_mut().filter(|_| question.round == self.rounds) else {
             return Vec::new();
         };
@@ -252,7 +295,7 @@ impl Lookout {
         match answer.filter(|_| !known_bug!("standby-left-out")) {
             Some(Sighting { cluster, successor }) if cluster.id() == own.id() => {
                 let is_voter = cluster.voters().any(|voter| voter.peer_urls.contains(&url));
-                if let Some(successor_id) = successor.filter(|_| is_voter) {
+                if let Some(successor_id) = successor.filter(|_| is_voter && is_believed) {
                     round.witness = Some(Witness { url: url.clone(), successor_id });
                 }
                 round.own_cluster.insert(url);
@@ -316,13 +359,12 @@ impl Lookout {
         if self.hold == Hold::InRound {
             self.hold = Hold::Lifted { term: None, at: now };
         }
-        let stands_by = self.stands_by(own);
         let is_only_silent = |witness: &Witness| {
             !round.own_cluster.contains(&witness.url)
                 && own.voters().any(|voter| voter.peer_urls.contains(&witness.url))
         };
         let earlier = self.witness.take().filter(is_only_silent);
-        self.witness = round.witness.or(earlier).filter(|_| stands_by);
+        self.witness = round.witness.or(earlier).filter(|it| self.believes(own, &it.url));
 
         // For a member that only warns, it is enough that an operator has removed those that have left.
         let only_warns = !self.is_superseded(own);
@@ -331,6 +373,17 @@ impl Lookout {
         };
         let earlier = self.successor.take().filter(|known| !is_over(known));
         self.successor = round.successor.or(earlier);
+    }
+
+    /// Whether this member stops serving if the voter at this URL knows of a successor.
+    fn believes(&self, own: &Cluster, url: &str) -> bool {
+        let mut urls = self.announcement.leaving.iter().flat_map(|seat| &seat.peer_urls);
+        self.stands_by(own) || (self.is_in_move(own) && urls.any(|it| it == url))
+    }
+
+    /// Whether this member has `--standby`, and stays in a move that is unfinished.
+    fn is_in_move(&self, own: &Cluster) -> bool {
+        self.is_standby && self.announcement.is_unfinished(own)
     }
 
     /// Whether this member has `--standby`, and no vote.

@@ -47,7 +47,7 @@ pub enum Refusal {
         "--without names {0}, which is not a member or is among --endpoints. Correct one of the flags"
     )]
     Unknown(String),
-    /// A learner, or a member of a takeover that has begun, is neither given nor left out.
+    /// A learner, a standby that an unfinished move has promoted, or a member of a takeover that has begun, is neither given nor left out.
     #[error("{0} is not among --endpoints. Add it there, or leave it out with --without={0}")]
     Forgotten(String),
     /// A member of a takeover that has begun is left out, and is running.

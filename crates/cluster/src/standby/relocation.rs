@@ -1,11 +1,11 @@
 //! A move: the standbys get votes, one of them leads, and the other voters are removed.
 //!
-//! Each step follows from the present members alone, so a move goes on wherever it was interrupted.
+//! Each step follows from the present state of the members alone, so a move goes on wherever it was interrupted.
 
 use known_bugs::known_bug;
 
 use super::survey::check_without;
-use super::{Listing, Refusal, Seat, Survey, is_majority};
+use super::{Announcement, Listing, Refusal, Report, Seat, Survey, is_majority};
 
 /// The fewest voters that survive a failure.
 const REDUNDANT: usize = 3;
@@ -39,9 +39,11 @@ impl View {
     }
 }
 
-/// A request to the leader.
+/// A request to the leader, except for the first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
+    /// Give this announcement to the members with these ids.
+    Announce(Announcement, Vec<u64>),
     /// Give this standby a vote.
     Promote(Seat),
     /// Hand the leadership to this member.
@@ -93,6 +95,9 @@ impl Move {
             return Err(Refusal::NoQuorum);
         }
         self.check_members(members, |seat| is_current(seat) && survey.report(seat.id).is_some())?;
+        if let Some(step) = self.announce(survey) {
+            return Ok(Some(step));
+        }
         let staying = || members.iter().filter(|seat| has(&self.staying, seat.id));
         if let Some(learner) = staying().find(|seat| seat.is_learner) {
             return Ok(Some(Step::Promote(learner.clone())));
@@ -103,6 +108,20 @@ impl Move {
         // Voters that are down go first, since each of the others is part of the quorum.
         let leaving = voters().filter(|seat| has(&self.leaving, seat.id));
         Ok(leaving.min_by_key(|seat| is_current(seat)).cloned().map(Step::Remove))
+    }
+
+    /// The step that tells the members which stay of this move, unless all of them know.
+    fn announce(&self, survey: &Survey) -> Option<Step> {
+        let announcement = Announcement {
+            cluster_id: self.cluster_id,
+            staying: self.staying.clone(),
+            leaving: self.leaving.clone(),
+        };
+        let lacks =
+            |it: &&Report| it.announcement.as_ref().is_some_and(|it| !it.covers(&announcement));
+        let ids: Vec<u64> = survey.reports.iter().filter(lacks).map(|report| report.id).collect();
+        let is_due = !ids.is_empty() && !self.leaving.is_empty() && !known_bug!("standby-promoted");
+        is_due.then_some(Step::Announce(announcement, ids))
     }
 
     /// Checks that all current members have the same cluster. A change of the members can come between two of their answers, so only the

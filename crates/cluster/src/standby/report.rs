@@ -7,8 +7,8 @@ use std::time::Duration;
 use known_bugs::known_bug;
 use serde::{Deserialize, Serialize};
 
-use super::Refusal;
 use super::takeover::Plan;
+use super::{Announcement, Refusal};
 use crate::{Cluster, Member, hex, is_majority};
 
 /// The state of a member with `--standby`, as its page shows it.
@@ -47,6 +47,9 @@ pub struct Report {
     /// Why its disks would not permit a takeover. It looks only while it has no quorum.
     #[serde(default)]
     pub disk_fault: Option<String>,
+    /// The last move that was announced to it. Earlier releases take no announcements, and have `None`.
+    #[serde(default)]
+    pub announcement: Option<Announcement>,
 }
 
 impl Report {
@@ -66,6 +69,12 @@ impl Report {
     #[must_use]
     pub fn founding(&self) -> Option<&Plan> {
         self.takeover.as_ref().filter(|plan| plan.cluster_id == self.cluster_id)
+    }
+
+    /// The announcement of a move that is unfinished according to its list.
+    pub(super) fn unfinished_move(&self) -> Option<&Announcement> {
+        let announcement = self.announcement.as_ref()?;
+        self.members.iter().any(|seat| announcement.is_leaving(seat.id)).then_some(announcement)
     }
 
     /// The id of the cluster for which a member has answered this one, if the answer shows it.
@@ -128,7 +137,7 @@ pub struct KnownSuccessor {
     /// The id of that cluster.
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
-    /// The peer URLs of its voters; empty if the member has only been told of it.
+    /// The peer URLs of its voters. If the member has only been told of it, they are those to which an unfinished move goes, or none.
     pub peer_urls: Vec<String>,
 }
 

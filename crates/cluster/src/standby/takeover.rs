@@ -84,7 +84,12 @@ impl Plan {
         // Until a cluster has served, its voters are standbys, and the first site is still what it takes over from.
         let earlier = Self::unfinished(survey);
         let absent = survey.absent(earlier.map(|plan| &plan.left_behind[..]).unwrap_or_default());
-        let is_standby = |seat: &Seat| seat.is_learner || earlier.is_some_and(|it| it.has(seat.id));
+        let is_standby = |seat: &Seat| {
+            let mut moves = survey.reports.iter().filter_map(Report::unfinished_move);
+            seat.is_learner
+                || earlier.is_some_and(|plan| plan.has(seat.id))
+                || moves.any(|announcement| announcement.is_staying(seat))
+        };
         check_without(without, &absent, is_standby)?;
         survey.check_cluster_of(&absent, &[id, earlier.map_or(id, |plan| plan.old_cluster_id)])?;
         if survey.is_quorum() {

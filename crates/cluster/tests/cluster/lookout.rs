@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::standby::succession::{succeeds, successor_id};
-use cluster::standby::{Lookout, LookoutLimits, Question, Sighting};
+use cluster::standby::{Announcement, Lookout, LookoutLimits, Question, Seat, Sighting};
 use cluster::{Cluster, Member};
 use raft::{Message, MessageType};
 
@@ -240,4 +240,62 @@ fn a_standby_believes_a_voter_for_as_long_as_that_knows_of_a_successor() {
     scene.run(1, old());
     scene.round();
     assert!(!scene.is_superseded());
+}
+
+/// The member 4, which knows of a move from 1 to the members 2 to 4.
+fn announced(own: Cluster) -> Scene {
+    let seats = |ids: &[u64]| ids.iter().map(|id| Seat::from(member(*id, "m"))).collect();
+    let announcement =
+        Announcement { cluster_id: OLD, staying: seats(&[2, 3, 4]), leaving: seats(&[1]) };
+    let mut scene = Scene::new(4, own);
+    scene.lookout.on_announcement(announcement);
+    scene
+}
+
+#[test]
+fn a_promoted_standby_stops_for_a_takeover_by_its_own_site_until_the_move_is_complete() {
+    for (voters, successor, stops) in [
+        (&[1, 4][..], 2, true),
+        (&[1, 2, 3, 4], 2, true),
+        (&[2, 3, 4], 2, false),
+        (&[1, 2, 3, 4], 5, false),
+    ] {
+        let learners: Vec<u64> = (2..=5).filter(|id| !voters.contains(id)).collect();
+        let mut scene = announced(listing(OLD, voters, &learners));
+        scene.run(successor, listing(new_id(), &[successor], &[]));
+        scene.round();
+        assert_eq!(scene.lookout.successor_id(), Some(new_id()));
+        assert_eq!(scene.is_superseded(), stops, "{voters:?}, {successor}");
+    }
+}
+
+#[test]
+fn a_promoted_standby_believes_only_a_voter_that_leaves() {
+    let own = listing(OLD, &[1, 2, 3, 4], &[]);
+    for (witness, stops) in [(1, true), (2, false)] {
+        let mut scene = announced(own.clone());
+        scene
+            .answers
+            .insert(url(witness), Sighting { cluster: own.clone(), successor: Some(new_id()) });
+        scene.round();
+        assert_eq!(scene.is_superseded(), stops);
+        assert_eq!(
+            scene.lookout.known_successor().map(|it| it.peer_urls.len()),
+            stops.then_some(3)
+        );
+    }
+}
+
+#[test]
+fn a_promoted_standby_holds_messages_after_a_silence_and_not_after_an_election() {
+    for (voters, holds) in [(&[1, 2, 3, 4][..], true), (&[2, 3, 4], false)] {
+        let mut scene = announced(listing(OLD, voters, &[]));
+        scene.round();
+        for _ in 0..2 {
+            assert_eq!(scene.admits_leader(2), !holds);
+            scene.round();
+            assert!(scene.admits_leader(2) && scene.admits_leader(3));
+            scene.now += 60 * SECOND;
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::{Code, Status};
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Denial, Lag, Refusal, Report};
+use cluster::standby::{Announcement, Denial, Lag, Refusal, Report};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -18,6 +18,8 @@ const CALLS_MAX: usize = 16;
 pub enum StandbyCall {
     /// Asks for the member's state.
     Report(oneshot::Sender<Report>),
+    /// Asks the member to store the announcement of a move. An error says why it has not.
+    Announce(Announcement, oneshot::Sender<Result<(), String>>),
     /// Asks the member to leave its cluster for a new one.
     Takeover(Plan, oneshot::Sender<Result<(), Refusal>>),
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use api::etcdserverpb::AlarmType;
 use cluster::Member;
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Contact, KnownSuccessor, Listing, Refusal, Report, Seat};
+use cluster::standby::{Announcement, Contact, Listing, Refusal, Report, Seat};
 use rpc::{StandbyCall, State};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout_at};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use super::{RestartToTakeOver, Role, lag};
 use crate::peers::pages::PageClient;
@@ -57,6 +57,9 @@ async fn answer(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall)
             }
             let _ = reply.send(answer);
         }
+        StandbyCall::Announce(announcement, reply) => {
+            drop(reply.send(note(role, announcement).await))
+        }
         StandbyCall::Takeover(plan, reply) => take_over(&role, &requests, plan, reply).await,
     }
 }
@@ -81,6 +84,7 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
     let applied = state.applied.load(Ordering::Relaxed);
     let reader = requests.reader();
     let alarms = state.alarms.read().clone();
+    let lookout = role.lookout.lock();
     Report {
         id: state.member_id,
         cluster_id: state.cluster_id,
@@ -94,13 +98,14 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
         members,
         takeover: role.takeover.clone(),
         listings: listings.into_iter().flatten().collect(),
-        successor: known_successor(role),
+        successor: lookout.known_successor(),
         disk_fault,
+        announcement: Some(lookout.announcement().clone()),
     }
 }
 
 async fn find_disk_fault(role: &Role) -> Option<String> {
-    let turn = Arc::clone(&role.disk_check).lock_owned().await;
+    let turn = Arc::clone(&role.disk_turn).lock_owned().await;
     let files = role.files.clone();
     let checking = spawn_blocking(move || {
         let _turn = turn;
@@ -109,11 +114,22 @@ async fn find_disk_fault(role: &Role) -> Option<String> {
     checking.await.ok()?.err().map(|error| error.to_string())
 }
 
-fn known_successor(role: &Role) -> Option<KnownSuccessor> {
-    let cluster_id = role.successor()?;
-    let lookout = role.lookout.lock();
-    let peer_urls = lookout.successor().iter().flat_map(|it| it.urls()).cloned().collect();
-    Some(KnownSuccessor { cluster_id, peer_urls })
+/// Stores the announcement of a move, and then gives it to the lookout.
+async fn note(role: Arc<Role>, announcement: Announcement) -> Result<(), String> {
+    if announcement.cluster_id != role.cluster_id {
+        return Err("it is in another cluster".to_owned());
+    }
+    let turn = Arc::clone(&role.disk_turn).lock_owned().await;
+    let storing = spawn_blocking(move || {
+        let _turn = turn;
+        role.files
+            .note_announcement(&announcement)
+            .map_err(|error| format!("its disk has failed: {error}"))?;
+        role.lookout.lock().on_announcement(announcement);
+        info!("standby: a move to this member's site begins");
+        Ok(())
+    });
+    storing.await.unwrap_or_else(|_| Err("it is stopping".to_owned()))
 }
 
 /// A standby that has left for a takeover is not connected, so such members have until `end`.

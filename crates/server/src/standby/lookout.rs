@@ -38,7 +38,10 @@ impl SharedLookout {
     pub(crate) fn new(config: &Config, is_standby: bool, cluster_id: u64) -> Arc<Self> {
         let files = StandbyFiles(heal::files(config));
         let limits = config.time_limits().lookout();
-        let lookout = Lookout::new(is_standby, limits, files.successor(cluster_id), uptime());
+        let mut lookout = Lookout::new(is_standby, limits, files.successor(cluster_id), uptime());
+        if is_standby {
+            lookout.on_announcement(files.announcement(cluster_id));
+        }
         Arc::new(Self { lookout: Mutex::new(lookout), held: Notify::new(), files })
     }
 

@@ -114,12 +114,20 @@ impl World {
         });
     }
 
+    /// Whether a voter is of the second site, and shares the votes with the first.
+    fn is_promoted(&self, site: usize, mut voters: impl Iterator<Item = usize>) -> bool {
+        site >= self.plan.members && voters.any(|voter| voter < self.plan.members)
+    }
+
     /// Checks that the endpoints of the clients, and the standbys that start after a takeover, acknowledge writes for one cluster only.
     pub(crate) fn check_write(&mut self, site: usize) {
-        let (Some(told), Some((role, _))) = (&self.two_sites.told, self.sites[site].role()) else {
+        let (Some(told), Some((role, process))) = (&self.two_sites.told, self.sites[site].role())
+        else {
             return;
         };
-        let is_standby = role.lag.is_some() && !self.is_voter(site) && role.launched_at > told.at;
+        let voters = voters_of(process.applier.cluster());
+        let stands_by = !voters.contains(&site) || self.is_promoted(site, voters.into_iter());
+        let is_standby = role.lag.is_some() && stands_by && role.launched_at > told.at;
         let is_wrong = (is_standby || told.endpoints.contains(&site)) && self.is_astray(site);
         self.require(!is_wrong, || {
             format!("m{site} acknowledges a write for a cluster that was left")
@@ -195,7 +203,9 @@ impl World {
             self.require(is_named, || {
                 format!("a takeover goes on without a word about {seat}, which answers")
             });
-            let is_standby = seat.is_learner && report.id == plan.source;
+            let voters = report.members.iter().filter(|it| !it.is_learner).map(home);
+            let stands_by = seat.is_learner || self.is_promoted(home(seat), voters);
+            let is_standby = stands_by && report.id == plan.source;
             let is_named = !is_standby || named.iter().any(|loss| matches!(loss, LeftOut(_)));
             self.require(is_named, || format!("a takeover forgets the standby {seat}"));
         }

@@ -206,6 +206,11 @@ impl World {
     fn take_step(&mut self, step: &relocation::Step, view: &View) {
         let Some(leader) = self.site_of_id(view.leader) else { return };
         match step {
+            relocation::Step::Announce(announcement, ids) => {
+                for seat in announcement.staying.iter().filter(|seat| ids.contains(&seat.id)) {
+                    self.announce(home(seat), announcement);
+                }
+            }
             relocation::Step::Promote(seat) => {
                 // A voter that goes back to an earlier log breaks the assumptions of raft.
                 self.sites[home(seat)].host.earlier.take_if(|(id, _)| *id == seat.id);

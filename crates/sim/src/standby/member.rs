@@ -105,8 +105,10 @@ impl World {
         let stored = files.successor(self.cluster_id);
         let age = files.age(Duration::from_nanos(self.now), now);
         let is_removed = process.applier.cluster().is_removed(process.id);
+        let mut lookout = Lookout::new(place.host.bound.is_some(), limits, stored.clone(), now);
+        lookout.on_announcement(files.announcement(self.cluster_id));
         place.host.role = Some(Role {
-            lookout: Lookout::new(place.host.bound.is_some(), limits, stored.clone(), now),
+            lookout,
             stored,
             is_superseded: false,
             lag: place.host.bound.map(|bound| Lag::new(bound, limits.silence, age)),

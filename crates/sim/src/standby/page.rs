@@ -1,8 +1,7 @@
-//! The page `/standby` of a member: its report, and its decision about a plan.
+//! The page `/standby` of a member: its report, the announcement of a move, and its decision about a plan.
 
-use cluster::standby::succession::Successor;
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Contact, KnownSuccessor, Listing, Report, Seat};
+use cluster::standby::{Announcement, Contact, Listing, Report, Seat};
 use replica::standby::StandbyFiles;
 
 use super::home;
@@ -85,8 +84,6 @@ impl World {
         let (role, process) = place.role().filter(|_| place.life == read.life)?;
         self.ask_members(read.site, &mut report);
         let has_quorum = role.has_started && self.has_succeeded(&read);
-        let urls = role.lookout.successor().into_iter().flat_map(Successor::urls);
-        let peer_urls = urls.cloned().collect();
         let room = if has_quorum { Ok(()) } else { StandbyFiles(place.files()).check_room() };
         Some(Report {
             id: process.id,
@@ -97,13 +94,21 @@ impl World {
             has_quorum,
             has_alarm: !process.applier.alarms().is_empty(),
             takeover: place.host.takeover.clone(),
-            successor: role
-                .lookout
-                .successor_id()
-                .map(|cluster_id| KnownSuccessor { cluster_id, peer_urls }),
+            successor: role.lookout.known_successor(),
+            announcement: Some(role.lookout.announcement().clone()),
             disk_fault: room.err().map(|err| err.to_string()),
             ..*report
         })
+    }
+
+    /// Tells a member of a move. If its disk fails, the command's next step tries again.
+    pub(super) fn announce(&mut self, site: usize, announcement: &Announcement) {
+        if self.has_page(site)
+            && StandbyFiles(self.sites[site].files()).note_announcement(announcement).is_ok()
+            && let Some((role, _)) = self.sites[site].role_mut()
+        {
+            role.lookout.on_announcement(announcement.clone());
+        }
     }
 
     /// Gives a plan to a member, which decides about it in its next turns.

@@ -165,6 +165,14 @@ impl Run<'_> {
         }
         if story < 8 {
             self.world.record("takeover during a move");
+            let site = self.any_endpoint();
+            if self.flags.endpoints.len() > 1
+                && self.world.is_voter(site)
+                && self.rng.chance(600_000)
+            {
+                self.world.record("promoted standby lost");
+                self.leave_out(|_, it| it == site);
+            }
         }
         self.lose_first_site();
     }
@@ -176,7 +184,7 @@ impl Run<'_> {
                 self.hold_back(site, SECOND);
                 self.pause(200 * MS);
             }
-            let _ = self.world.run_move(&self.flags, self.rng.between(1, 6));
+            let _ = self.world.run_move(&self.flags, self.rng.between(2, 7));
             self.world.run_status(&self.flags.endpoints);
         }
     }

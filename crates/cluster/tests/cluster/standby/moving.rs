@@ -1,7 +1,7 @@
 //! The decisions of `etcdctl standby move` and `etcdctl standby status`. The voter is 1, and the standbys are 2 and 3.
 
-use cluster::standby::Concern;
 use cluster::standby::relocation::{Move, Step, View};
+use cluster::standby::{Announcement, Concern};
 
 use super::*;
 
@@ -34,6 +34,7 @@ fn the_status_fails_from_the_first_step_of_a_move_to_its_last_whatever_the_flags
             is_content.push(survey.concerns().is_empty());
             let mut plan = Move::new(&survey, &[], true).expect("a move");
             match plan.next_step(&survey, &view).expect("a step") {
+                Some(Step::Announce(..)) => panic!("these members take no announcements"),
                 Some(Step::Promote(seat)) => members[seat.id as usize - 1].is_learner = false,
                 Some(Step::Lead(seat)) => leader = seat.id,
                 Some(Step::Remove(seat)) => members.retain(|it| it.id != seat.id),
@@ -85,4 +86,47 @@ fn any_sign_of_another_cluster_stops_a_move_at_each_step_and_fails_the_status() 
         assert_eq!(plan.next_step(&survey, &view), Err(refusal));
         assert!(!survey.concerns().is_empty());
     }
+}
+
+#[test]
+fn a_move_promotes_no_standby_until_all_have_its_announcement() {
+    let (mut survey, view) = working(&members(Contact::Ordinary), 1);
+    survey.reports.iter_mut().for_each(|it| it.announcement = Some(Announcement::default()));
+    let mut plan = Move::new(&survey, &[], true).expect("a move");
+    for (index, expected) in [vec![2, 3], vec![3]].into_iter().enumerate() {
+        let Ok(Some(Step::Announce(announcement, ids))) = plan.next_step(&survey, &view) else {
+            panic!("the move is not announced");
+        };
+        assert_eq!(ids, expected);
+        survey.reports[index].announcement = Some(announcement);
+    }
+    assert!(matches!(plan.next_step(&survey, &view), Ok(Some(Step::Promote(_)))));
+}
+
+/// The report of the member 2, after a move has promoted it and the member 3, which is down.
+fn promoted(has_quorum: bool) -> Survey {
+    let staying = vec![seat(2), seat(3)];
+    let announcement = Some(Announcement { cluster_id: CLUSTER, staying, leaving: vec![seat(1)] });
+    let mut survey = survey([Report { announcement, has_quorum, ..report(2) }]);
+    change_seat(&mut survey, 2, |seat| seat.is_learner = false);
+    change_seat(&mut survey, 3, |seat| (seat.is_learner, seat.contact) = (false, Contact::Silent));
+    survey
+}
+
+#[test]
+fn a_takeover_forgets_no_standby_that_an_unfinished_move_has_promoted() {
+    let mut survey = promoted(false);
+    assert_eq!(begin(&survey, &[]).err(), Some(Refusal::Forgotten("m3".into())));
+    assert!(begin(&survey, &[3]).is_ok());
+    survey.reports[0].members.remove(0);
+    assert!(begin(&survey, &[]).is_ok());
+}
+
+#[test]
+fn the_status_does_not_take_a_given_member_that_is_down_for_one_of_the_other_site() {
+    let mut survey = Survey { gaps: 1, ..promoted(true) };
+    survey.reports[0].members.reverse();
+    assert_eq!(survey.concerns(), [Concern::UnfinishedMove("m1".into())]);
+    survey.reports[0].members.pop();
+    assert_eq!(survey.concerns(), []);
 }

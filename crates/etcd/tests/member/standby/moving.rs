@@ -107,3 +107,26 @@ fn a_move_back_to_a_member_with_its_old_data_is_refused() {
     assert_refused(run(&cluster, 0..1, line), "n1 answers for another cluster");
     assert_refused(run(&cluster, 1..2, "standby status"), "different clusters");
 }
+
+#[test]
+fn a_promoted_standby_that_a_takeover_has_left_out_serves_no_client() {
+    let mut cluster = sites("standby-move-left-out", 3, 3, &[]);
+    assert!(!move_one_step(&cluster));
+    cluster.agree();
+    let left_out = (3..6).find(|it| voters(&cluster, *it).contains(&format!("n{it}")));
+    let left_out = left_out.expect("a promoted standby");
+    let source = if left_out == 3 { 4 } else { 3 };
+    (0..6).filter(|it| *it != source).for_each(|number| drop(cluster.take(number).kill()));
+    let third = (3..6).find(|it| ![left_out, source].contains(it)).expect("a third standby");
+    let line = format!("standby takeover --yes --without=n{third}");
+    assert_refused(run(&cluster, source..source + 1, &line), &format!("--without=n{left_out}"));
+    run(&cluster, source..source + 1, &format!("{line},n{left_out}")).expect("a takeover");
+
+    let _first_site = [0, 1, 2].map(|number| cluster.launch(number, 3, "new").start_waiting());
+    cluster.insert(left_out, standby(&cluster, left_out).start());
+    let client = cluster.server(left_out).client();
+    eventually("a refusal", || {
+        let failure = client.put(b"late", b"v").expect_err("no write for the old cluster");
+        format!("{failure:?}").contains("another cluster has taken over").then_some(())
+    });
+}

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use super::site::{Round, Site};
 use super::{Progress, WAIT, WITHOUT, YES, names, say, unchanged};
 use crate::exit::Exit;
+use crate::member_pages::Answer;
 use crate::session::{Action, CLIENT_LOG, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
@@ -37,7 +38,7 @@ struct Current {
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
-    let mut round = site.ask_all();
+    let mut round = site.ask_all(&Round::default());
     round.print_failures();
     let input = &site.session.input;
     let plan = Move::new(&round.survey(), input.list("without"), input.bool("allow-fewer"));
@@ -60,7 +61,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
             }
             Ok(Some(step)) => {
                 progress.has_acted = true;
-                match site.session.wait(take(&step, &current[&view.leader].client)) {
+                match site.session.wait(take(&step, &site, &round, &current[&view.leader].client)) {
                     Ok(done) => progress.on_step(&done),
                     Err(reason) => progress.wait(&reason)?,
                 }
@@ -69,7 +70,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
             Err(refusal) if refusal.holds_move_up() => progress.wait(&refusal.to_string())?,
             Err(refusal) => return Err(progress.failure(refusal)),
         }
-        round = site.ask_all();
+        round = site.ask_all(&round);
     }
     print_ending(&plan, &round, progress.has_acted);
     Ok(())
@@ -92,8 +93,21 @@ fn print_ending(plan: &Move, round: &Round, has_acted: bool) {
     }
 }
 
-async fn take(step: &Step, leader: &Client) -> Result<String, String> {
+async fn take(
+    step: &Step,
+    site: &Site<'_>,
+    round: &Round,
+    leader: &Client,
+) -> Result<String, String> {
     let (done, result) = match step {
+        Step::Announce(announcement, ids) => {
+            for Answer { endpoint, page } in ids.iter().filter_map(|id| round.answer_of(*id)) {
+                let announced = site.announce(endpoint, announcement).await;
+                announced
+                    .map_err(|why| format!("{} has not noted the move: {why}", page.name()))?;
+            }
+            (format!("Announced the move to {}", names(&announcement.staying)), Ok(()))
+        }
         Step::Promote(seat) => {
             (format!("Promoted {seat}"), leader.member_promote(seat.id).await.map(drop))
         }

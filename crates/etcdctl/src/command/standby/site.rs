@@ -1,10 +1,13 @@
 //! Asks the standbys at `--endpoints` through their page `/standby`.
 
+use std::collections::BTreeSet;
+use std::time::Instant;
+
 use api::etcdserverpb::Member;
 use client::{Client, Error};
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Heard, Refusal, Report, Survey};
-use futures_util::future::join_all;
+use cluster::standby::{Announcement, Heard, Refusal, Report, Survey};
+use futures_util::future::{join, join_all};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -29,6 +32,7 @@ pub(super) struct Site<'a> {
 }
 
 /// What the endpoints have answered.
+#[derive(Default)]
 pub(super) struct Round {
     pub(super) answers: Vec<Answer<Report>>,
     /// The others, each with the reason.
@@ -53,25 +57,50 @@ impl<'a> Site<'a> {
     }
 
     pub(super) fn ask_standbys(&self) -> Round {
-        let endpoints = self.session.endpoints();
-        let results = self.session.wait(join_all(endpoints.iter().map(|it| self.post(it, None))));
-        let mut round = Round { answers: Vec::new(), failures: Vec::new(), heard: Vec::new() };
-        for (endpoint, result) in endpoints.iter().cloned().zip(results) {
+        self.round(self.session.wait(self.reports()))
+    }
+
+    /// Asks the standbys, and the other members that they list. Both may wait long for a first site that is silent, so the members that
+    /// were listed in the `last` round are asked at the same time as the standbys.
+    pub(super) fn ask_all(&self, last: &Round) -> Round {
+        let known = self.urls_to_ask(last);
+        let (reports, mut heard) =
+            self.session.wait(join(self.reports(), self.hear_all(known.iter())));
+        let listed = self.urls_to_ask(&self.round(reports.clone()));
+        heard.extend(self.session.wait(self.hear_all(listed.difference(&known))));
+        heard.retain(|it| listed.contains(&it.url));
+        Round { heard, ..self.round(reports) }
+    }
+
+    /// The answer of each endpoint, with the time of its arrival.
+    async fn reports(&self) -> Vec<Result<(Report, Instant), String>> {
+        let ask =
+            async |endpoint: &String| Ok((self.post(endpoint, json!({})).await?, Instant::now()));
+        join_all(self.session.endpoints().iter().map(ask)).await
+    }
+
+    /// The ages in the round are those of the present moment.
+    fn round(&self, reports: Vec<Result<(Report, Instant), String>>) -> Round {
+        let mut round = Round::default();
+        for (endpoint, result) in self.session.endpoints().iter().cloned().zip(reports) {
             match result {
-                Ok(page) => round.answers.push(Answer { endpoint, page }),
+                Ok((report, arrival)) => {
+                    let age = report.age.map(|age| age.saturating_add(arrival.elapsed()));
+                    round.answers.push(Answer { endpoint, page: Report { age, ..report } });
+                }
                 Err(why) => round.failures.push((endpoint, why)),
             }
         }
         round
     }
 
-    /// Asks the standbys, and then the other members that they list.
-    pub(super) fn ask_all(&self) -> Round {
-        let round = self.ask_standbys();
+    fn urls_to_ask(&self, round: &Round) -> BTreeSet<String> {
         let others = Member { client_urls: round.survey().urls_to_ask(), ..Member::default() };
-        let asking = self.client.urls_of(&others).into_iter().map(|url| self.hear(url));
-        let heard = self.session.wait(join_all(asking)).into_iter().flatten().collect();
-        Round { heard, ..round }
+        self.client.urls_of(&others).into_iter().collect()
+    }
+
+    async fn hear_all(&self, urls: impl Iterator<Item = &String>) -> Vec<Heard> {
+        join_all(urls.map(|url| self.hear(url.clone()))).await.into_iter().flatten().collect()
     }
 
     async fn hear(&self, url: String) -> Option<Heard> {
@@ -92,15 +121,25 @@ impl<'a> Site<'a> {
 
     /// Gives a plan to a member, and returns its decision. After an error the member may have accepted it.
     pub(super) fn offer(&self, endpoint: &str, plan: &Plan) -> Result<Result<(), Refusal>, String> {
-        self.session.wait(self.post(endpoint, Some(plan)))
+        self.session.wait(self.post(endpoint, json!({ "takeover": plan })))
+    }
+
+    /// Tells a member of a move.
+    pub(super) async fn announce(
+        &self,
+        endpoint: &str,
+        announcement: &Announcement,
+    ) -> Result<(), String> {
+        self.post(endpoint, json!({ "announcement": announcement })).await?
     }
 
     async fn post<T: DeserializeOwned>(
         &self,
         endpoint: &str,
-        plan: Option<&Plan>,
+        mut body: Value,
     ) -> Result<T, String> {
-        let body = json!({ "login": self.login, "takeover": plan }).to_string();
+        body["login"] = self.login.clone();
+        let body = body.to_string();
         match self.client.http(endpoint, PAGE.path, Some(&body)).await {
             Ok(response) if response.status == 404 => {
                 Err("is not a standby: it runs without --standby, or this port has no KV API"

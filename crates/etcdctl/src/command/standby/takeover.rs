@@ -30,7 +30,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
     let seed = RandomState::new().hash_one(std::process::id());
     say("Asking the standbys, and looking for the first site");
-    let mut round = site.ask_all();
+    let mut round = site.ask_all(&Round::default());
     round.answers.iter().for_each(|answer| say(&format!("  {}", status::row(answer).line)));
     round.print_failures();
     let without = site.session.input.list("without");
@@ -65,7 +65,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
                 return Err(progress.failure(refusal));
             }
         }
-        round = site.ask_all();
+        round = site.ask_all(&round);
     }
 }
 

@@ -1,4 +1,4 @@
-//! `/standby`: reports on a member with `--standby`, and takes the plan of a takeover.
+//! `/standby`: reports on a member with `--standby`, and takes the announcement of a move and the plan of a takeover.
 //!
 //! A login needs a quorum, and a takeover happens without one. So a POST may carry a password instead of a token.
 
@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use api::{Code, Error, Status};
 use auth::Identity;
+use cluster::standby::Announcement;
 use cluster::standby::takeover::Plan;
 use http::header::{ALLOW, HeaderValue};
 use http::{Method, Request, StatusCode};
@@ -21,11 +22,12 @@ use crate::service::auth::PasswordCheck;
 use crate::transport::Remote;
 use crate::{Requester, Standby, StandbyCall};
 
-/// The body of a POST. Without a plan it asks for the report, as a GET does.
+/// The body of a POST. With only a login it asks for the report, as a GET does.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Question {
     login: Option<Login>,
+    announcement: Option<Announcement>,
     takeover: Option<Plan>,
 }
 
@@ -58,14 +60,19 @@ pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote:
         None => admin::check(shared, &head.headers, &remote).await,
     };
     let requester = Requester::client(remote, verdict.user);
-    match (question.map(|question| question.takeover), verdict.result) {
-        (Some(Some(plan)), Ok(())) => take_over(shared, standby, plan, &requester).await,
-        (Some(Some(plan)), Err(why)) => {
+    match (question, verdict.result) {
+        (Some(Question { takeover: Some(plan), .. }), Ok(())) => {
+            take_over(shared, standby, plan, &requester).await
+        }
+        (Some(Question { takeover: Some(plan), .. }), Err(why)) => {
             record(shared, &requester, plan.cluster_id, &why.into());
             admin::refusal(why)
         }
         (_, Err(why)) => admin::refusal(why),
-        (Some(None), Ok(())) => answer(ask(standby, StandbyCall::Report).await),
+        (Some(Question { announcement: Some(announcement), .. }), Ok(())) => {
+            answer(ask(standby, |reply| StandbyCall::Announce(announcement, reply)).await)
+        }
+        (Some(_), Ok(())) => answer(ask(standby, StandbyCall::Report).await),
         (None, Ok(())) => error(
             StatusCode::BAD_REQUEST,
             "the request is not valid; use `etcdctl standby` of this member's release",

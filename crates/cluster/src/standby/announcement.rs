@@ -1,0 +1,47 @@
+//! What a move tells the standbys before it promotes the first of them.
+//!
+//! The log shows neither to which site a voter belongs nor why a learner was promoted. Without the announcement, a promoted standby
+//! could not be told from a voter of the first site, which goes on serving after a takeover.
+
+use serde::{Deserialize, Serialize};
+
+use super::Seat;
+use super::report::hex_id;
+use crate::Cluster;
+
+/// The two sites of a move, as each member that stays stores them. The default stands for no move.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Announcement {
+    /// The id of the cluster. The record means nothing in any other.
+    #[serde(with = "hex_id")]
+    pub cluster_id: u64,
+    /// The voters in the end.
+    pub staying: Vec<Seat>,
+    /// The voters that are removed. The move is unfinished while one of them is a member.
+    pub leaving: Vec<Seat>,
+}
+
+impl Announcement {
+    pub(super) fn is_unfinished(&self, own: &Cluster) -> bool {
+        self.leaving.iter().any(|seat| own.member(seat.id).is_some())
+    }
+
+    pub(super) fn is_leaving(&self, id: u64) -> bool {
+        self.leaving.iter().any(|seat| seat.id == id)
+    }
+
+    /// Whether a member is to stay, or has replaced one that is.
+    pub(super) fn is_staying(&self, seat: &Seat) -> bool {
+        self.staying.iter().any(|it| it.overlaps(seat))
+    }
+
+    pub(super) fn staying_urls(&self) -> impl Iterator<Item = &String> {
+        self.staying.iter().flat_map(|seat| &seat.peer_urls)
+    }
+
+    /// Whether a member that has this one needs no `other`.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        other.staying.iter().all(|seat| self.is_staying(seat))
+            && other.leaving.iter().all(|seat| self.is_leaving(seat.id))
+    }
+}
