@@ -113,7 +113,7 @@ fn a_promoted_standby_that_a_takeover_has_left_out_serves_no_client() {
     let mut cluster = sites("standby-move-left-out", 3, 3, &[]);
     assert!(!move_one_step(&cluster));
     cluster.agree();
-    let left_out = (3..6).find(|it| voters(&cluster, *it).contains(&format!("n{it}")));
+    let left_out = (3..6).find(|it| voters(&cluster, 0).contains(&format!("n{it}")));
     let left_out = left_out.expect("a promoted standby");
     let source = if left_out == 3 { 4 } else { 3 };
     (0..6).filter(|it| *it != source).for_each(|number| drop(cluster.take(number).kill()));

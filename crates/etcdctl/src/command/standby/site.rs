@@ -1,7 +1,7 @@
 //! Asks the standbys at `--endpoints` through their page `/standby`.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::Member;
 use client::{Client, Error};
@@ -21,6 +21,9 @@ use crate::{output, printable};
 
 const PAGE: DebugPage = DebugPage { path: "/standby", bytes_max: 1 << 20, alternative: "" };
 const IF_LOST: &str = "A takeover restarts members; only if this one is lost for good, drop it from --endpoints and name it in --without";
+
+/// The longest wait for a first sign of life from a member that was silent in the last round. Each step of a takeover has this wait.
+const SILENT_AGAIN: Duration = Duration::from_secs(5);
 
 /// The standbys that the operator has named.
 pub(super) struct Site<'a> {
@@ -64,11 +67,16 @@ impl<'a> Site<'a> {
     /// were listed in the `last` round are asked at the same time as the standbys.
     pub(super) fn ask_all(&self, last: &Round) -> Round {
         let known = self.urls_to_ask(last);
+        let limit = |url: &String| {
+            let was_silent = known.contains(url) && last.heard.iter().all(|it| it.url != *url);
+            self.session.timeout().min(if was_silent { SILENT_AGAIN } else { Duration::MAX })
+        };
+        let hear = |url: &String| self.hear(url.clone(), limit(url));
         let (reports, mut heard) =
-            self.session.wait(join(self.reports(), self.hear_all(known.iter())));
+            self.session.wait(join(self.reports(), join_all(known.iter().map(hear))));
         let listed = self.urls_to_ask(&self.round(reports.clone()));
-        heard.extend(self.session.wait(self.hear_all(listed.difference(&known))));
-        heard.retain(|it| listed.contains(&it.url));
+        heard.extend(self.session.wait(join_all(listed.difference(&known).map(hear))));
+        let heard = heard.into_iter().flatten().filter(|it| listed.contains(&it.url)).collect();
         Round { heard, ..self.round(reports) }
     }
 
@@ -99,14 +107,10 @@ impl<'a> Site<'a> {
         self.client.urls_of(&others).into_iter().collect()
     }
 
-    async fn hear_all(&self, urls: impl Iterator<Item = &String>) -> Vec<Heard> {
-        join_all(urls.map(|url| self.hear(url.clone()))).await.into_iter().flatten().collect()
-    }
-
-    async fn hear(&self, url: String) -> Option<Heard> {
+    async fn hear(&self, url: String, limit: Duration) -> Option<Heard> {
         // Unlike a call, this ends at once if there is no connection.
         if let Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) =
-            self.client.http(&url, "/version", None).await
+            self.client.with_timeout(limit).http(&url, "/version", None).await
         {
             return None;
         }
