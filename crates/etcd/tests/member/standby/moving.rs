@@ -129,4 +129,6 @@ fn a_promoted_standby_that_a_takeover_has_left_out_serves_no_client() {
         let failure = client.put(b"late", b"v").expect_err("no write for the old cluster");
         format!("{failure:?}").contains("another cluster has taken over").then_some(())
     });
+    let status = run(&cluster, left_out..left_out + 1, "standby status");
+    assert_refused(status, "voter of the old cluster");
 }

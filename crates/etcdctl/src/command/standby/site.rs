@@ -20,6 +20,7 @@ use crate::session::Session;
 use crate::{output, printable};
 
 const PAGE: DebugPage = DebugPage { path: "/standby", bytes_max: 1 << 20, alternative: "" };
+const BUSY: &str = "is busy with a takeover, or waits for its data: try again. If the members that have the new cluster's data are lost for good, see 'If something goes wrong' in docs/tasks/standby.md";
 const IF_LOST: &str = "A takeover restarts members; only if this one is lost for good, drop it from --endpoints and name it in --without";
 
 /// The longest wait for a first sign of life from a member that was silent in the last round. Each step of a takeover has this wait.
@@ -152,10 +153,7 @@ impl<'a> Site<'a> {
             Ok(response) if response.status == 401 && !self.login.is_null() => {
                 Err("refuses the name or the password of --user (401)".to_owned())
             }
-            Ok(response) if response.status == 503 => {
-                Err("is busy with a takeover: wait, and then see `etcdctl standby status`"
-                    .to_owned())
-            }
+            Ok(response) if response.status == 503 => Err(BUSY.to_owned()),
             result @ Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) => {
                 PAGE.interpret(result, endpoint).map_err(|why| format!("{why}. {IF_LOST}"))
             }

@@ -45,6 +45,7 @@ pub(super) fn row(Answer { endpoint, page }: &Answer<Report>) -> Row<'_> {
     let role = if is_learner { "standby" } else { "voter" };
     let state = match page {
         Report { is_damaged: true, .. } => format!("damaged {role}"),
+        Report { successor: Some(_), .. } => format!("{role} of the old cluster"),
         Report { has_quorum: true, .. } => role.to_owned(),
         Report { revisions_behind: Some(_), .. } => format!("{role} catching up"),
         _ => format!("{role} cut off"),
