@@ -269,10 +269,23 @@ impl Run<'_> {
                             .any(|name| name == own.name || name == hex(own.metadata.node_id))
                     });
                 }
+                Err(Refusal::Superseded(..)) => run.start_last_source(),
                 result => return run.follow_advice(result),
             }
             false
         });
+    }
+
+    /// Starts the source of the last takeover again if it was left out, so that the others learn what has become of it.
+    fn start_last_source(&mut self) {
+        let world = &mut *self.world;
+        let source = world.two_sites.founded.last().and_then(|plan| world.site_of_id(plan.source));
+        if let Some(site) = source.filter(|site| world.sites[*site].is_gone) {
+            self.flags.without.retain(|name| *name != format!("m{site}"));
+            self.flags.endpoints.push(site);
+            world.switch_on(site);
+            world.run_until(world.now + PATIENCE);
+        }
     }
 
     /// Corrects `--without` as a refusal says. Returns whether the command is complete.

@@ -128,6 +128,8 @@ impl Run<'_> {
         world.trace.say(world.now, || format!("m{site} loses its directory: {loss:?}"));
         world.count_fault(if loss == Loss::Earlier { "earlier directory" } else { "emptied disk" });
         world.sites[site].host.loss = Some(loss);
+        // Its messages that are still under way in an earlier cluster were not sent with the history of a later one.
+        world.sites[site].healer.introduction.clear();
         world.mend_disk(site);
         world.switch_on(site);
     }
