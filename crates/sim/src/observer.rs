@@ -13,7 +13,7 @@ use backend::Bucket;
 use bytes::Bytes;
 use mvcc::{EventBatch, EventKind, RangeArgs};
 use prost::Message;
-use raft::{Entry, MessageType};
+use raft::{Entry, EntryType, MessageType};
 use replica::Persist;
 
 use crate::check::users::Users;
@@ -439,8 +439,11 @@ impl Observer {
 
     fn note_request(&mut self, entry: &Entry, is_permitted: bool) {
         let Ok(request) = InternalRequestRef::decode(&entry.data) else { return };
-        // A client's id has nothing in the bits of the reactor, and names one call.
-        let is_of_client = request.id >> 48 != 0 && (request.id >> 44) & 0xf == 0;
+        // A client's id has nothing in the bits of the reactor, and names one call. A change of the members decodes, too, and
+        // its id may be that of a successor.
+        let is_of_client = entry.entry_type == EntryType::Normal
+            && request.id >> 48 != 0
+            && (request.id >> 44) & 0xf == 0;
         if is_of_client && !self.requests.insert(request.id) {
             self.violation(format!("request {:x} is committed twice", request.id));
         }
