@@ -33,7 +33,7 @@ impl<D: Disk> StandbyFiles<D> {
         noted.filter(|it| it.cluster_id == cluster_id).unwrap_or_default()
     }
 
-    /// Stores the successor of the member's cluster, or that there is none any more.
+    /// Stores which cluster has taken over from the member's own. `None` clears the record, after a takeover was undone.
     ///
     /// # Errors
     /// If the disk fails.

@@ -39,7 +39,7 @@ impl View {
     }
 }
 
-/// A request to the leader, except for the first.
+/// What the command asks for next. The standbys get the announcement, and the leader gets the other requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Give this announcement to the members with these ids.

@@ -1,4 +1,4 @@
-//! Has calls pass the [gate](cluster::standby::Gate) of a member that has `--standby` or is superseded.
+//! Asks the [gate](cluster::standby::Gate) whether a member that has `--standby` or is superseded serves a call.
 
 use std::sync::atomic::Ordering;
 
