@@ -169,13 +169,14 @@ fn read(
 pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let put = PutRequestRef::decode(request).map_err(undecodable)?;
     refuse_learner(reactor)?;
+    if reactor.link.reader.has_full_prefix() {
+        check_put(&put)?;
+        quota::check_prefixes(reactor, call, &[(put.key, put.value)])?;
+    }
     if !quota::has_room(reactor, apply::quota::put_cost(put.key, put.value)) {
         return quota::refuse(reactor, call);
     }
     check_put(&put)?;
-    if reactor.link.reader.has_full_prefix() {
-        quota::check_prefixes(reactor, call, &[(put.key, put.value)])?;
-    }
     reactor.observer.begin_request(call, || operation::put(put.key));
     ask::propose(reactor, call, OpRef::Put(request))
 }

@@ -32,13 +32,15 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         _ => transport::error_unmarshalling_request(),
     })?;
     refuse_learner(reactor)?;
+    let checked = check(&txn, max_ops);
+    if reactor.link.reader.has_full_prefix() {
+        checked.clone()?;
+        quota::check_prefixes(reactor, call, &apply::quota::puts(&txn))?;
+    }
     if !quota::has_room(reactor, apply::quota::txn_cost(&txn)) {
         return quota::refuse(reactor, call);
     }
-    check(&txn, max_ops)?;
-    if reactor.link.reader.has_full_prefix() {
-        quota::check_prefixes(reactor, call, &apply::quota::puts(&txn))?;
-    }
+    checked?;
     reactor.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
         let attachment = if has_range(&txn) {
