@@ -1,5 +1,8 @@
 //! The rules of `--prefix-quotas`, such as `/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only`.
 
+mod list;
+mod marks;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -8,6 +11,9 @@ use std::time::Duration;
 use api::range::{parse_prefix, show_prefix};
 
 const RULES_MAX: usize = 4096;
+const RULE_BYTES_MAX: usize = 16 << 10;
+/// An error quotes only the beginning of a longer text, so that the cause is not cut off.
+const EXCERPT_CHARS_MAX: usize = 64;
 /// A child with a longer name has no account of its own, because the name goes into metrics.
 const CHILD_NAME_BYTES_MAX: usize = 256;
 const PERIOD_MIN: Duration = Duration::from_secs(1);
@@ -44,12 +50,35 @@ pub enum RulesError {
     /// A word of a rule is wrong.
     #[error("{word:?} in the rule {rule:?} {why}; {EXAMPLE}")]
     Word {
-        /// The whole rule.
+        /// The rule, or its beginning.
         rule: String,
         /// The word.
         word: String,
         /// What is wrong with it.
         why: &'static str,
+    },
+    /// A prefix has a character that the keys are unlikely to have.
+    #[error(
+        "{mark:?} in the prefix of the rule {rule:?} {why}. If the keys really have it, write {} in its place; {EXAMPLE}",
+        escape(.mark)
+    )]
+    Mark {
+        /// The rule, or its beginning.
+        rule: String,
+        /// The character.
+        mark: char,
+        /// What is wrong with it.
+        why: &'static str,
+    },
+    /// A rule is too long.
+    #[error(
+        "the rule {rule:?} has {bytes} bytes, but may have at most {RULE_BYTES_MAX}; {EXAMPLE}"
+    )]
+    TooLong {
+        /// The beginning of the rule.
+        rule: String,
+        /// Its length.
+        bytes: usize,
     },
     /// Two rules are about the same keys.
     #[error(
@@ -61,7 +90,37 @@ pub enum RulesError {
     TooMany,
 }
 
+impl RulesError {
+    fn word(rule: &str, word: &str, why: &'static str) -> Self {
+        Self::Word { rule: excerpt(rule), word: excerpt(word), why }
+    }
+
+    fn overlap(outer: &Scope, inner: &Scope) -> Self {
+        Self::Overlap(excerpt(&outer.to_string()), excerpt(&inner.to_string()))
+    }
+}
+
+fn excerpt(text: &str) -> String {
+    let text = text.trim();
+    match text.char_indices().nth(EXCERPT_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+fn escape(mark: &char) -> String {
+    mark.to_string().bytes().map(|byte| format!(r"\x{byte:02x}")).collect()
+}
+
 impl Rules {
+    /// Checks a text before it is split at its commas for [`Self::parse`].
+    ///
+    /// # Errors
+    /// If a comma may be part of a number or of a comment, or if a comment may have taken in a rule.
+    pub fn check_list(text: &str) -> Result<(), RulesError> {
+        list::check(text)
+    }
+
     /// Reads rules. Each text may have several, one on each line. Lines that begin with `#` are comments.
     ///
     /// # Errors
@@ -72,7 +131,7 @@ impl Rules {
         for line in lines.map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let (scope, limits) = parse_rule(line)?;
             if rules.insert(scope.clone(), limits).is_some() {
-                return Err(RulesError::Overlap(scope.to_string(), scope.to_string()));
+                return Err(RulesError::overlap(&scope, &scope));
             }
             if rules.len() > RULES_MAX {
                 return Err(RulesError::TooMany);
@@ -116,25 +175,46 @@ fn check_overlaps<'a>(mut scopes: impl Iterator<Item = &'a Scope>) -> Result<(),
         if !scope.prefix.starts_with(&outer.prefix) {
             outer = scope;
         } else if !outer.has_child(scope) {
-            return Err(RulesError::Overlap(outer.to_string(), scope.to_string()));
+            return Err(RulesError::overlap(outer, scope));
         }
     }
     Ok(())
 }
 
 fn parse_rule(rule: &str) -> Result<(Scope, Limits), RulesError> {
-    let wrong = |word: &str, why| RulesError::Word { rule: rule.into(), word: word.into(), why };
+    if rule.len() > RULE_BYTES_MAX {
+        return Err(RulesError::TooLong { rule: excerpt(rule), bytes: rule.len() });
+    }
+    let wrong = |word: &str, why| RulesError::word(rule, word, why);
     let mut words = rule.split_whitespace();
     let first = words.next().unwrap_or_default();
+    if is_limit(first) {
+        return Err(wrong(first, "stands where the prefix should"));
+    }
+    if let Some((mark, why)) = marks::in_prefix(first) {
+        return Err(RulesError::Mark { rule: excerpt(rule), mark, why });
+    }
     let scope = Scope::parse(first).map_err(|why| wrong(first, why))?;
     let mut limits = Limits::default();
     for word in words {
+        if word.starts_with(['#', ';']) || word == "//" {
+            let why = "begins a comment after a rule; put it on a line of its own, after a #";
+            return Err(wrong(word, why));
+        }
+        if let Some((mark, why)) = marks::in_word(word) {
+            return Err(wrong(&mark.to_string(), why));
+        }
         limits.add(word).map_err(|why| wrong(word, why))?;
     }
     if limits.bytes.is_none() && limits.keys.is_none() && limits.written.is_none() {
-        return Err(wrong(first, "has no limit"));
+        let why = r"has no limit; each prefix needs its own on the same line, a shell needs quotes around the rules, and a comma in a prefix is written as \x2c";
+        return Err(wrong(first, why));
     }
     Ok((scope, limits))
+}
+
+fn is_limit(word: &str) -> bool {
+    Limits::default().add(word).is_ok()
 }
 
 impl Limits {
@@ -149,24 +229,41 @@ impl Limits {
             Some(("bytes", text)) => self.bytes.replace(parse_bytes(text)?).is_some(),
             Some(("keys", text)) => {
                 let keys = text.parse().ok().filter(|keys| *keys > 0);
-                self.keys.replace(keys.ok_or("needs a whole number above 0")?).is_some()
+                self.keys
+                    .replace(keys.ok_or("needs a whole number above 0, in digits only")?)
+                    .is_some()
             }
             Some(("written", text)) => {
                 let (bytes, period) = text.split_once('/').unwrap_or((text, ""));
                 self.written.replace((parse_bytes(bytes)?, parse_period(period)?)).is_some()
             }
             None if word == "report-only" => std::mem::replace(&mut self.is_report_only, true),
-            _ => return Err("is none of bytes=, keys=, written= and report-only"),
+            _ => {
+                return Err(
+                    r"is none of bytes=, keys=, written= and report-only; a limit has no spaces, a space in a prefix is written as \x20, and a further rule needs a comma before it",
+                );
+            }
         };
         if is_repeated { Err("is given twice") } else { Ok(()) }
     }
 }
 
 fn parse_bytes(text: &str) -> Result<u64, &'static str> {
+    if may_group_thousands(text) {
+        return Err("has a point that may separate thousands; write it like 1000MB or 1.5GB");
+    }
     let bytes = text.parse().ok().or_else(|| platform::parse_size(text));
     bytes
         .filter(|bytes| *bytes > 0)
         .ok_or("needs a size above 0, in bytes or with a unit like kB, MB, MiB or GiB")
+}
+
+/// Whether the point in a size would be useless as a decimal point, as in `1.000MB` and `1.500B`.
+fn may_group_thousands(size: &str) -> bool {
+    let Some((whole, rest)) = size.split_once('.') else { return false };
+    let unit = rest.trim_start_matches(|c: char| c.is_ascii_digit());
+    let is_group = rest.len() - unit.len() == 3 && (1..=3).contains(&whole.len());
+    is_group && (rest.starts_with("000") || unit.eq_ignore_ascii_case("b"))
 }
 
 fn parse_period(text: &str) -> Result<Duration, &'static str> {
@@ -190,16 +287,10 @@ impl fmt::Display for Limits {
 
 impl Scope {
     fn parse(word: &str) -> Result<Self, &'static str> {
-        if Limits::default().add(word).is_ok() {
-            return Err("stands where the prefix should");
-        }
         let is_per_child = word.ends_with('*');
         let text = word.strip_suffix('*').unwrap_or(word);
         if text.contains('*') {
             return Err("may have a * only at its end");
-        }
-        if text.contains(['"', '\'']) {
-            return Err(r"has a quotation mark; if the keys really have it, write \x22 or \x27");
         }
         let prefix =
             parse_prefix(text).ok_or(r"has a backslash that begins no escape like \x20")?;

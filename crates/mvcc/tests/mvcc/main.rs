@@ -5,6 +5,7 @@ mod damage;
 mod harness;
 mod large;
 mod model;
+mod quota_rules;
 mod quotas;
 mod script;
 mod sorted;

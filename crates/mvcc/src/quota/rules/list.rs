@@ -1,0 +1,71 @@
+//! Finds the commas and comments with which a list of rules has two readings.
+
+use known_bugs::known_bug;
+
+use super::{RulesError, is_limit, parse_rule};
+
+/// What ends a line in some editors, but does not end a comment.
+const OTHER_LINE_ENDS: [char; 6] = ['\r', '\x0b', '\x0c', '\u{85}', '\u{2028}', '\u{2029}'];
+
+const COMMA_IN_NUMBER: &str = "has a comma in a number; write it like 1000 or 1.5GiB. If a new rule begins at the comma, put that first or on a line of its own";
+const COMMA_IN_COMMENT: &str =
+    "follows a comma in a comment; remove the comma, or put a rule on a line of its own";
+const RULE_IN_COMMENT: &str = "is a comment that may hide a rule; end the comment with a line feed (in YAML, write | and not >), or remove it";
+
+pub(super) fn check(text: &str) -> Result<(), RulesError> {
+    if known_bug!("space-rule-commas") {
+        return Ok(());
+    }
+    let is_one_line = !text.trim().contains('\n');
+    text.lines().try_for_each(|line| check_line(line, is_one_line))
+}
+
+fn check_line(line: &str, is_only_line: bool) -> Result<(), RulesError> {
+    let mut before = "";
+    let mut is_in_comment = false;
+    for entry in line.split(',').filter(|entry| !entry.trim().is_empty()) {
+        if let Some(comment) = entry.trim().strip_prefix('#') {
+            let is_rule = parse_rule(comment.trim_start_matches('#')).is_ok();
+            // Shells and YAML can join lines, after which a comment takes in the rules below it.
+            let may_be_joined = is_only_line && !is_rule;
+            let mut parts = comment.split(OTHER_LINE_ENDS).skip(usize::from(!may_be_joined));
+            if parts.any(has_amount) {
+                return Err(RulesError::word(line, entry, RULE_IN_COMMENT));
+            }
+            // A comment that stands between commas like any other entry ends at the next one.
+            let is_entry = !before.is_empty() && (is_rule || entry.starts_with('#'));
+            is_in_comment |= !is_entry;
+        } else if is_in_comment {
+            return Err(RulesError::word(line, entry, COMMA_IN_COMMENT));
+        } else if let Some(number) = split_number(before, entry) {
+            return Err(RulesError::word(&format!("{before},{entry}"), &number, COMMA_IN_NUMBER));
+        }
+        before = entry;
+    }
+    Ok(())
+}
+
+fn has_amount(text: &str) -> bool {
+    text.split_whitespace().any(|word| word.contains('=') && is_limit(word))
+}
+
+/// The limit in whose number the comma between these entries may stand, such as `keys=1,000`.
+fn split_number(before: &str, after: &str) -> Option<String> {
+    let is_digit = |c: char| c.is_ascii_digit();
+    let last = before.split_whitespace().next_back().filter(|word| word.ends_with(is_digit))?;
+    let (name, _) = last.split_once('=')?;
+    let mut words = after.split_whitespace();
+    let first = words.next().filter(|word| word.starts_with(is_digit))?;
+    let unit = first.trim_start_matches(|c: char| is_digit(c) || c == '.');
+    let is_number = if unit.is_empty() {
+        let has_no_space = before.ends_with(last) && after.starts_with(first);
+        (has_no_space || first.len() == 3) && first.matches('.').count() < 2
+    } else {
+        unit.starts_with(|c: char| !c.is_ascii() || "bkmgtpBKMGTP".contains(c))
+            && unit.chars().all(char::is_alphabetic)
+    };
+    // One rule cannot have a limit twice, so these are two rules.
+    let is_repeated = words.any(|word| word.split_once('=').is_some_and(|(it, _)| it == name));
+    let is_split = name == "written" || first == "000" || (is_number && !is_repeated);
+    is_split.then(|| format!("{last},{first}"))
+}
