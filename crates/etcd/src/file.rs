@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::rc::Rc;
 
-use settings::{Declaration, FileSection, Given, Source, Values};
+use settings::{Declaration, FileSection, Given, Source, Values, table};
 use stdio::encoding::decode;
 
 use crate::options::Note;
@@ -86,6 +86,7 @@ fn fold(key: &str) -> String {
 
 impl Contents {
     fn read_root(&mut self, entries: &[(String, Rc<Node>)]) {
+        self.check_repeated_rules(entries);
         let (fields, keys): (Vec<_>, Vec<_>) = in_order(entries)
             .into_iter()
             .partition(|(key, node)| go_fields::is_field(&fold(key), node));
@@ -105,6 +106,19 @@ impl Contents {
         }
         for (key, node) in fields {
             self.read_field(key, node);
+        }
+    }
+
+    /// Refuses a second key for the quotas by prefix, which would silently drop the rules of the first.
+    fn check_repeated_rules(&mut self, entries: &[(String, Rc<Node>)]) {
+        let setting = &table::PREFIX_QUOTAS;
+        let mut given = entries.iter().filter(|(key, _)| fold(key) == setting.name);
+        let Some((key, last)) = given.next_back() else { return };
+        let rules = |node: &Node| to_text(setting, node).ok().flatten();
+        let kept = rules(last);
+        if given.filter_map(|(_, node)| rules(node)).any(|text| Some(&text) != kept.as_ref()) {
+            let line = last.line;
+            self.errors.push(format!("line {line}: {key} is given twice; put all rules into one"));
         }
     }
 

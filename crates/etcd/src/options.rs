@@ -89,7 +89,9 @@ pub(crate) fn read(
     let parsed = commandline::parse(arguments).map_err(Refusal::Usage)?;
     let mut options = Options::default();
     if let Some(argument) = parsed.rest.first() {
-        options.invalid = Some(format!("{argument:?} is not a valid flag"));
+        let is_limit = matches!(argument.split_once('='), Some(("bytes" | "keys" | "written", _)));
+        let advice = if is_limit { "; put quotes around '--prefix-quotas=...'" } else { "" };
+        options.invalid = Some(format!("{argument:?} is not a valid flag{advice}"));
         return Ok(Request::Run(Box::new(options)));
     }
     let mut values = commandline::values(&parsed);

@@ -106,6 +106,28 @@ fn lists_may_be_one_text() {
 }
 
 #[test]
+fn the_rules_of_quotas_stay_apart_and_none_is_dropped() {
+    for (value, expected) in [
+        ("\n- /a/ keys=1 # one, two\n- /b/ keys=2", "/a/ keys=1,/b/ keys=2"),
+        ("\n- /a/ keys=1\n- 100 bytes=2", "/a/ keys=1\n100 bytes=2"),
+        ("['/a/ keys=1', '100 bytes=2']", "/a/ keys=1\n100 bytes=2"),
+        ("[/a/ keys=1,100 bytes=2]", "/a/ keys=1,100 bytes=2"),
+        ("['# jobs', /a/ keys=1]", "# jobs\n/a/ keys=1"),
+        ("[]\nprefix-quotas: /a/ keys=1", "/a/ keys=1"),
+    ] {
+        check(&format!("prefix-quotas: {value}"), &format!("prefix-quotas={expected}"));
+    }
+    for (value, cause) in [
+        ("\n- /a/: keys=1", "without a colon"),
+        ("\n  /a/: keys=1", "without a colon"),
+        ("/a/ keys=1\nprefix-quotas: /b/ keys=2", "line 2: prefix-quotas is given twice"),
+    ] {
+        let error = read(format!("prefix-quotas: {value}").as_bytes()).expect_err(value);
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
 fn each_key_of_the_reference_gives_its_setting() {
     for setting in settings::all() {
         let Some(key) = setting.file_key() else { continue };

@@ -1,5 +1,7 @@
 //! Converts the values of a configuration file into the texts that they would have on the command line.
 
+use std::rc::Rc;
+
 use cobra::go;
 use cobra::goflag;
 use settings::{Declaration, Kind, table};
@@ -9,11 +11,18 @@ use crate::commandline;
 use crate::options::join_names;
 use crate::size;
 
+const EXPECTED_RULES: &str =
+    "expected a list of rules like \"- /tenants/* keys=1000\", without a colon after the prefix";
+
 /// Converts a value to the text that it would have on the command line; `None` if the default applies.
 pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>, String> {
     let text = match &node.value {
         _ if node.is_null() => return Ok(None),
         Value::Scalar { text, .. } => text.clone(),
+        Value::List(items) if flag.is(&table::PREFIX_QUOTAS) => {
+            join_rules(items).ok_or(EXPECTED_RULES)?
+        }
+        Value::Section(_) if flag.is(&table::PREFIX_QUOTAS) => return Err(EXPECTED_RULES.into()),
         Value::List(items)
             if matches!(flag.kind, Kind::List | Kind::Names | Kind::Urls)
                 || flag.is(&table::INITIAL_CLUSTER)
@@ -63,6 +72,22 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
         _ => wrong(),
     })?;
     Ok(Some(value))
+}
+
+/// Joins the rules of quotas with commas, or with a line break where a comma could pass for part of a comment or of a
+/// number. In `[/a/ keys=1,000 bytes=1GB]` it may really be one, so it stays for the check of the list.
+fn join_rules(items: &[Rc<Node>]) -> Option<String> {
+    let is_plain = |node: &Node| matches!(node.value, Value::Scalar { is_plain: true, .. });
+    let mut text = items.first().map_or(Some(""), |item| scalar(item))?.to_owned();
+    for (before, item) in items.iter().zip(items.iter().skip(1)) {
+        let rule = scalar(item)?;
+        let has_bare_comma = before.line == item.line && is_plain(before) && is_plain(item);
+        let needs_line = scalar(before)?.contains('#')
+            || rule.trim_start().starts_with(|c: char| c == '#' || c.is_ascii_digit());
+        text.push(if needs_line && !has_bare_comma { '\n' } else { ',' });
+        text.push_str(rule);
+    }
+    Some(text)
 }
 
 pub(super) fn scalar(node: &Node) -> Option<&str> {

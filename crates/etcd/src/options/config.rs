@@ -181,5 +181,7 @@ fn check_space(values: &Values) -> Result<(), String> {
                 .into(),
         );
     }
-    Ok(())
+    // The server gets the rules after they have been split, and cannot see where the commas were.
+    mvcc::quota::Rules::check_list(values.text(&table::PREFIX_QUOTAS))
+        .map_err(|why| format!("--prefix-quotas: {why}"))
 }

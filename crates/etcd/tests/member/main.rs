@@ -33,6 +33,7 @@ mod ports;
 mod prefix_quotas;
 mod process;
 mod quota;
+mod quota_rules;
 mod redundancy;
 mod restarts;
 mod settings;

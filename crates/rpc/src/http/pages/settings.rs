@@ -116,7 +116,9 @@ pub(super) async fn read_body(mut body: RequestBody) -> Result<Vec<u8>, String> 
     let mut bytes = Vec::new();
     while let Some(piece) = body.next().await {
         if bytes.len() + piece.len() > BODY_BYTES_MAX {
-            return Err(format!("the request has more than {BODY_BYTES_MAX} bytes"));
+            return Err(format!(
+                "the request has more than {BODY_BYTES_MAX} bytes; put longer values into the configuration file, and reload it"
+            ));
         }
         bytes.extend_from_slice(&piece);
     }

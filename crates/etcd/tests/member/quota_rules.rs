@@ -1,0 +1,63 @@
+//! Tests that the rules of quotas are read alike, wherever they are given.
+
+use std::fs;
+
+use serde_json::json;
+use testkit::Scratch;
+use testkit::etcd::{Launch, refused};
+
+use crate::live_settings::post;
+
+const MISTAKES: [(&str, &str); 3] = [
+    ("/t/* keys=1,000 bytes=1GiB", "comma in a number"),
+    ("# small, large keys=1", "comma in a comment"),
+    ("“/t/” keys=1", "quotation mark"),
+];
+
+/// Writes a configuration file with this value of `prefix-quotas`.
+fn with_file(scratch: &Scratch, value: &str) -> Launch {
+    let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
+    let text = format!("{urls}\nprefix-quotas: {value}\n");
+    fs::write(scratch.join("etcd.yml"), text).expect("a file");
+    Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"])
+}
+
+#[test]
+fn a_doubtful_rule_stops_the_start_wherever_it_is_given() {
+    let scratch = Scratch::new("quota-rules-start");
+    let check = |launch: Launch, cause: &str| {
+        let why = refused(&launch.end());
+        assert!(why.contains(cause), "{why}");
+    };
+    for (text, cause) in MISTAKES {
+        check(Launch::new(&scratch.data()).flags(&["--prefix-quotas", text]), cause);
+        check(Launch::new(&scratch.data()).env("ETCD_PREFIX_QUOTAS", text), cause);
+        check(with_file(&scratch, &format!("['{text}']")), cause);
+    }
+    check(with_file(&scratch, "[/t/* keys=1,000 bytes=1GiB]"), "comma in a number");
+    check(with_file(&scratch, ">\n  # tenants\n  /t/* keys=1"), "may hide a rule");
+    let unquoted = ["--prefix-quotas", "/t/*", "keys=1"];
+    check(Launch::new(&scratch.data()).flags(&unquoted), "put quotes around");
+}
+
+#[test]
+fn a_doubtful_or_huge_rule_changes_nothing_in_a_running_member() {
+    let scratch = Scratch::new("quota-rules-live");
+    let server = with_file(&scratch, "\n- '# tenants'\n- /t/* keys=7\n- 100 bytes=1GB").start();
+    let before = server.page("/debug/settings");
+    assert!(before.contains("/t/* keys=7"), "{before}");
+    let reload = json!({"reload": true});
+    for (text, cause) in MISTAKES {
+        with_file(&scratch, &format!("'{text}'"));
+        for body in [&json!({"set": {"prefix-quotas": text}}), &reload] {
+            let (status, why) = post(&server, body);
+            assert!(status == 400 && why.contains(cause), "{why}");
+        }
+    }
+    for (bytes, cause) in [(1_000_000, "at most 16384"), (1 << 20, "at most 1048576 bytes")] {
+        with_file(&scratch, &format!("/{} keys=1", "a".repeat(bytes)));
+        let (status, why) = post(&server, &reload);
+        assert!(status == 400 && why.contains(cause) && why.len() < 1000, "{why}");
+    }
+    assert_eq!(server.page("/debug/settings"), before);
+}
