@@ -22,7 +22,7 @@ clusterDomain: cluster.local
 # Whether pods that are all empty found a cluster (new), or wait (existing). With auto, that is new until an upgrade finds a ready pod.
 initialClusterState: auto
 
-# Further flags of the server, without their dashes, such as {auto-compaction-retention: 1h}.
+# Further flags of the server, without their dashes, such as {auto-compaction-retention: 1h}. Only prefix-quotas may be a list.
 settings:
   # Near the quota, members drop the history that is older than this, and free its space. 0 turns this off.
   auto-free-retention: 5m

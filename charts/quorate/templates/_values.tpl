@@ -30,6 +30,8 @@
 {{- if and $value (not (hasKey $settings $flag)) }}{{ $_ := set $settings $flag $value }}{{ end }}
 {{- end }}
 {{- range $flag, $value := $settings }}
+{{- /* Helm splits a list at each comma, also in keys=1,000. The server refuses such a number if it gets the comma back. */}}
+{{- if kindIs "slice" $value }}{{ $value = join "," $value }}{{ end }}
 {{- /* As text, a large number would have an exponent. */}}
 - {{ printf "--%s=%s" $flag (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
 {{- end }}

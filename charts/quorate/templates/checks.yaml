@@ -15,6 +15,9 @@
 {{- range keys .Values.auth }}{{ $given = append $given (print "auth." .) }}{{ end }}
 {{- range sortAlpha $given }}
 {{- if not (has . $known) }}
+{{- if regexMatch "(^| )(bytes|keys|written)$" . }}
+{{- fail (printf "--set has split a rule of settings.prefix-quotas at the comma before %q. Write numbers without commas, and list the rules in a file of values." .) }}
+{{- end }}
 {{- fail (printf "The chart has no value %s. %s" . $advice) }}
 {{- end }}
 {{- end }}

@@ -8,7 +8,7 @@ use crate::namespace::IMAGE;
 use crate::{PATIENCE, Result, ensure, expect_text};
 
 /// Wrong values, and what Helm says about them.
-const MISTAKES: [(&str, &str); 21] = [
+const MISTAKES: [(&str, &str); 24] = [
     ("replicas=2", "replicas must be odd: 2 members survive no more failures than 1"),
     ("replicas=0", "replicas"),
     ("replica=3", "has no value replica."),
@@ -16,6 +16,9 @@ const MISTAKES: [(&str, &str); 21] = [
     ("auth.client.enableAuthentication=true", "has no value auth.client."),
     ("networkPolicy.allowExternal=false", "allowExternal"),
     ("settings.quota-backend-bytes=8", "less than a megabyte"),
+    ("settings.prefix-quotas=/t/* keys=1,000 bytes=1GiB", "has split a rule"),
+    ("settings.prefix-quotas=/a/ keys=1,/b/ keys=2", "has split a rule"),
+    ("settings.prefix-quotas[0].prefix=/a/", "prefix-quotas"),
     ("service.port=2479", "port"),
     ("image.repository=", "Set image.repository"),
     ("tls.peer.enabled=true", "needs tls.peer.existingSecret or tls.issuerRef.name"),
@@ -50,11 +53,14 @@ const RESTORE_MISTAKES: [(&str, &str); 7] = [
 ];
 
 /// Values, and a line that they lead to.
-const EFFECTS: [(&str, &str); 10] = [
+const EFFECTS: [(&str, &str); 13] = [
     ("replicaCount=5", "replicas: 5"),
     ("replicaCount=5,replicas=1", "replicas: 1"),
     ("auth.rbac.create=true,auth.rbac.rootPassword=a", r#""etcd-root-password": "YQ==""#),
     ("autoCompactionRetention=1h", r#"- "--auto-compaction-retention=1h""#),
+    ("settings.prefix-quotas={/a/ keys=1,b keys=2}", r#"- "--prefix-quotas=/a/ keys=1,b keys=2""#),
+    (r"settings.prefix-quotas=/a/ keys=1\,b keys=2", r#"- "--prefix-quotas=/a/ keys=1,b keys=2""#),
+    ("settings.prefix-quotas={/a/ keys=1,000 bytes=2}", "=/a/ keys=1,000 bytes=2"),
     ("image.registry=docker.io", r#"image: "registry.example.com/quorate/etcd:"#),
     ("image.registry=a.example,image.repository=b/etcd", r#"image: "a.example/b/etcd:"#),
     ("global.defaultStorageClass=a", r#"storageClassName: "a""#),
