@@ -98,6 +98,16 @@ impl Reader {
         self.checks_of(identity).keys(Access::Write, key, &[])
     }
 
+    /// The ranges of keys that the user's roles may write: the first key of each, and its end, which is empty if it has none.
+    /// The list is empty for root, and while authentication is disabled.
+    #[must_use]
+    pub fn writable_ranges(&self, identity: &Identity) -> Vec<(Bytes, Bytes)> {
+        let account = self.checks_of(identity).account.filter(|account| !account.is_root);
+        let Some(account) = account else { return Vec::new() };
+        let permissions = self.state.permissions(&account.user.roles, Access::Write);
+        permissions.map(|it| intervals::interval(&it)).collect()
+    }
+
     /// Whether the user may read everything that a read-only transaction compares and reads, in both branches.
     ///
     /// # Errors

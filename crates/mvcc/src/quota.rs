@@ -1,25 +1,32 @@
 //! Quotas by prefix: what each tenant stores and writes, and whether it may put more.
 //!
-//! Writes keep a ledger up to date. A member asks [`Reader::admits`] before it proposes a put, and applies every committed
+//! Writes keep a ledger up to date. A member asks [`Reader::admit`] before it proposes a put, and applies every committed
 //! entry regardless. So members with other rules, or with none, keep the same data.
 // DIFF(etcd): etcd has only the quota of the whole database.
 
 mod account;
+mod admission;
+mod claims;
 mod ledger;
 mod prefix_map;
 mod rules;
+mod written;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
 
 pub use self::account::Usage;
+pub use self::admission::{Sharing, UPDATES_MIN, Verdict, puts};
+pub use self::claims::{Claim, Doubts, Place};
 pub use self::ledger::CHILDREN_MAX;
 use self::ledger::Ledger;
 use self::rules::Scope;
 pub use self::rules::{Limits, Rules, RulesError};
+pub use self::written::PERIOD_STEPS;
+use self::written::step_start;
 use crate::live_keys::LiveKeys;
 use crate::{Reader, Rev, Store};
 
@@ -51,10 +58,12 @@ pub struct Report {
 pub(crate) struct Upkeep {
     /// The new rules whose stored keys are not all counted.
     counts: VecDeque<(Scope, LiveKeys)>,
-    periods: BTreeSet<Duration>,
-    /// When the periods were last looked at, and when the next one ends.
-    checked_at: Duration,
-    period_end: Option<Duration>,
+    /// The shortest period of `written=`.
+    period: Option<Duration>,
+    /// When the written bytes were last dated.
+    aged_at: Duration,
+    /// Whether the member applies entries soon after they are committed.
+    is_current: bool,
     due_at: Option<Duration>,
 }
 
@@ -83,11 +92,19 @@ impl SharedLedger {
     }
 }
 
+#[inline]
 fn size(key: &[u8], value: &[u8]) -> u32 {
     u32::try_from(key.len() + value.len()).unwrap_or(u32::MAX)
 }
 
 impl Reader {
+    /// Whether there are quotas. Otherwise no write needs [`Reader::admit`].
+    #[inline]
+    #[must_use]
+    pub fn has_quotas(&self) -> bool {
+        self.shared.quotas.has_rules()
+    }
+
     /// Whether any prefix has reached a quota that is enforced. Otherwise [`Reader::admits`] is true for all keys.
     #[inline]
     #[must_use]
@@ -95,18 +112,22 @@ impl Reader {
         self.shared.quotas.has_refusals.load(Ordering::Relaxed)
     }
 
-    /// Whether the quotas allow this put.
+    /// Whether what is applied leaves room for this put.
     #[must_use]
     pub fn admits(&self, key: &[u8], value: &[u8]) -> bool {
-        // The writer never waits for the ledger while it holds the index.
-        let current = || self.shared.index.read().get(key, i64::MAX).map(|found| found.modified);
         let ledger = self.shared.quotas.ledger.read();
+        let current = || self.current_row(key);
         ledger.account(key).is_none_or(|account| account.admits(size(key, value), current))
+    }
+
+    /// The caller may hold the ledger, because the writer never waits for that while it holds the index.
+    fn current_row(&self, key: &[u8]) -> Option<Rev> {
+        self.shared.index.read().get(key, i64::MAX).map(|found| found.modified)
     }
 
     /// Counts a request that was refused because of this key.
     pub fn count_refusal(&self, key: &[u8]) {
-        self.shared.quotas.ledger.write().count_refusal(key);
+        self.shared.quotas.ledger.write().refuse(key);
     }
 
     /// The state of the quotas; `None` if there are none.
@@ -130,20 +151,30 @@ impl Store {
             ledger.is_counting = !upkeep.counts.is_empty();
         });
         quotas.has_rules.store(!rules.is_empty(), Ordering::Relaxed);
-        upkeep.periods = rules.iter().filter_map(|(_, limits)| limits.period()).collect();
-        upkeep.end_periods(quotas, now);
+        upkeep.period = rules.iter().filter_map(|(_, limits)| limits.period()).min();
+        upkeep.age(quotas, now);
         upkeep.schedule(now);
     }
 
-    /// Says whether puts count as written in the current period. Those with which a member catches up may be much older.
-    pub fn count_writes(&mut self, counts_writes: bool) {
-        self.reader.shared.quotas.change(|ledger| ledger.counts_writes = counts_writes);
+    /// Says whether the member is current. The puts with which it catches up count as written at the time when it last was,
+    /// so they do not count at all if that is longer ago than a period, or is not known.
+    pub fn count_writes(&mut self, is_current: bool) {
+        let quotas = &self.reader.shared.quotas;
+        let upkeep = &mut self.quota_upkeep;
+        if is_current && !upkeep.is_current {
+            quotas.change(|ledger| {
+                ledger.age(upkeep.aged_at, upkeep.aged_at);
+                ledger.lag = Some(Duration::ZERO);
+                ledger.counted_revision = 0;
+            });
+        }
+        upkeep.is_current = is_current;
     }
 
     /// Whether any quota limits the bytes written in a period.
     #[must_use]
     pub fn limits_writes(&self) -> bool {
-        !self.quota_upkeep.periods.is_empty()
+        self.quota_upkeep.period.is_some()
     }
 
     /// When [`Store::tick_quotas`] has something to do.
@@ -153,15 +184,15 @@ impl Store {
         self.quota_upkeep.due_at
     }
 
-    /// Ends the periods that are over, and counts some more stored keys.
+    /// Drops the written bytes that are older than their period, and counts some more stored keys.
     pub fn tick_quotas(&mut self, now: Duration) {
         let quotas = &self.reader.shared.quotas;
         let upkeep = &mut self.quota_upkeep;
         if upkeep.due_at.is_none_or(|at| now < at) {
             return;
         }
-        if upkeep.period_end.is_some_and(|end| now >= end) {
-            upkeep.end_periods(quotas, now);
+        if upkeep.step_end().is_some_and(|end| now >= end) {
+            upkeep.age(quotas, now);
         }
         let Some((_, keys)) = upkeep.counts.front_mut() else { return upkeep.schedule(now) };
         let result = keys.step(&self.reader, |rev, row| {
@@ -185,18 +216,21 @@ impl Store {
 }
 
 impl Upkeep {
-    fn end_periods(&mut self, quotas: &SharedLedger, now: Duration) {
-        let before = std::mem::replace(&mut self.checked_at, now);
-        quotas.change(|ledger| ledger.end_periods(|period| period_end(period, before) <= now));
-        self.period_end = self.periods.iter().map(|period| period_end(*period, now)).min();
+    fn age(&mut self, quotas: &SharedLedger, now: Duration) {
+        let since = std::mem::replace(&mut self.aged_at, now);
+        quotas.change(|ledger| {
+            ledger.age(since, now);
+            if !self.is_current {
+                ledger.lag = ledger.lag.map(|lag| lag.saturating_add(now.saturating_sub(since)));
+            }
+        });
+    }
+
+    fn step_end(&self) -> Option<Duration> {
+        self.period.map(|period| step_start(self.aged_at, period) + period / PERIOD_STEPS)
     }
 
     fn schedule(&mut self, count_at: Duration) {
-        self.due_at = if self.counts.is_empty() { self.period_end } else { Some(count_at) };
+        self.due_at = if self.counts.is_empty() { self.step_end() } else { Some(count_at) };
     }
-}
-
-/// The end of the period that contains `time`.
-fn period_end(period: Duration, time: Duration) -> Duration {
-    time + period - Duration::from_nanos((time.as_nanos() % period.as_nanos()) as u64)
 }

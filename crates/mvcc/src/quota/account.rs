@@ -1,9 +1,14 @@
 //! What one prefix uses, and which puts follow from that.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use known_bugs::known_bug;
 use rustc_hash::FxHashMap;
 
+use super::claims::{Line, Lines};
 use super::rules::{Limits, Scope};
+use super::written::{Expiries, step_start};
 use crate::Rev;
 
 /// Which puts a prefix takes.
@@ -28,7 +33,7 @@ pub struct Usage {
     pub bytes: u64,
     /// The number of its current keys.
     pub keys: u64,
-    /// The bytes put in the current period; 0 unless they are limited.
+    /// The bytes put in the last period; 0 unless they are limited.
     pub written: u64,
     /// The requests that this member has refused.
     pub refused: u64,
@@ -56,12 +61,16 @@ pub(super) struct Account {
     pub(super) usage: Usage,
     /// Whether it has no rule of its own, and exists only while it is used.
     pub(super) is_child: bool,
+    /// The number of such accounts below this one, if its rule has a `*`.
+    pub(super) children: usize,
+    pub(super) line: Arc<Line>,
+    pub(super) expiries: Expiries,
     level: Level,
     /// The size of each current row. The index does not have it, and reading a replaced row would cost more than the put.
     sizes: FxHashMap<RowId, u32>,
     /// The bytes at which growth ends, while the limit of bytes is reached. It follows what was stored then, so that
     /// a quota far below that leaves a margin, too.
-    ceiling: Option<u64>,
+    pub(super) ceiling: Option<u64>,
     /// Whether the log has said that a limit is reached, and the usage has stayed near it.
     is_logged: bool,
 }
@@ -76,15 +85,18 @@ impl From<Rev> for RowId {
     }
 }
 
-fn with_margin(amount: u64) -> u64 {
+pub(super) fn with_margin(amount: u64) -> u64 {
     amount.saturating_add(amount / 10 + 1)
 }
 
 impl Account {
-    pub(super) fn new(scope: Scope, limits: Limits, is_child: bool) -> Self {
+    pub(super) fn new(scope: Scope, limits: Limits, is_child: bool, lines: &mut Lines) -> Self {
         Self {
+            line: lines.of(&scope.prefix),
             usage: Usage { scope, limits, bytes: 0, keys: 0, written: 0, refused: 0 },
             is_child,
+            children: 0,
+            expiries: Expiries::default(),
             level: Level::Open,
             sizes: FxHashMap::default(),
             ceiling: None,
@@ -101,9 +113,20 @@ impl Account {
         match self.level {
             Level::Open => true,
             Level::UpdatesOnly => current().is_some(),
-            Level::NoGrowth => current().and_then(|rev| self.sizes.get(&rev.into())) >= Some(&size),
+            Level::NoGrowth => current().and_then(|rev| self.size_of(rev)) >= Some(size),
             Level::Closed => false,
         }
+    }
+
+    /// The size of a current row, if it is counted here.
+    pub(super) fn size_of(&self, rev: Rev) -> Option<u32> {
+        self.sizes.get(&rev.into()).copied()
+    }
+
+    /// Whether it refuses new keys.
+    #[inline]
+    pub(super) fn is_full(&self) -> bool {
+        self.level != Level::Open
     }
 
     pub(super) fn is_unused(&self) -> bool {
@@ -118,6 +141,7 @@ impl Account {
         }
         if before.period() != limits.period() {
             self.usage.written = 0;
+            self.expiries = Expiries::default();
         }
     }
 
@@ -129,6 +153,27 @@ impl Account {
         self.sizes.insert(rev.into(), size);
         self.usage.bytes += u64::from(size);
         self.usage.keys += 1;
+    }
+
+    /// Counts a put that was made up to `lag` ago as written, unless it may be older than the period.
+    #[inline]
+    pub(super) fn count_write(&mut self, size: u32, lag: Duration) {
+        if self.usage.limits.written.is_some_and(|(_, period)| lag < period) {
+            self.usage.written += u64::from(size);
+        }
+    }
+
+    /// Dates the puts since the last call, which was at `since`, and drops those that are older than the period.
+    pub(super) fn age(&mut self, since: Duration, lag: Duration, now: Duration) {
+        let Some(period) = self.usage.limits.period() else { return };
+        let fresh = self.usage.written - self.expiries.bytes;
+        if fresh > 0 {
+            self.expiries.add(step_start((since + period).saturating_sub(lag), period), fresh);
+        }
+        let is_over = known_bug!("space-own-periods")
+            && since.as_nanos() / period.as_nanos() < now.as_nanos() / period.as_nanos();
+        self.expiries.expire(if is_over { Duration::MAX } else { now });
+        self.usage.written = self.expiries.bytes;
     }
 
     /// Returns whether the row was counted here.

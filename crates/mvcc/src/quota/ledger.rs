@@ -6,11 +6,12 @@ use known_bugs::known_bug;
 
 use super::Report;
 use super::account::{Account, Totals};
+use super::claims::Lines;
 use super::prefix_map::PrefixMap;
 use super::rules::{Rules, Scope};
 use crate::Rev;
 
-/// The most children with accounts of their own. Clients choose their names, so further ones share that of their parent.
+/// The most children of one rule with accounts of their own. Clients choose their names, so further ones share that of their parent.
 pub const CHILDREN_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -23,12 +24,16 @@ pub(super) struct Ledger {
     parents: PrefixMap,
     pub(super) totals: Totals,
     pub(super) is_counting: bool,
-    pub(super) counts_writes: bool,
+    pub(super) lines: Lines,
+    /// How old the puts may be that the member applies now; `None` if it cannot tell.
+    pub(super) lag: Option<Duration>,
+    /// The puts up to this revision have counted as written in the member's last run.
+    pub(super) counted_revision: i64,
 }
 
 impl Ledger {
     pub(super) fn set_rules(&mut self, rules: &Rules) {
-        let Self { tenants, parents, totals, .. } = self;
+        let Self { tenants, parents, totals, lines, .. } = self;
         let mut adopt = |account: &mut Account, limits: Option<_>| {
             // An account that is dropped has no limits, so it leaves the totals.
             account.set_limits(limits.unwrap_or_default());
@@ -42,22 +47,36 @@ impl Ledger {
             account.is_child = own.is_none();
             adopt(account, own.or(inherited))
         });
+        tenants.reserve(rules.len());
         for (scope, limits) in rules.iter() {
             let accounts = if scope.is_per_child { &mut *parents } else { &mut *tenants };
             if accounts.get(&scope.prefix).is_none() {
-                accounts.insert(Account::new(scope.clone(), *limits, false));
+                accounts.insert(Account::new(scope.clone(), *limits, false, lines));
             }
         }
         self.rules = rules.clone();
         self.rules_checksum = rules.checksum();
+        self.count_children();
+    }
+
+    fn count_children(&mut self) {
+        self.parents.retain(|parent| {
+            parent.children = 0;
+            true
+        });
+        for child in self.tenants.accounts().filter(|account| account.is_child) {
+            if let Some(parent) = self.parents.get_mut(child.prefix()) {
+                parent.children += 1;
+            }
+        }
     }
 
     pub(super) fn put(&mut self, key: &[u8], size: u32, rev: Rev, replaced: Option<Rev>) {
-        let counts_writes = self.counts_writes;
+        let lag = self.lag.filter(|_| rev.main > self.counted_revision);
         self.book(key, replaced, |account| {
             account.add(rev, size);
-            if counts_writes && account.usage.limits.written.is_some() {
-                account.usage.written += u64::from(size);
+            if let Some(lag) = lag {
+                account.count_write(size, lag);
             }
         });
     }
@@ -71,7 +90,12 @@ impl Ledger {
     }
 
     /// Removes the row `replaced`, and lets `add` change the key's account.
-    fn book(&mut self, key: &[u8], replaced: Option<Rev>, add: impl FnOnce(&mut Account)) {
+    pub(super) fn book(
+        &mut self,
+        key: &[u8],
+        replaced: Option<Rev>,
+        add: impl FnOnce(&mut Account),
+    ) {
         let account = match self.tenants.position(key).or_else(|| self.open_child(key)) {
             Some(at) => Some(self.tenants.at(at)),
             None => self.parents.get_mut(key),
@@ -95,6 +119,7 @@ impl Ledger {
                 account.judge(&mut self.totals);
                 if account.is_unused() {
                     self.tenants.remove(at);
+                    self.parents.get_mut(key).expect("a child has a parent").children -= 1;
                 }
             }
             _ => self.remove_from_parent(key, rev),
@@ -109,49 +134,76 @@ impl Ledger {
         }
     }
 
-    /// The prefix of the account that a put of this key would open.
-    fn new_child<'a>(&self, parent: &Account, key: &'a [u8]) -> Option<&'a [u8]> {
-        let accounts = self.tenants.accounts().len() + self.parents.accounts().len();
-        parent.usage.scope.child_of(key).filter(|_| accounts < self.rules.len() + CHILDREN_MAX)
-    }
-
-    fn open_child(&mut self, key: &[u8]) -> Option<usize> {
+    /// The account of this key. If a put would open one, this is the account of its parent, with the prefix of the new child.
+    #[inline]
+    pub(super) fn find<'a>(&self, key: &'a [u8]) -> Option<(&Account, Option<&'a [u8]>)> {
+        if let Some(account) = self.tenants.get(key) {
+            return Some((account, None));
+        }
         let parent = self.parents.get(key)?;
-        let scope = Scope { prefix: self.new_child(parent, key)?.into(), is_per_child: false };
-        Some(self.tenants.insert(Account::new(scope, parent.usage.limits, true)))
+        let children = if known_bug!("space-shared-children") {
+            self.parents.accounts().map(|parent| parent.children).sum()
+        } else {
+            parent.children
+        };
+        Some((parent, parent.usage.scope.child_of(key).filter(|_| children < CHILDREN_MAX)))
     }
 
     /// The account that a put of this key would count for, if it exists already.
     pub(super) fn account(&self, key: &[u8]) -> Option<&Account> {
-        let parent = || self.parents.get(key).filter(|it| self.new_child(it, key).is_none());
-        self.tenants.get(key).or_else(parent)
+        self.find(key).and_then(|(account, new_child)| new_child.is_none().then_some(account))
     }
 
-    pub(super) fn count_refusal(&mut self, key: &[u8]) {
+    /// The account that a put of this key would open.
+    pub(super) fn new_child(&mut self, key: &[u8]) -> Option<Account> {
+        let (parent, prefix) = self.find(key)?;
+        let limits = parent.usage.limits;
+        let scope = Scope { prefix: prefix?.into(), is_per_child: false };
+        Some(Account::new(scope, limits, true, &mut self.lines))
+    }
+
+    #[inline(never)]
+    fn open_child(&mut self, key: &[u8]) -> Option<usize> {
+        let child = self.new_child(key)?;
+        self.parents.get_mut(key)?.children += 1;
+        Some(self.tenants.insert(child))
+    }
+
+    /// Counts a request that is refused because of this key, and returns its error.
+    pub(super) fn refuse(&mut self, key: &[u8]) -> api::Error {
         if let Some(account) = self.tenants.get_mut(key).or_else(|| self.parents.get_mut(key)) {
             account.usage.refused += 1;
         }
+        api::Error::NoSpace
     }
 
-    /// Begins a new period in the accounts whose period, by its length, `has_ended`.
-    pub(super) fn end_periods(&mut self, has_ended: impl Fn(Duration) -> bool) {
+    /// See [`Account::age`].
+    pub(super) fn age(&mut self, since: Duration, now: Duration) {
+        let lag = self.lag.unwrap_or_default();
+        let tenants = self.tenants.accounts().len();
         for accounts in [&mut self.tenants, &mut self.parents] {
             accounts.retain(|account| {
-                if account.usage.limits.period().is_some_and(&has_ended) {
-                    account.usage.written = 0;
+                if account.usage.written > 0 {
+                    account.age(since, lag, now);
                     account.judge(&mut self.totals);
                 }
                 !account.is_unused()
             });
         }
+        if self.tenants.accounts().len() != tenants {
+            self.count_children();
+        }
+    }
+
+    pub(super) fn accounts(&self) -> impl Iterator<Item = &Account> {
+        self.parents.accounts().chain(self.tenants.accounts())
     }
 
     pub(super) fn report(&self) -> Report {
-        let accounts = self.parents.accounts().iter().chain(self.tenants.accounts());
         Report {
             rules_checksum: self.rules_checksum,
             is_counting: self.is_counting,
-            usages: accounts.map(|account| account.usage.clone()).collect(),
+            usages: self.accounts().map(|account| account.usage.clone()).collect(),
         }
     }
 }

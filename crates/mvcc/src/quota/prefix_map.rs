@@ -7,7 +7,8 @@ use crate::index::shared_len;
 #[derive(Debug, Default)]
 pub(super) struct PrefixMap {
     /// Ordered by prefix.
-    accounts: Vec<Account>,
+    #[expect(clippy::vec_box, reason = "each new child moves the accounts after it")]
+    accounts: Vec<Box<Account>>,
     /// The number of leading bytes that all prefixes have in common, or fewer.
     common: usize,
     /// The next eight bytes of each prefix.
@@ -25,8 +26,8 @@ fn head(key: &[u8], common: usize) -> u64 {
 }
 
 impl PrefixMap {
-    pub(super) fn accounts(&self) -> &[Account] {
-        &self.accounts
+    pub(super) fn accounts(&self) -> impl ExactSizeIterator<Item = &Account> {
+        self.accounts.iter().map(|account| &**account)
     }
 
     pub(super) fn at(&mut self, position: usize) -> &mut Account {
@@ -50,18 +51,22 @@ impl PrefixMap {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Account> {
-        self.position(key).map(|at| &self.accounts[at])
+        self.position(key).map(|at| &*self.accounts[at])
     }
 
     pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut Account> {
-        self.position(key).map(|at| &mut self.accounts[at])
+        self.position(key).map(|at| &mut *self.accounts[at])
+    }
+
+    pub(super) fn reserve(&mut self, accounts: usize) {
+        self.accounts.reserve(accounts.saturating_sub(self.accounts.len()));
     }
 
     /// Returns the position of the account.
     pub(super) fn insert(&mut self, account: Account) -> usize {
         let at = self.accounts.partition_point(|it| it.prefix() < account.prefix());
         self.heads.insert(at, head(account.prefix(), self.common));
-        self.accounts.insert(at, account);
+        self.accounts.insert(at, Box::new(account));
         let last = self.accounts.len() - 1;
         let common = shared_len(self.accounts[0].prefix(), self.accounts[last].prefix());
         if common != self.common {
@@ -77,8 +82,8 @@ impl PrefixMap {
     }
 
     /// Lets `keep` change each account, and removes those for which it returns false.
-    pub(super) fn retain(&mut self, keep: impl FnMut(&mut Account) -> bool) {
-        self.accounts.retain_mut(keep);
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(&mut Account) -> bool) {
+        self.accounts.retain_mut(|account| keep(account.as_mut()));
         if self.heads.len() != self.accounts.len() {
             self.rebuild_heads();
         }

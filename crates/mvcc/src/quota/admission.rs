@@ -1,0 +1,266 @@
+//! Decides whether a write may be proposed, must wait, or is refused.
+//!
+//! Only what is applied refuses a write. If the writes that are under way could change that answer, the write waits for them.
+//! So a claim may be too high, as that of a transaction is, without causing an error. A member knows only its own claims, and
+//! keeps them within its share of the room that is left.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::Error;
+use api::etcdserverpb as pb;
+use api::range::prefix_end;
+use api::request::PutRequestRef;
+use known_bugs::known_bug;
+use pb::request_op::Request;
+
+use super::account::{Account, with_margin};
+use super::claims::{Claim, Load, Place};
+use super::ledger::Ledger;
+use super::size;
+use crate::{Reader, Rev};
+
+/// So many updates may be under way whatever `keys=` is. One can bring back a key that is deleted through another member.
+pub const UPDATES_MIN: u64 = 1000;
+
+/// What admission must know about the cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Sharing {
+    /// The number of members that share the room of a prefix.
+    pub members: u64,
+    /// The size of the largest request, and so of the largest value.
+    pub request_bytes_max: u64,
+}
+
+/// What becomes of a write that is not refused.
+#[derive(Debug)]
+pub enum Verdict {
+    /// It may be proposed. It has a claim unless no enforced quota concerns it.
+    Go(Option<Claim>),
+    /// It must be judged again when its place [is due](Place::is_due).
+    Wait(Place),
+}
+
+/// What a put does to the usage of its prefix.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    #[default]
+    Keeps,
+    Grows,
+    Creates,
+}
+
+/// What a request may put below one prefix.
+#[derive(Debug, Default)]
+struct Demand<'a> {
+    /// One of the keys.
+    key: &'a [u8],
+    load: Load,
+    effect: Effect,
+    /// The present sizes of the rows that `ignore_value` stores again: their sum, and the largest.
+    copied: u64,
+    copied_max: u64,
+}
+
+/// The puts of a transaction, in all branches and at any depth.
+#[must_use]
+pub fn puts(request: &pb::TxnRequest) -> Vec<PutRequestRef<'_>> {
+    let mut found = Vec::new();
+    for op in request.success.iter().chain(&request.failure) {
+        match &op.request {
+            Some(Request::RequestPut(put)) => found.push(PutRequestRef::from(put)),
+            Some(Request::RequestTxn(nested)) => found.extend(puts(nested)),
+            _ => {}
+        }
+    }
+    found
+}
+
+impl Reader {
+    /// Judges a request that may make these puts. `place` is the one at which it has waited, if it has. `check_write` judges
+    /// the user's permission for a key.
+    ///
+    /// # Errors
+    /// If a quota does not admit one of the puts: the first error of `check_write`, or else [`Error::NoSpace`].
+    #[inline]
+    pub fn admit(
+        &self,
+        puts: &[PutRequestRef<'_>],
+        place: Option<Place>,
+        sharing: Sharing,
+        mut check_write: impl FnMut(&[u8]) -> Result<(), Error>,
+    ) -> Result<Verdict, Error> {
+        if let Err(error) = puts.iter().try_for_each(|put| check_write(put.key)) {
+            // Apply will refuse it. It must neither hold up the tenant, nor learn whether the tenant's keys exist.
+            let fits = puts.iter().all(|put| self.admits(put.key, put.value));
+            return if fits { Ok(Verdict::Go(None)) } else { Err(error) };
+        }
+        let mut ledger = self.shared.quotas.ledger.write();
+        if let [put] = puts
+            && !put.ignore_value
+            && place.is_none()
+        {
+            match ledger.find(put.key) {
+                None => return Ok(Verdict::Go(None)),
+                // Far from the limits it does not matter whether the key exists, which only the index could tell.
+                Some((account, None)) if has_ample_room(account, sharing) => {
+                    let claim = Claim::of_put(&account.line, size(put.key, put.value));
+                    return Ok(Verdict::Go(Some(claim)));
+                }
+                Some(_) => {}
+            }
+        }
+        self.judge(&mut ledger, puts, place, sharing)
+    }
+
+    #[inline(never)]
+    fn judge(
+        &self,
+        ledger: &mut Ledger,
+        puts: &[PutRequestRef<'_>],
+        place: Option<Place>,
+        sharing: Sharing,
+    ) -> Result<Verdict, Error> {
+        // No other write is judged before this one has its next place.
+        let number = place.map(|place| place.number());
+        let demands = match demands(ledger, puts, |key| self.current_row(key)) {
+            Ok(demands) => demands,
+            Err(key) => return Err(ledger.refuse(key)),
+        };
+        let mut loads = Vec::new();
+        for demand in demands.into_values() {
+            let newcomer = ledger.new_child(demand.key);
+            let account = newcomer.as_ref().or_else(|| ledger.account(demand.key));
+            let account = account.expect("the key is under a quota");
+            if copies_too_much(account, &demand) {
+                return Err(ledger.refuse(demand.key));
+            }
+            let line = Arc::clone(&account.line);
+            let claimed = line.load();
+            let is_next = line.is_next(number.unwrap_or(u64::MAX));
+            // The write that crosses a limit succeeds, but it has only one value that its client has not sent.
+            let copies = claimed.copies + demand.load.copies.saturating_sub(1);
+            let fits = claimed.puts == 0
+                || has_room(account, Load { copies, ..claimed }, demand.effect, sharing);
+            if !(is_next && fits) {
+                let number = number.unwrap_or_else(|| ledger.lines.next_number());
+                return Ok(Verdict::Wait(Place::new(line, number, is_next.then_some(claimed))));
+            }
+            loads.push((line, demand.load));
+        }
+        Ok(Verdict::Go((!loads.is_empty()).then(|| Claim::of(loads))))
+    }
+
+    /// Judges the grant of a lease, which belongs to no prefix but takes space.
+    ///
+    /// # Errors
+    /// [`Error::NoSpace`] if the user may write only to full prefixes, and so has no new key for the lease.
+    pub fn admit_lease(&self, users: &auth::Reader, user: &auth::Identity) -> Result<(), Error> {
+        let ranges = users.writable_ranges(user);
+        let Some((first, _)) = ranges.first() else { return Ok(()) };
+        let mut ledger = self.shared.quotas.ledger.write();
+        let is_shut_out = ranges.iter().all(|(from, end)| is_full(&ledger, from, end));
+        if is_shut_out && !known_bug!("space-leases") { Err(ledger.refuse(first)) } else { Ok(()) }
+    }
+}
+
+/// Adds up the puts by their prefixes. The error is a key that its prefix does not admit.
+fn demands<'a>(
+    ledger: &Ledger,
+    puts: &[PutRequestRef<'a>],
+    current: impl Fn(&[u8]) -> Option<Rev>,
+) -> Result<BTreeMap<&'a [u8], Demand<'a>>, &'a [u8]> {
+    let mut demands = BTreeMap::new();
+    for &PutRequestRef { key, value, ignore_value, .. } in puts {
+        let Some((owner, new_child)) = ledger.find(key) else { continue };
+        let account = new_child.is_none().then_some(owner);
+        let sent = size(key, value);
+        if account.is_some_and(|account| !account.admits(sent, || current(key))) {
+            return Err(key);
+        }
+        if owner.usage.limits.is_report_only {
+            continue;
+        }
+        let row = current(key);
+        let stored = account.zip(row).and_then(|(account, row)| account.size_of(row)).unwrap_or(0);
+        let prefix = new_child.unwrap_or(&key[..owner.prefix().len()]);
+        let demand = demands.entry(prefix).or_insert(Demand { key, ..Demand::default() });
+        demand.load.bytes += u64::from(sent);
+        demand.load.puts += 1;
+        if ignore_value && !known_bug!("space-ignore-value") {
+            demand.load.copies += 1;
+            demand.copied += u64::from(stored);
+            demand.copied_max = demand.copied_max.max(stored.into());
+        } else if row.is_none() {
+            demand.effect = Effect::Creates;
+        } else if sent > stored {
+            demand.effect = demand.effect.max(Effect::Grows);
+        }
+    }
+    Ok(demands)
+}
+
+/// Whether the values that a request stores again would use up `written=` even without the largest of them.
+fn copies_too_much(account: &Account, demand: &Demand<'_>) -> bool {
+    let written = account.usage.written + demand.copied - demand.copied_max;
+    account.usage.limits.written.is_some_and(|(limit, _)| written >= with_margin(limit))
+}
+
+/// Whether the account takes any put now.
+#[inline]
+fn has_ample_room(account: &Account, sharing: Sharing) -> bool {
+    !account.line.has_places()
+        && !account.is_full()
+        && has_room(account, account.line.load(), Effect::Creates, sharing)
+}
+
+/// Whether the account would still admit a write with this effect if each member added `claimed`.
+#[inline]
+fn has_room(account: &Account, claimed: Load, effect: Effect, sharing: Sharing) -> bool {
+    let Sharing { members, request_bytes_max } = sharing;
+    let usage = &account.usage;
+    let fits = |claimed: u64, used: u64, end: u64| {
+        claimed.saturating_mul(members) < end.saturating_sub(used)
+    };
+    let fits_bytes = |limit: u64| match effect {
+        Effect::Creates => fits(claimed.bytes, usage.bytes, limit),
+        Effect::Grows => {
+            fits(claimed.bytes, usage.bytes, account.ceiling.unwrap_or(with_margin(limit)))
+        }
+        Effect::Keeps => claimed.bytes < request_bytes_max || fits(claimed.bytes, 0, limit),
+    };
+    let fits_keys = |limit: u64| match effect {
+        Effect::Creates => fits(claimed.puts, usage.keys, limit),
+        Effect::Grows | Effect::Keeps => claimed.puts < UPDATES_MIN || fits(claimed.puts, 0, limit),
+    };
+    let fits_written = |limit: u64| {
+        // A put through any member can enlarge a value before it is stored again.
+        let bytes = claimed.copies.saturating_mul(request_bytes_max).saturating_add(claimed.bytes);
+        let end = if effect == Effect::Creates { limit } else { with_margin(limit) };
+        fits(bytes, usage.written, end)
+    };
+    known_bug!("space-unclaimed")
+        || (usage.limits.bytes.is_none_or(fits_bytes)
+            && usage.limits.keys.is_none_or(fits_keys)
+            && usage.limits.written.is_none_or(|(limit, _)| fits_written(limit)))
+}
+
+/// Whether all keys from `from` on, and before `end` unless that is empty, are in full prefixes.
+fn is_full(ledger: &Ledger, from: &[u8], end: &[u8]) -> bool {
+    let mut from = from.to_vec();
+    while end.is_empty() || from.as_slice() < end {
+        let Some(account) = ledger.account(&from).filter(|account| account.is_full()) else {
+            return false;
+        };
+        let scope = &account.usage.scope;
+        let prefix =
+            if scope.is_per_child { scope.child_of(&from) } else { Some(account.prefix()) };
+        // Children lie between the keys that are in no child.
+        let Some(prefix) = prefix else { return end.strip_suffix(b"\0") == Some(from.as_slice()) };
+        from = prefix_end(prefix).to_vec();
+        if from == b"\0" {
+            break;
+        }
+    }
+    true
+}

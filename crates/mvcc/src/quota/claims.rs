@@ -1,0 +1,222 @@
+//! What a member has admitted for a prefix and not applied yet, and the writes that wait for that.
+//!
+//! A claim and a place count until they are dropped, so a write cannot end in a way that forgets them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use known_bugs::known_bug;
+use parking_lot::Mutex;
+
+/// The sum of some puts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Load {
+    /// The bytes of the keys and values in their requests.
+    pub(super) bytes: u64,
+    pub(super) puts: u64,
+    /// How many of them have `ignore_value`. Each stores a value whose size is not known until it is applied.
+    pub(super) copies: u64,
+}
+
+/// The claims on one prefix, and the places of the writes that wait for them.
+#[derive(Debug, Default)]
+pub(super) struct Line {
+    prefix: Arc<[u8]>,
+    bytes: AtomicU64,
+    puts: AtomicU64,
+    copies: AtomicU64,
+    places: Mutex<BTreeSet<u64>>,
+    has_places: AtomicBool,
+}
+
+impl Line {
+    #[inline]
+    pub(super) fn load(&self) -> Load {
+        Load {
+            bytes: self.bytes.load(Relaxed),
+            puts: self.puts.load(Relaxed),
+            copies: self.copies.load(Relaxed),
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_places(&self) -> bool {
+        self.has_places.load(Relaxed)
+    }
+
+    /// Whether no write waits that is older than the one with this number.
+    pub(super) fn is_next(&self, number: u64) -> bool {
+        self.places.lock().first().is_none_or(|first| *first >= number)
+    }
+
+    #[inline]
+    fn count(&self, load: Load, change: impl Fn(&AtomicU64, u64, Ordering) -> u64) {
+        change(&self.bytes, load.bytes, Relaxed);
+        change(&self.puts, load.puts, Relaxed);
+        if load.copies > 0 {
+            change(&self.copies, load.copies, Relaxed);
+        }
+    }
+}
+
+/// Gives each prefix one line. A child has claims before its first key opens its account, and after its last key has closed it.
+#[derive(Debug, Default)]
+pub(super) struct Lines {
+    by_prefix: BTreeMap<Arc<[u8]>, Weak<Line>>,
+    /// The size of the map at which the lines that have ended are removed.
+    purge_at: usize,
+    last_number: u64,
+}
+
+impl Lines {
+    pub(super) fn of(&mut self, prefix: &Arc<[u8]>) -> Arc<Line> {
+        if let Some(line) = self.by_prefix.get(prefix).and_then(Weak::upgrade) {
+            return line;
+        }
+        if self.by_prefix.len() >= self.purge_at {
+            self.by_prefix.retain(|_, line| line.strong_count() > 0);
+            self.purge_at = 2 * self.by_prefix.len();
+        }
+        let line = Arc::new(Line { prefix: Arc::clone(prefix), ..Line::default() });
+        self.by_prefix.insert(Arc::clone(prefix), Arc::downgrade(&line));
+        line
+    }
+
+    /// The number of a write that begins to wait.
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+}
+
+/// The room that an admitted write may take. Drop it when the write is applied, or can never be; see [`Doubts`].
+#[derive(Debug)]
+pub struct Claim(Parts);
+
+/// The common case needs no allocation, and both are small, because each proposal has room for one.
+#[derive(Debug)]
+enum Parts {
+    Put(Arc<Line>, u32),
+    Several(Box<Several>),
+}
+
+#[derive(Debug)]
+struct Several(Vec<(Arc<Line>, Load)>);
+
+#[inline]
+fn load_of_put(size: u32) -> Load {
+    Load { bytes: size.into(), puts: 1, copies: 0 }
+}
+
+impl Claim {
+    #[inline]
+    pub(super) fn of_put(line: &Arc<Line>, size: u32) -> Self {
+        line.count(load_of_put(size), AtomicU64::fetch_add);
+        Self(Parts::Put(Arc::clone(line), size))
+    }
+
+    pub(super) fn of(loads: Vec<(Arc<Line>, Load)>) -> Self {
+        loads.iter().for_each(|(line, load)| line.count(*load, AtomicU64::fetch_add));
+        Self(Parts::Several(Box::new(Several(loads))))
+    }
+}
+
+impl Drop for Claim {
+    #[inline]
+    fn drop(&mut self) {
+        match &self.0 {
+            Parts::Put(line, size) => line.count(load_of_put(*size), AtomicU64::fetch_sub),
+            Parts::Several(loads) => {
+                loads.0.iter().for_each(|(line, load)| line.count(*load, AtomicU64::fetch_sub));
+            }
+        }
+    }
+}
+
+/// The place of a write that waits until earlier writes to its prefix have ended. Later writes do not overtake it.
+#[derive(Debug)]
+pub struct Place {
+    line: Arc<Line>,
+    number: u64,
+    /// The claims that have left no room for it; `None` if it waits only for an older place.
+    obstacle: Option<Load>,
+}
+
+impl Place {
+    pub(super) fn new(line: Arc<Line>, number: u64, obstacle: Option<Load>) -> Self {
+        let mut places = line.places.lock();
+        places.insert(number);
+        line.has_places.store(true, Relaxed);
+        drop(places);
+        Self { line, number, obstacle }
+    }
+
+    /// The prefix for which the write waits.
+    #[must_use]
+    pub fn prefix(&self) -> &Arc<[u8]> {
+        &self.line.prefix
+    }
+
+    /// Orders the places of a prefix. Only the one with the lowest number can be due.
+    #[must_use]
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Whether the write should be judged again.
+    #[must_use]
+    pub fn is_due(&self) -> bool {
+        self.obstacle != Some(self.line.load()) && self.line.is_next(self.number)
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut places = self.line.places.lock();
+        places.remove(&self.number);
+        self.line.has_places.store(!places.is_empty(), Relaxed);
+    }
+}
+
+/// The claims of writes that were proposed, and whose results are no longer awaited. Such a write may still be applied, so
+/// a stalled disk would otherwise give a tenant its quota anew with each timeout.
+///
+/// Their owner proposes *probes*, which change nothing. Nothing overtakes in the log, so a write that is not applied before a
+/// later probe never will be.
+#[derive(Debug, Default)]
+pub struct Doubts {
+    unprobed: Vec<Claim>,
+    /// The id of each probe, with the claims that were added since the probe before.
+    probes: Vec<(u64, Vec<Claim>)>,
+}
+
+impl Doubts {
+    /// Keeps a claim until a later probe is applied.
+    pub fn add(&mut self, claim: Claim) {
+        if !known_bug!("space-doubted-claims") {
+            self.unprobed.push(claim);
+        }
+    }
+
+    /// Whether there are no claims. Otherwise a probe must be proposed from time to time, because probes can be lost.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.unprobed.is_empty() && self.probes.is_empty()
+    }
+
+    /// Notes that a probe is proposed under this id.
+    pub fn on_probe(&mut self, id: u64) {
+        self.probes.push((id, std::mem::take(&mut self.unprobed)));
+    }
+
+    /// Notes that the proposal with this id is applied, which may be a probe.
+    pub fn on_applied(&mut self, id: u64) {
+        let Some(at) = self.probes.iter().position(|(probe, _)| *probe == id) else { return };
+        self.probes.drain(..=at);
+        if self.probes.iter().all(|(_, claims)| claims.is_empty()) {
+            self.probes.clear();
+        }
+    }
+}

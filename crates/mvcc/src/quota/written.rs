@@ -1,0 +1,166 @@
+//! When the bytes of `written=` stop counting, and the record that takes them over a restart.
+//!
+//! The bytes of a put count for one period from when the member applies it. Periods with fixed ends would differ between the
+//! members, and a tenant could use up that of each member in turn.
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use backend::Bucket;
+use known_bugs::known_bug;
+
+use super::ledger::Ledger;
+use super::size;
+use crate::view::decode;
+use crate::{Rev, Store};
+
+/// The number of steps in a period. The puts of one step stop counting together, so each up to one step early.
+pub const PERIOD_STEPS: u32 = 16;
+
+/// The beginning of the step that contains `time`.
+pub(super) fn step_start(time: Duration, period: Duration) -> Duration {
+    time - Duration::from_nanos((time.as_nanos() % (period / PERIOD_STEPS).as_nanos()) as u64)
+}
+
+/// The written bytes of an account, without those since the last tick.
+#[derive(Debug, Default)]
+pub(super) struct Expiries {
+    /// When some bytes stop counting, in ascending order.
+    ends: VecDeque<(Duration, u64)>,
+    pub(super) bytes: u64,
+}
+
+impl Expiries {
+    pub(super) fn add(&mut self, end: Duration, bytes: u64) {
+        self.bytes += bytes;
+        match self.ends.back_mut() {
+            Some((last, sum)) if *last >= end => *sum += bytes,
+            _ => self.ends.push_back((end, bytes)),
+        }
+    }
+
+    pub(super) fn expire(&mut self, now: Duration) {
+        while let Some(&(_, bytes)) = self.ends.front().filter(|(end, _)| *end <= now) {
+            self.bytes -= bytes;
+            self.ends.pop_front();
+        }
+    }
+}
+
+/// The most bytes that a record is believed for one step, so that no sum overflows.
+const STEP_BYTES_MAX: u64 = 1 << 40;
+/// Stands in a record for a lag that is not known.
+const UNKNOWN: u64 = u64::MAX;
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(UNKNOWN)
+}
+
+fn take_number(rest: &mut &[u8]) -> Option<u64> {
+    let (number, after) = rest.split_first_chunk::<8>()?;
+    *rest = after;
+    Some(u64::from_be_bytes(*number))
+}
+
+/// Adds the figures of a record to the ledger. Returns the record's revision, and how long ago the member was current then.
+fn load(
+    ledger: &mut Ledger,
+    record: &[u8],
+    now: Duration,
+    unix_time: Duration,
+) -> Option<(i64, Duration)> {
+    let (mut rest, checksum) = record.split_last_chunk::<4>()?;
+    if crc32c::crc32c(rest) != u32::from_be_bytes(*checksum) {
+        return None;
+    }
+    let pause = unix_time.saturating_sub(Duration::from_millis(take_number(&mut rest)?));
+    let revision = i64::try_from(take_number(&mut rest)?).ok()?;
+    let lag = Duration::from_millis(take_number(&mut rest)?).saturating_add(pause);
+    while !rest.is_empty() {
+        let length = usize::try_from(take_number(&mut rest)?).ok()?;
+        let (prefix, after) = rest.split_at_checked(length)?;
+        rest = after;
+        for _ in 0..take_number(&mut rest)? {
+            let left = Duration::from_millis(take_number(&mut rest)?).saturating_sub(pause);
+            let bytes = take_number(&mut rest)?.min(STEP_BYTES_MAX);
+            if left.is_zero() {
+                continue;
+            }
+            ledger.book(prefix, None, |account| {
+                // The rules may have changed.
+                if let Some(period) = account.usage.limits.period()
+                    && account.prefix() == prefix
+                {
+                    account.expiries.add(now + left.min(period), bytes);
+                    account.usage.written += bytes;
+                }
+            });
+        }
+    }
+    Some((revision, lag))
+}
+
+impl Store {
+    /// A record of the bytes that count as written; `None` if no quota limits them. `unix_time` is on a clock that goes on
+    /// while the member is down.
+    pub fn save_written(&mut self, now: Duration, unix_time: Duration) -> Option<Vec<u8>> {
+        if !self.limits_writes() {
+            return None;
+        }
+        let quotas = &self.reader.shared.quotas;
+        self.quota_upkeep.age(quotas, now);
+        let ledger = quotas.ledger.read();
+        let revision = self.revision().max(ledger.counted_revision).cast_unsigned();
+        let head = [millis(unix_time), revision, ledger.lag.map_or(UNKNOWN, millis)];
+        let mut record: Vec<u8> = head.map(u64::to_be_bytes).concat();
+        for account in ledger.accounts().filter(|account| account.expiries.bytes > 0) {
+            record.extend((account.prefix().len() as u64).to_be_bytes());
+            record.extend(account.prefix());
+            record.extend((account.expiries.ends.len() as u64).to_be_bytes());
+            for (end, bytes) in &account.expiries.ends {
+                record.extend(millis(end.saturating_sub(now)).to_be_bytes());
+                record.extend(bytes.to_be_bytes());
+            }
+        }
+        let checksum = crc32c::crc32c(&record);
+        record.extend(checksum.to_be_bytes());
+        Some(record)
+    }
+
+    /// Takes the figures of the store that a snapshot has replaced, which has saved them with `now` on both clocks.
+    /// The writes that only the snapshot has do not count, because their age is not known.
+    pub fn inherit_written(&mut self, record: &[u8], now: Duration) {
+        self.reader.shared.quotas.change(|ledger| load(ledger, record, now, now));
+    }
+
+    /// Continues from the record of the member's last run, once the quotas are set. The writes since then count as if they had
+    /// been made when the record was saved. A damaged record is ignored.
+    pub fn resume_written(&mut self, record: &[u8], now: Duration, unix_time: Duration) {
+        let quotas = &self.reader.shared.quotas;
+        if !self.limits_writes() || known_bug!("space-written-restart") {
+            return;
+        }
+        let loaded = quotas.change(|ledger| load(ledger, record, now, unix_time));
+        let Some((revision, lag)) = loaded else { return };
+        let is_recent = quotas.change(|ledger| {
+            ledger.lag = Some(lag);
+            ledger.counted_revision = revision;
+            ledger.rules.iter().any(|(_, limits)| limits.period() > Some(lag))
+        });
+        if !is_recent {
+            return;
+        }
+        // After a crash the database may have newer rows than the record. Reads and the scrub report damage.
+        let from = Rev::first_of(revision.saturating_add(1)).to_key();
+        let _ = self.reader.backend.scan(Bucket::Key, &from, b"", 0, |name, row| {
+            if let Some((_, false)) = Rev::from_key(name)
+                && let Ok(row) = decode(row)
+            {
+                let size = size(row.key, row.value);
+                quotas.change(|ledger| ledger.book(row.key, None, |it| it.count_write(size, lag)));
+            }
+            ControlFlow::Continue(())
+        });
+    }
+}
