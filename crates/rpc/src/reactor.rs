@@ -35,6 +35,8 @@ use ready::ReadyList;
 const TICK_SHORT: Duration = Duration::from_millis(100);
 /// How often deadlines are checked while proposals wait for a leader.
 const TICK_LEADERLESS: Duration = Duration::from_millis(10);
+/// How often held writes are looked at. The writes for which they wait may end on another reactor, which wakes none.
+const TICK_HELD: Duration = Duration::from_millis(1);
 /// How often deadlines are checked otherwise. Keep-alive and the deadlines of streams are always checked at this
 /// interval.
 const TICK_LONG: Duration = Duration::from_secs(1);
@@ -97,6 +99,8 @@ struct EventLoop {
     timer: Pin<Box<Sleep>>,
     /// Whether the timer is registered to wake this reactor.
     is_timer_armed: bool,
+    /// Begins the next turn while writes are held.
+    held_timer: Pin<Box<Sleep>>,
     next_long_tick: Instant,
     /// When the reactor stops even if calls are still open.
     stop_at: Option<Instant>,
@@ -130,6 +134,7 @@ impl EventLoop {
             task_messages,
             timer: Box::pin(tokio::time::sleep(TICK_LONG)),
             is_timer_armed: false,
+            held_timer: Box::pin(tokio::time::sleep(TICK_HELD)),
             next_long_tick: now + TICK_LONG,
             stop_at: None,
             buffer: vec![0; READ_BYTES],
@@ -156,6 +161,9 @@ impl EventLoop {
         }
         if self.reactor.pending.has_failures() {
             self.end_failed_calls();
+        }
+        if self.reactor.pending.held.is_waiting() {
+            self.resume_held_writes();
         }
         self.read_connections(cx);
         self.tick_if_due();
@@ -373,6 +381,12 @@ impl EventLoop {
         let is_unfinished = !self.ready_connections.is_empty() || !self.dirty.is_empty();
         if is_unfinished || self.reactor.pending.has_failures() {
             cx.waker().wake_by_ref();
+        }
+        if self.reactor.pending.held.is_waiting() {
+            self.held_timer.as_mut().reset(self.reactor.now + TICK_HELD);
+            if self.held_timer.as_mut().poll(cx).is_ready() {
+                cx.waker().wake_by_ref();
+            }
         }
         let waits_for_leader = self.reactor.pending.proposals.waits_for_leader();
         let soon = self.reactor.now + if waits_for_leader { TICK_LEADERLESS } else { TICK_SHORT };

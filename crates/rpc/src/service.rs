@@ -60,7 +60,7 @@ pub(crate) fn dispatch(
 }
 
 /// Handles a request whose user was checked.
-fn handle(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn handle(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     match call.rpc {
         Rpc::KvRange => kv::range(reactor, call, request),
         Rpc::KvRangeStream => range_stream::begin(reactor, call, request),

@@ -59,6 +59,7 @@ impl EventLoop {
             let taken =
                 reactor.pending.proposals.take_applied(id, took, &reactor.link, reactor.now);
             let Some(mut proposal) = taken else {
+                reactor.pending.proposals.on_unawaited_reply(id);
                 reactor.observer.on_late_result(id, result, side_effect);
                 continue;
             };
@@ -93,6 +94,22 @@ impl EventLoop {
         }
         self.reactor.link.metrics.server_proposals_pending.sub(counted);
         self.reactor.pending.proposals.forget_orphans();
+    }
+
+    /// Handles the writes again that have waited for earlier writes to their prefixes.
+    #[cold]
+    pub(super) fn resume_held_writes(&mut self) {
+        let now = self.reactor.now;
+        for prefix in self.reactor.pending.held.due_prefixes() {
+            while let Some((call, request)) = self.reactor.pending.held.resume(&prefix, now) {
+                if call.is_late(now) {
+                    self.complete(call.key, Err(Error::ContextDeadlineExceeded.into()), None);
+                } else if self.is_open(call.key) {
+                    let result = service::handle(&mut self.reactor, &call, &request);
+                    self.complete(call.key, result, None);
+                }
+            }
+        }
     }
 
     /// Whether a call has not ended yet.

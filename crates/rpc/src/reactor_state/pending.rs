@@ -3,6 +3,7 @@
 //! Each part collects the requests of a turn, hands them over at its end, and finds the waiting call by the id of an answer.
 
 mod commands;
+mod held;
 mod leader;
 mod no_space;
 mod proposals;
@@ -17,6 +18,7 @@ use crate::observe::{KeptMessage, Observer, RequestPlace, WaitingRequests};
 use crate::{Link, RequestIds, State};
 use commands::Commands;
 pub(crate) use commands::PendingCommand;
+use held::Held;
 use leader::Leader;
 pub(crate) use no_space::NoSpace;
 use proposals::Proposals;
@@ -50,6 +52,7 @@ impl Failure {
 #[derive(Debug)]
 pub(crate) struct Pending {
     pub(crate) proposals: Proposals,
+    pub(crate) held: Held,
     pub(crate) reads: Reads,
     pub(crate) commands: Commands,
     pub(crate) watches: Watches,
@@ -65,6 +68,7 @@ impl Pending {
         let reactor = ids.reactor();
         Self {
             proposals: Proposals::new(ids),
+            held: Held::default(),
             reads: Reads::new(reactor, now),
             commands: Commands::new(reactor),
             watches: Watches::new(reactor),
@@ -104,6 +108,7 @@ impl Pending {
     /// Whether calls or requests wait, so that [`Pending::tick`] must be called soon.
     pub(crate) fn is_waiting(&self) -> bool {
         self.proposals.is_waiting()
+            || self.held.is_waiting()
             || self.reads.is_waiting()
             || self.leader.has_transfers()
             || self.commands.has_unsent()
@@ -120,6 +125,7 @@ impl Pending {
     pub(crate) fn tick(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
         self.leader.refresh(&link.state, now);
         self.proposals.expire(&self.leader, link, now, observer, &mut self.failures);
+        self.held.expire(link, now, observer, &mut self.failures);
         self.reads.expire(now, observer, &mut self.failures);
         self.no_space.release(&link.state, now, &mut self.failures);
         self.watches.tick();

@@ -8,6 +8,7 @@ use api::wire::DecodeError;
 use api::{Error, Status};
 use bytes::Bytes;
 use http2::Account;
+use mvcc::quota::Verdict;
 use mvcc::{RangeArgs, Row, SortOrder, SortTarget};
 use platform::Yielder;
 use tokio::time::Instant;
@@ -169,16 +170,20 @@ fn read(
 pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let put = PutRequestRef::decode(request).map_err(undecodable)?;
     refuse_learner(reactor)?;
-    if reactor.link.reader.has_full_prefix() {
+    let mut attachment = Attachment::None;
+    if reactor.link.reader.has_quotas() {
         check_put(&put)?;
-        quota::check_prefixes(reactor, call, &[(put.key, put.value)])?;
+        match quota::judge(reactor, call, std::slice::from_ref(&put))? {
+            Verdict::Go(claim) => attachment = attachment.with(claim),
+            Verdict::Wait(place) => return quota::hold(reactor, call, request, place),
+        }
     }
     if !quota::has_room(reactor, apply::quota::put_cost(put.key, put.value)) {
         return quota::refuse(reactor, call);
     }
     check_put(&put)?;
     reactor.observer.begin_request(call, || operation::put(put.key));
-    ask::propose(reactor, call, OpRef::Put(request))
+    ask::propose_with(reactor, call, OpRef::Put(request), attachment)
 }
 
 pub(crate) fn delete_range(

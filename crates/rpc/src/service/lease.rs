@@ -19,6 +19,7 @@ const SHORT_LEASE_KEYS_MAX: usize = 128;
 /// when the entry is applied, as in etcd, so that the raft index grows in the same way.
 pub(crate) fn grant(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let mut grant: pb::LeaseGrantRequest = decode_for_voter(reactor, request)?;
+    quota::check_lease(reactor, call)?;
     if !quota::has_room(reactor, apply::quota::LEASE_COST) {
         return quota::refuse(reactor, call);
     }

@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering;
 use api::Error;
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
+use api::request::PutRequestRef;
+use mvcc::quota::{Place, Sharing, Verdict};
 use prost::Message as _;
 
 use super::{Next, Result};
@@ -35,12 +37,41 @@ pub(super) fn refuse(reactor: &mut ReactorState, call: &CallInfo) -> Result<Next
     Ok(Next::Wait)
 }
 
-/// Refuses a request that may put these keys and values if the quota of a prefix does not admit one of them. No alarm is raised.
-pub(super) fn check_prefixes(
+/// Judges a request that may make these puts by the quotas of their prefixes. A refusal raises no alarm.
+#[inline]
+pub(super) fn judge(
     reactor: &mut ReactorState,
     call: &CallInfo,
-    puts: &[(&[u8], &[u8])],
-) -> Result<()> {
-    let check_write = |key: &[u8]| reactor.users.check_write(call.credentials, key);
-    Ok(apply::quota::check_prefixes(&reactor.link.reader, puts, check_write)?)
+    puts: &[PutRequestRef<'_>],
+) -> Result<Verdict> {
+    let ReactorState { link, pending, users, .. } = reactor;
+    let members = link.state.cluster.read().members().len().max(1) as u64;
+    let sharing = Sharing { members, request_bytes_max: link.limits.max_request_bytes as u64 };
+    let check_write = |key: &[u8]| users.check_write(call.credentials, key);
+    Ok(link.reader.admit(puts, pending.held.resumed.take(), sharing, check_write)?)
+}
+
+/// Makes a request wait at its place. Its handler gets it again from there.
+#[cold]
+pub(super) fn hold(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+    place: Place,
+) -> Result<Next> {
+    let held = reactor.pending.held.add(call, request, place, &reactor.link, reactor.now);
+    let cause =
+        "the writes that wait near the quota of a prefix have reached their limit of memory";
+    held.map_err(|error| reactor.observer.explain(error, cause))?;
+    Ok(Next::Wait)
+}
+
+/// Refuses a new lease to a user who may write only to full prefixes. No alarm is raised.
+pub(super) fn check_lease(reactor: &mut ReactorState, call: &CallInfo) -> Result<()> {
+    if !reactor.link.reader.has_full_prefix() {
+        return Ok(());
+    }
+    let user = reactor.users.proposer(call.credentials)?;
+    let users = reactor.link.state.auth.read().clone();
+    Ok(reactor.link.reader.admit_lease(&users, &user)?)
 }

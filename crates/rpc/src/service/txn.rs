@@ -12,6 +12,7 @@ use api::wire::DecodeError;
 use api::{Error, error::transport};
 use apply::{OpOutcome, TxnOutcome, precautions, txn_response};
 use bytes::Bytes;
+use mvcc::quota::Verdict;
 use pb::request_op::Request;
 use platform::Yielder;
 use prost::Message as _;
@@ -33,9 +34,13 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     })?;
     refuse_learner(reactor)?;
     let checked = check(&txn, max_ops);
-    if reactor.link.reader.has_full_prefix() {
+    let mut claim = None;
+    if reactor.link.reader.has_quotas() && !apply::is_read_only(&txn) {
         checked.clone()?;
-        quota::check_prefixes(reactor, call, &apply::quota::puts(&txn))?;
+        match quota::judge(reactor, call, &mvcc::quota::puts(&txn))? {
+            Verdict::Go(claimed) => claim = claimed,
+            Verdict::Wait(place) => return quota::hold(reactor, call, request, place),
+        }
     }
     if !quota::has_room(reactor, apply::quota::txn_cost(&txn)) {
         return quota::refuse(reactor, call);
@@ -51,6 +56,7 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         } else {
             Attachment::None
         };
+        let attachment = attachment.with(claim);
         let is_restricted = reactor.users.is_restricted(call.credentials);
         if precautions::is_due_for_txn(&txn, is_restricted, || {
             reactor.link.state.cluster().version()

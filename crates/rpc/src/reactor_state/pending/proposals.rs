@@ -8,6 +8,7 @@ use api::Error;
 use api::internal::{InternalRequestRef, OpRef};
 use api::service::Rpc;
 use bytes::Bytes;
+use mvcc::quota::{Claim, Doubts};
 use replica::admission::{Admission, Call, Ended, Member, Reach, Stage};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
@@ -34,6 +35,32 @@ pub(crate) enum Attachment {
     Member(Box<cluster::Member>),
     /// The login whose password was checked, for an `Authenticate`.
     Login(Box<LoginAttempt>),
+    /// The room that the change may take in the quotas by prefix.
+    Claim(Claim),
+    /// The same for a change that visits a range of keys.
+    RangeClaim(Box<(Reach, Claim)>),
+}
+
+impl Attachment {
+    /// Adds a claim to the attachment of a put or a transaction.
+    #[inline]
+    pub(crate) fn with(self, claim: Option<Claim>) -> Self {
+        match (claim, self.reach()) {
+            (None, _) => self,
+            (Some(claim), Reach::Keys) => Self::Claim(claim),
+            (Some(claim), reach) => Self::RangeClaim(Box::new((reach, claim))),
+        }
+    }
+
+    #[inline]
+    fn reach(&self) -> Reach {
+        match self {
+            Self::KeyRange => Reach::ShortRange,
+            Self::LongRange => Reach::LongRange,
+            Self::RangeClaim(claimed) => claimed.0,
+            _ => Reach::Keys,
+        }
+    }
 }
 
 /// A call that waits for its proposal to be applied.
@@ -93,11 +120,7 @@ impl Call for PendingProposal {
 
     #[inline]
     fn reach(&self) -> Reach {
-        match self.attachment {
-            Attachment::KeyRange => Reach::ShortRange,
-            Attachment::LongRange => Reach::LongRange,
-            _ => Reach::Keys,
-        }
+        self.attachment.reach()
     }
 }
 
@@ -150,11 +173,21 @@ pub(crate) struct Proposals {
     silent: usize,
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
+    doubts: Doubts,
+    /// When the last probe for the doubts was proposed.
+    probed_at: Option<Instant>,
 }
 
 impl Proposals {
     pub(super) fn new(ids: RequestIds) -> Self {
-        Self { ids, admission: Admission::default(), silent: 0, may_have_orphans: false }
+        Self {
+            ids,
+            admission: Admission::default(),
+            silent: 0,
+            may_have_orphans: false,
+            doubts: Doubts::default(),
+            probed_at: None,
+        }
     }
 
     /// A new positive lease id. It is unique for the same reasons as the id of a proposal.
@@ -218,12 +251,42 @@ impl Proposals {
         self.admission.add_change(proposal, proposed)
     }
 
-    /// Proposes a change that no call waits for.
-    pub(crate) fn add_silently(&mut self, op: OpRef<'_>) {
+    /// Proposes a change that no call waits for. Returns its id.
+    pub(crate) fn add_silently(&mut self, op: OpRef<'_>) -> u64 {
         let id = self.ids.next_id();
         let data = encode(id, &auth::Identity::default(), op);
         self.admission.add_unawaited(replica::Proposal { id, data });
         self.silent += 1;
+        id
+    }
+
+    /// Notes that a proposal is applied for which no call waits.
+    pub(crate) fn on_unawaited_reply(&mut self, id: u64) {
+        self.doubts.on_applied(id);
+    }
+
+    /// Keeps the claim of a write that ends without a result, if it may still be applied.
+    fn keep_claim(&mut self, ended: &mut Ended<PendingProposal>) {
+        if ended.stage != Stage::Sent {
+            return;
+        }
+        match std::mem::take(&mut ended.call.attachment) {
+            Attachment::Claim(claim) => self.doubts.add(claim),
+            Attachment::RangeClaim(claimed) => self.doubts.add(claimed.1),
+            other => ended.call.attachment = other,
+        }
+    }
+
+    /// Proposes a probe for the doubts if one is due. It lists the alarms, which members of all releases apply without a user.
+    fn probe(&mut self, link: &Link, now: Instant) {
+        if self.doubts.is_empty() || !link.state.has_leader() {
+            return;
+        }
+        if self.probed_at.is_none_or(|at| now >= at + link.limits.election_timeout) {
+            self.probed_at = Some(now);
+            let id = self.add_silently(OpRef::Alarm(&[]));
+            self.doubts.on_probe(id);
+        }
     }
 
     /// Removes and returns the call that waits for the reply to this proposal.
@@ -278,7 +341,8 @@ impl Proposals {
         link: &Link,
         observer: &mut Observer,
     ) {
-        if let Some(ended) = self.admission.on_doubt(id, is_open) {
+        if let Some(mut ended) = self.admission.on_doubt(id, is_open) {
+            self.keep_claim(&mut ended);
             report_withdrawn(ended, link, observer);
         }
     }
@@ -286,8 +350,9 @@ impl Proposals {
     /// Drops the proposal of a call that has ended, unless it is in flight.
     pub(crate) fn withdraw(&mut self, call: CallKey, link: &Link, observer: &mut Observer) {
         if self.admission.has_waiting()
-            && let Some(ended) = self.admission.withdraw(call)
+            && let Some(mut ended) = self.admission.withdraw(call)
         {
+            self.keep_claim(&mut ended);
             report_withdrawn(ended, link, observer);
         }
         self.may_have_orphans = self.is_waiting();
@@ -383,7 +448,8 @@ impl Proposals {
         // A physical compaction that has begun may take long.
         let compacted = link.reader.compact_revision();
         let is_running = |it: &PendingProposal| matches!(it.attachment, Attachment::Purge(revision) if revision <= compacted);
-        for ended in self.admission.expire(&MemberView(link), now, is_running) {
+        for mut ended in self.admission.expire(&MemberView(link), now, is_running) {
+            self.keep_claim(&mut ended);
             let Ended { id, call: proposed, stage } = ended;
             let call = &proposed.call;
             // After "context deadline exceeded" Go's client repeats a write, which it never does after "request timed out".
@@ -403,6 +469,7 @@ impl Proposals {
             proposed.report(why, link, observer);
             failures.push(proposed.into_failure(error));
         }
+        self.probe(link, now);
     }
 }
 

@@ -1,0 +1,128 @@
+//! Writes that wait until earlier writes to their prefix have ended, because only then is it known whether its quota has room.
+//!
+//! [`mvcc::quota::Place`] decides when a write is judged again. This module keeps the requests, and limits their memory and time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use api::Error;
+use mvcc::quota::Place;
+use tokio::time::Instant;
+
+use super::Failure;
+use crate::Link;
+use crate::call::CallInfo;
+use crate::member::pool::Reservation;
+use crate::observe::Observer;
+
+/// About the memory of a call besides its request.
+const CALL_BYTES: usize = 1 << 10;
+/// A prefix whose writes take more than this fraction of the memory for proposals leaves half of it to the others.
+const HEAVY_DIVISOR: usize = 256;
+
+#[derive(Debug)]
+struct HeldWrite {
+    call: CallInfo,
+    request: Box<[u8]>,
+    place: Place,
+    held_at: Instant,
+    _memory: Reservation,
+}
+
+/// The writes that wait for one prefix, by the numbers of their places.
+#[derive(Debug)]
+struct Queue {
+    writes: VecDeque<HeldWrite>,
+    bytes: usize,
+    /// When its first write was last judged. No write times out while the queue moves.
+    moved_at: Instant,
+}
+
+/// The writes of a reactor that wait for the quotas by prefix.
+#[derive(Debug, Default)]
+pub(crate) struct Held {
+    queues: BTreeMap<Arc<[u8]>, Queue>,
+    /// The place of the write that is being handled again, until its handler takes it.
+    pub(crate) resumed: Option<Place>,
+}
+
+impl Held {
+    /// Makes a write wait at its place.
+    pub(crate) fn add(
+        &mut self,
+        call: &CallInfo,
+        request: &[u8],
+        place: Place,
+        link: &Link,
+        now: Instant,
+    ) -> Result<(), Error> {
+        let queue = self.queues.entry(Arc::clone(place.prefix())).or_insert_with(|| Queue {
+            writes: VecDeque::new(),
+            bytes: 0,
+            moved_at: now,
+        });
+        let at = queue.writes.partition_point(|write| write.place.number() < place.number());
+        let all = link.limits.proposal_bytes_max;
+        let max = if at > 0 && queue.bytes > all / HEAVY_DIVISOR { all / 2 } else { all };
+        let memory = link.state.proposals_memory.reserve(CALL_BYTES + request.len(), max);
+        let memory = memory.ok_or(Error::TooManyRequests)?;
+        queue.bytes += CALL_BYTES + request.len();
+        let request = request.into();
+        let write = HeldWrite { call: *call, request, place, held_at: now, _memory: memory };
+        queue.writes.insert(at, write);
+        Ok(())
+    }
+
+    #[inline]
+    pub(crate) fn is_waiting(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    /// The prefixes whose first writes must be judged again.
+    pub(crate) fn due_prefixes(&mut self) -> Vec<Arc<[u8]>> {
+        self.queues.retain(|_, queue| !queue.writes.is_empty());
+        let is_due = |queue: &Queue| queue.writes.front().is_some_and(|it| it.place.is_due());
+        let due = self.queues.iter().filter(|(_, queue)| is_due(queue));
+        due.map(|(prefix, _)| Arc::clone(prefix)).collect()
+    }
+
+    /// Removes the first write of a prefix if it is due. Returns its call and its request, and sets [`Held::resumed`].
+    pub(crate) fn resume(&mut self, prefix: &[u8], now: Instant) -> Option<(CallInfo, Box<[u8]>)> {
+        // The write before may not have taken its place, which would hold up this one.
+        self.resumed = None;
+        let queue = self.queues.get_mut(prefix)?;
+        if !queue.writes.front()?.place.is_due() {
+            return None;
+        }
+        let HeldWrite { call, request, place, .. } = queue.writes.pop_front()?;
+        queue.bytes -= CALL_BYTES + request.len();
+        queue.moved_at = now;
+        self.resumed = Some(place);
+        Some((call, request))
+    }
+
+    /// Fails the calls that have timed out. Their writes have no effect.
+    pub(super) fn expire(
+        &mut self,
+        link: &Link,
+        now: Instant,
+        observer: &mut Observer,
+        failures: &mut Vec<Failure>,
+    ) {
+        let timeout = link.limits.request_timeout();
+        for Queue { writes, bytes, moved_at } in self.queues.values_mut() {
+            writes.retain(|write| {
+                let error = if write.call.is_late(now) {
+                    Error::ContextDeadlineExceeded
+                } else if now >= write.held_at.max(*moved_at) + timeout {
+                    observer.too_many("earlier writes to a prefix near its quota have not ended")
+                } else {
+                    return true;
+                };
+                *bytes -= CALL_BYTES + write.request.len();
+                failures.push(Failure::new(write.call.key, error, None));
+                false
+            });
+        }
+    }
+}
