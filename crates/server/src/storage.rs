@@ -1,4 +1,5 @@
-//! What the server adds to the storage crates: disks that measure or fail, locked memory, sealing with progress, and defragmentation in steps.
+//! What the server adds to the storage crates: disks that measure or fail, locked memory, sealing with progress, defragmentation in steps,
+//! and the record of the tenants' written bytes.
 
 pub(crate) mod defrag;
 #[cfg(feature = "failpoints")]
@@ -7,6 +8,7 @@ pub(crate) mod memory_lock;
 pub(crate) mod metered_disk;
 pub(crate) mod seal;
 mod step_size;
+pub(crate) mod written;
 
 /// The system's disk, which has failpoints in a build for tests.
 #[cfg(not(feature = "failpoints"))]

@@ -45,7 +45,7 @@ impl Applier {
         }
     }
 
-    /// Stops counting written bytes. The entries that this member has missed would all count for one period.
+    /// Tells the quotas that entries may be old. Otherwise all that this member has missed would count for one period.
     pub(super) fn begin_catching_up(&mut self) {
         if self.store.limits_writes() {
             self.is_catching_up = true;

@@ -91,6 +91,16 @@ impl Applier {
         Ok((applier, hub))
     }
 
+    /// See [`Store::save_written`].
+    pub fn save_written(&mut self, now: Duration, unix_time: Duration) -> Option<Vec<u8>> {
+        self.store.save_written(now, unix_time)
+    }
+
+    /// See [`Store::resume_written`]. Call it before the first input.
+    pub fn resume_written(&mut self, record: &[u8], now: Duration, unix_time: Duration) {
+        self.store.resume_written(record, now, unix_time);
+    }
+
     /// Takes over the installed database of a snapshot, then handles the inputs that have waited
     /// for it.
     ///
@@ -109,6 +119,7 @@ impl Applier {
         assert_eq!(index, metadata.index, "the database matches the snapshot");
         // Databases of members before 3.5 do not contain the term of their last entry.
         backend.set_consistent_index(metadata.index, metadata.term);
+        let written = self.store.save_written(now, now);
         if let Err(err) = self.replace_state(&mut backend, &snapshot, out) {
             panic!("the database of the snapshot at {}: {err}", metadata.index);
         }
@@ -120,6 +131,9 @@ impl Applier {
         self.commits.handle_installed(metadata.index);
         self.configure_space(now);
         self.begin_catching_up();
+        if let Some(record) = written {
+            self.store.inherit_written(&record, now);
+        }
         if let Some(space) = &mut self.space {
             space.census = None;
             space.auto_free.handle_installed(now);

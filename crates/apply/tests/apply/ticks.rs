@@ -145,7 +145,7 @@ fn the_last_snapshot_that_is_due_needs_no_further_input() {
 }
 
 #[test]
-fn the_writes_with_which_a_member_catches_up_do_not_count_for_the_period() {
+fn the_writes_with_which_a_member_catches_up_count_only_if_they_must_be_recent() {
     let prefix_quotas = mvcc::quota::Rules::parse(&["k written=1MB/24h"]).expect("a rule");
     let settings = Settings { prefix_quotas, ..Settings::default() };
     let options = Options { settings, first_request_id: 1 << 48, ..Options::default() };
@@ -153,11 +153,14 @@ fn the_writes_with_which_a_member_catches_up_do_not_count_for_the_period() {
     let written = |it: &Driver| it.applier.reader().quotas().expect("quotas").usages[0].written;
     member.put();
     assert_eq!(written(&member), 1);
-    member.handle(Input::LeaderChanged { term: 1, leader: 0 });
-    member.handle(Input::LeaderChanged { term: 2, leader: 2 });
+    for (term, without_leader, expected) in [(2, HOUR, 2), (3, 26 * HOUR, 0)] {
+        member.handle(Input::LeaderChanged { term: term - 1, leader: 0 });
+        member.wait(without_leader);
+        member.handle(Input::LeaderChanged { term, leader: 2 });
+        member.put();
+        assert_eq!(written(&member), expected);
+        member.wait(HOUR);
+    }
     member.put();
     assert_eq!(written(&member), 1);
-    member.wait(HOUR);
-    member.put();
-    assert_eq!(written(&member), 2);
 }

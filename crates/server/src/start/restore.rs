@@ -21,6 +21,7 @@ use crate::config::version_hold::VersionHold;
 use crate::monitors::corruption;
 use crate::shared::Shared;
 use crate::storage::seal::seal;
+use crate::storage::written::WrittenFile;
 
 /// The parts of a member, ready to be given to their threads.
 pub(crate) struct Restored<D: Disk> {
@@ -56,7 +57,7 @@ pub(crate) fn restore<D: Disk>(
     // With several members, the version is raised once the versions of all of them are known.
     let is_alone = peers.is_empty() && cluster.members().len() < 2;
     let first_version = if is_alone { hold.highest() } else { Version::CLUSTER_MIN };
-    let (applier, hub) = Applier::restore(
+    let (mut applier, hub) = Applier::restore(
         backend,
         options::apply(
             config,
@@ -73,6 +74,11 @@ pub(crate) fn restore<D: Disk>(
         clock.monotonic(),
     )
     .map_err(|err| LaunchError::database(&db, &err))?;
+    if applier.reader().has_quotas()
+        && let Some(record) = WrittenFile::new(config).read()
+    {
+        applier.resume_written(&record, clock.monotonic(), clock.unix_time());
+    }
     if let Some(record) = &shared.self_heal {
         record.history.lock().start_at(applier.applied(), applier.reader().current_revision());
     }

@@ -35,6 +35,7 @@ use crate::shared::notices::Notices;
 use crate::shared::own_request_durations::OwnRequestDurations;
 use crate::shared::queues::APPLY_BATCH_MAX;
 use crate::shared::spawn::start_thread;
+use crate::storage::written::SAVE_INTERVAL;
 
 /// How long a removed member keeps running, as in etcd. A removed leader must still tell the other members that its
 /// removal is committed; if only one is left, that one can't find out otherwise.
@@ -85,6 +86,7 @@ pub(crate) fn start(
         inboxes: Arc::clone(&shared.inboxes),
         notices: shared.notices.clone(),
         publisher,
+        save_written_at: Duration::ZERO,
         self_heal: shared.self_heal.clone(),
         own_requests: OwnRequestDurations::new(&shared.metrics, shared.config.request_timeout()),
     };
@@ -107,6 +109,8 @@ struct ApplyStage {
     inboxes: Arc<[Arc<Inbox>]>,
     notices: Notices,
     publisher: Publisher,
+    /// From then on, a tick saves the bytes that count against `written=`.
+    save_written_at: Duration,
     self_heal: Option<Arc<HealRecord>>,
     own_requests: OwnRequestDurations,
 }
@@ -125,6 +129,7 @@ impl ApplyStage {
                 Err(RecvTimeoutError::Disconnected) => break,
             };
         }
+        self.save_written(self.clock.monotonic());
         close(&mut self.applier, inputs, &self.outputs.commit, &self.clock, &mut out);
         info!("applied-index" = self.applier.applied_index(), "stopped applying");
     }
@@ -154,6 +159,10 @@ impl ApplyStage {
                 self.publisher.publish_space(&self.applier);
                 now = self.clock.monotonic();
             }
+            // Records must not pile up behind a stalled disk.
+            if now >= self.save_written_at && !self.applier.is_committing() {
+                self.save_written(now);
+            }
             let is_compacting = self.applier.is_busy();
             self.applier.tick(now, out);
             let took = self.clock.monotonic() - now;
@@ -163,6 +172,13 @@ impl ApplyStage {
             wakes_at = self.next_turn(now);
         }
         (!is_stopping).then(|| wakes_at.saturating_sub(now))
+    }
+
+    fn save_written(&mut self, now: Duration) {
+        self.save_written_at = now + SAVE_INTERVAL;
+        if let Some(record) = self.applier.save_written(now, self.clock.unix_time()) {
+            let _ = self.outputs.commit.send(CommitInput::Written(record));
+        }
     }
 
     /// When the thread must take a turn even without an input.
