@@ -1,6 +1,7 @@
 //! Publishes what apply knows, for requests and for the metrics.
 
 mod compactions;
+mod leases;
 mod members;
 mod space;
 mod users;
@@ -10,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use apply::{Applier, Output, Stats};
+use apply::{Applier, Output, SpaceEvent, Stats};
 use cluster::{Cluster, Member, Version, hex};
 use metrics::Metrics;
 use rpc::State;
@@ -20,6 +21,8 @@ use self::compactions::CompactionMeter;
 use self::space::SpaceMeter;
 use crate::ETCD_VERSION;
 use crate::shared::Shared;
+
+const NOSPACE: i32 = api::etcdserverpb::AlarmType::Nospace as i32;
 
 /// Copies facts from the applier to where other threads read them.
 pub(crate) struct Publisher {
@@ -131,6 +134,10 @@ impl Publisher {
     ) {
         out.notes.drain(..).for_each(users::log);
         if !out.space_events.is_empty() || !out.reached_quotas.is_empty() {
+            // A census knows only keys, and would blame their history.
+            out.space_events.retain(|event| {
+                !(matches!(event, SpaceEvent::Census(_)) && leases::warn_if_filling(applier))
+            });
             space::log(out, applier.room());
         }
         for ttl in out.granted_ttls.drain(..) {
@@ -308,6 +315,10 @@ impl Publisher {
         }
         for alarm in &alarms {
             gauge.with_label_values(&alarm_labels(alarm)).set(1);
+        }
+        let lacks_space = |alarms: &[apply::Alarm]| alarms.iter().any(|it| it.alarm == NOSPACE);
+        if lacks_space(&alarms) && !lacks_space(&self.state.alarms.read()) {
+            leases::warn_if_filling(applier);
         }
         *self.state.alarms.write() = alarms;
     }

@@ -1,0 +1,22 @@
+//! Says in the log when leases fill the database. They belong to no prefix, so no list of keys shows them.
+
+use apply::Applier;
+use apply::quota::LEASE_COST;
+use tracing::warn;
+use transport::human_size;
+
+/// Warns if leases take at least half of the database, and returns whether they do.
+#[cold]
+pub(super) fn warn_if_filling(applier: &Applier) -> bool {
+    let leases = applier.leases().table().ids().count() as u64;
+    let in_use = applier.backend().size_in_use();
+    let is_filling = leases * LEASE_COST > in_use / 2;
+    if is_filling {
+        warn!(
+            leases,
+            "db-size-in-use" = human_size(in_use),
+            "leases fill the database; find the client that grants them with etcdctl top, and revoke them, or raise --quota-backend-bytes"
+        );
+    }
+    is_filling
+}
