@@ -1,5 +1,6 @@
 //! The metrics `etcd_server_prefix_quota_*`. A member writes them, and `etcdctl usage`, the doctor and the web page read them.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use prometheus::core::Collector;
@@ -9,6 +10,12 @@ use serde::Serialize;
 use crate::text::Series;
 
 const NAMESPACE: &str = "etcd_server_prefix_quota_";
+/// The most bytes that the prefixes take in the page. Tenants choose their names, and our tools read pages of up to 16 MiB.
+const PAGE_BYTES_MAX: usize = 8 << 20;
+/// The most bytes of a line besides its prefix.
+const LINE_BYTES: usize = 90;
+/// A prefix with a longer label gets only the room that the others leave.
+const SHORT_LABEL_BYTES_MAX: usize = 256;
 
 /// The quotas of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -67,6 +74,22 @@ impl PrefixQuota {
         self.amounts().into_iter().filter_map(percent).max().unwrap_or(0)
     }
 
+    fn label_bytes(&self) -> usize {
+        self.prefix.len() + self.prefix.matches('\\').count()
+    }
+
+    /// The most bytes of its lines in the page.
+    fn page_bytes(&self) -> usize {
+        let limits = self.amounts().iter().filter(|(_, amount)| amount.limit.is_some()).count();
+        (5 + limits) * (LINE_BYTES + self.label_bytes())
+    }
+
+    /// The folder that contains it.
+    fn folder(&self) -> &str {
+        let path = self.prefix.strip_suffix('/').unwrap_or(&self.prefix);
+        path.rsplit_once('/').map_or("", |(folder, _)| folder)
+    }
+
     fn take(&mut self, name: &str, resource: Option<&str>, value: u64) {
         let amount = match resource {
             Some("bytes") => Some(&mut self.bytes),
@@ -85,6 +108,27 @@ impl PrefixQuota {
 }
 
 impl Quotas {
+    /// The prefixes for which the page has room. The folders take turns, each with its fullest prefix first, so that the
+    /// children of one rule do not displace those of another.
+    fn shown(&self) -> Vec<&PrefixQuota> {
+        let mut quotas: Vec<_> = self.prefixes.iter().collect();
+        quotas.sort_by_cached_key(|quota| Reverse(quota.percent()));
+        let mut turns: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut ranked = Vec::new();
+        for quota in quotas {
+            let turn = turns.entry(quota.folder()).or_default();
+            *turn += 1;
+            ranked.push(((quota.label_bytes() > SHORT_LABEL_BYTES_MAX, *turn), quota));
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        let mut bytes = 0;
+        let has_room = |quota: &&PrefixQuota| {
+            bytes += quota.page_bytes();
+            bytes <= PAGE_BYTES_MAX
+        };
+        ranked.into_iter().map(|(_, quota)| quota).take_while(has_room).collect()
+    }
+
     /// The metrics with these values.
     #[must_use]
     pub fn collectors(&self) -> Vec<Box<dyn Collector>> {
@@ -98,7 +142,10 @@ impl Quotas {
         let enforced = gauge("enforced", "0 if the limits only report.", &["prefix"]);
         let help = "The total number of requests that this member has refused for a quota.";
         let refused = CounterVec::new(options("refused_total", help), &["prefix"]).expect(FIXED);
-        for quota in &self.prefixes {
+        let shown = self.shown();
+        let omitted = gauge("omitted", "The prefixes for which this page has no room.", &[]);
+        omitted.with_label_values::<&str>(&[]).set((self.prefixes.len() - shown.len()) as f64);
+        for quota in shown {
             let prefix = quota.prefix.as_str();
             for (resource, amount) in quota.amounts() {
                 used.with_label_values(&[prefix, resource]).set(amount.used as f64);
@@ -113,7 +160,7 @@ impl Quotas {
         checksum.with_label_values::<&str>(&[]).set(self.rules_checksum.into());
         let counting = gauge("counting", "1 while stored keys are still being counted.", &[]);
         counting.with_label_values::<&str>(&[]).set(self.counting.into());
-        let gauges = [used, limit, enforced, checksum, counting];
+        let gauges = [used, limit, enforced, checksum, counting, omitted];
         let gauges = gauges.into_iter().map(|gauge| Box::new(gauge) as Box<dyn Collector>);
         gauges.chain([Box::new(refused) as _]).collect()
     }
@@ -139,7 +186,7 @@ impl Quotas {
         let named =
             |(label, quota): (&str, _)| PrefixQuota { prefix: label.replace(r"\\", r"\"), ..quota };
         let mut prefixes: Vec<_> = by_prefix.into_iter().map(named).collect();
-        prefixes.sort_by_key(|quota| std::cmp::Reverse(quota.percent()));
+        prefixes.sort_by_key(|quota| Reverse(quota.percent()));
         Some(Self { rules_checksum: checksum?, counting, prefixes })
     }
 }
@@ -165,5 +212,32 @@ mod tests {
         assert_eq!(quotas.prefixes[0].percent(), 120);
         assert_eq!(Quotas::read(text::samples(&text::encode(&families))), Some(quotas));
         assert_eq!(Quotas::read(text::samples("etcd_server_is_leader 1\n")), None);
+    }
+
+    #[test]
+    fn no_names_make_the_page_too_large_or_displace_other_tenants() {
+        let quota = |prefix: String, used| {
+            let amount = Amount { used, limit: Some(u64::MAX / 3) };
+            PrefixQuota {
+                prefix,
+                bytes: amount,
+                keys: amount,
+                written: amount,
+                ..Default::default()
+            }
+        };
+        for (name, count) in [(r"\xff".repeat(250), 4096), ("n".repeat(200), 8192)] {
+            let crowd = (0..count).map(|number| quota(format!("/j/{name}{number}/"), u64::MAX / 3));
+            let mut prefixes: Vec<_> = crowd.collect();
+            prefixes.push(quota("/t/a/".to_owned(), 0));
+            prefixes.push(quota("/t/b/".to_owned(), 0));
+            let quotas = Quotas { prefixes, ..Quotas::default() };
+            let families: Vec<_> = quotas.collectors().iter().flat_map(|it| it.collect()).collect();
+            let page = text::encode(&families);
+            assert!(page.len() < PAGE_BYTES_MAX + 2000, "{}", page.len());
+            let shown = Quotas::read(text::samples(&page)).expect("quotas").prefixes;
+            assert_eq!(shown.iter().filter(|it| it.prefix.starts_with("/t/")).count(), 2);
+            assert!(page.contains(&format!("quota_omitted {}\n", count + 2 - shown.len())));
+        }
     }
 }
