@@ -3,7 +3,7 @@
 use api::etcdserverpb as pb;
 use pb::request_op::Request;
 use serde_json::json;
-use testkit::etcd::{Failure, Launch, Server};
+use testkit::etcd::{Client, Failure, Launch, Server};
 use testkit::{Scratch, eventually};
 
 use crate::auth::{add_users, enable, login};
@@ -80,4 +80,63 @@ fn a_refusal_tells_another_user_nothing_about_the_keys() {
         );
     }
     assert_eq!(put("root", b"/a/2"), Err(no_space()));
+}
+
+#[test]
+fn values_that_many_connections_store_again_count_also_after_a_restart() {
+    let scratch = Scratch::new("prefix-quotas-written");
+    let flags = ["--prefix-quotas=/t/* written=2MB/24h", "--front-door-threads=4"];
+    let launch = Launch::new(&scratch.data()).flags(&flags);
+    let server = launch.start();
+    server.client().put(b"/t/a/1", &vec![0; 500_000]).expect("a put");
+    let copy = pb::PutRequest { key: "/t/a/1".into(), ignore_value: true, ..Default::default() };
+    let send = |client: Client| client.call::<pb::PutResponse>("KV/Put", &copy).err();
+    let failures: Vec<_> = std::thread::scope(|scope| {
+        let clients: Vec<_> = (0..32).map(|_| server.client()).collect();
+        let calls: Vec<_> = clients.into_iter().map(|it| scope.spawn(move || send(it))).collect();
+        calls.into_iter().filter_map(|call| call.join().expect("no panic")).collect()
+    });
+    // The fourth takes the total from 2 MB beyond the margin.
+    assert_eq!(failures.len(), 32 - 4);
+    assert!(failures.iter().all(|failure| *failure == no_space()), "{failures:?}");
+    server.terminate();
+    let server = launch.start();
+    assert_eq!(server.client().put(b"/t/a/1", b""), Err(no_space()));
+    server.client().put(b"/t/b/1", b"").expect("another tenant");
+}
+
+fn grant(client: &Client) -> Result<pb::LeaseGrantResponse, Failure> {
+    client.call("Lease/LeaseGrant", &pb::LeaseGrantRequest { ttl: 3600, id: 0 })
+}
+
+#[test]
+fn a_full_tenant_gets_no_lease_until_it_has_room() {
+    let scratch = Scratch::new("prefix-quotas-leases");
+    let flags = ["--prefix-quotas=a keys=1", "--bcrypt-cost=4"];
+    let server = Launch::new(&scratch.data()).flags(&flags).start();
+    add_users(&server.client());
+    enable(&server.client());
+    let [alice, root] = ["alice", "root"].map(|user| server.client().with(&login(&server, user)));
+    alice.put(b"a1", b"").expect("a put");
+    assert_eq!(grant(&alice).err(), Some(no_space()));
+    grant(&root).expect("root may write elsewhere");
+    alice.delete(b"a1").expect("a deletion");
+    grant(&alice).expect("there is room again");
+}
+
+#[test]
+fn the_log_says_when_leases_fill_the_database() {
+    let scratch = Scratch::new("prefix-quotas-lease-log");
+    let mut server = Launch::new(&scratch.data()).flags(&["--unsafe-no-fsync"]).start();
+    let client = server.client();
+    for _ in 0..1000 {
+        grant(&client).expect("a lease");
+    }
+    let raise = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate.into(),
+        member_id: 1,
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    client.call::<pb::AlarmResponse>("Maintenance/Alarm", &raise).expect("an alarm");
+    server.wait_for_text("leases fill the database");
 }

@@ -1,11 +1,14 @@
 //! Quotas by prefix, and the census of what fills the store.
 
+mod admission;
+mod tenants;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::range::{prefix_end, show_prefix};
 use mvcc::Census;
-use mvcc::quota::{CHILDREN_MAX, Rules, RulesError};
+use mvcc::quota::{CHILDREN_MAX, PERIOD_STEPS, Rules, RulesError};
 use platform::MemDisk;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::{prop_assert_eq, proptest};
@@ -26,9 +29,14 @@ fn with_rules(text: &str) -> Member {
 }
 
 fn set_rules(member: &mut Member, text: &str) {
-    member.store.set_quotas(&rules(text), START);
-    while member.store.quotas_due_at() == Some(START) {
-        member.store.tick_quotas(START);
+    start(member, &rules(text), START);
+}
+
+/// Sets the rules, and lets the member count its keys.
+fn start(member: &mut Member, rules: &Rules, now: Duration) {
+    member.store.set_quotas(rules, now);
+    while member.store.quotas_due_at() == Some(now) {
+        member.store.tick_quotas(now);
     }
 }
 
@@ -95,15 +103,90 @@ fn a_quota_below_what_is_stored_leaves_the_margin_and_can_be_lifted() {
 }
 
 #[test]
-fn written_bytes_count_until_the_period_ends_even_if_they_are_deleted() {
+fn written_bytes_count_for_a_period_even_if_they_are_deleted() {
     let mut member = with_rules("t/* written=1000/1m\nu/ written=1000/1h");
     put(&mut member, "t/a/1", 1000);
     put(&mut member, "u/1", 1000);
     delete(&mut member, "t/");
-    assert_eq!(member.store.quotas_due_at(), Some(Duration::from_secs(60)));
+    assert_eq!(member.store.quotas_due_at(), Some(Duration::from_secs(60) / PERIOD_STEPS));
     for (seconds, expected) in [(59, [false, false]), (60, [true, false]), (3600, [true, true])] {
         member.store.tick_quotas(Duration::from_secs(seconds));
         assert_eq!(admits(&member, ["t/a/2", "u/2"]), expected, "{seconds}");
+    }
+}
+
+#[test]
+fn written_bytes_count_equally_long_whenever_a_member_has_started() {
+    for started in 0..16 {
+        let mut member = with_rules("a/ written=1000/16s");
+        member.store.tick_quotas(Duration::from_secs(started));
+        put(&mut member, "a/1", 1000);
+        for age in 1..=16 {
+            member.store.tick_quotas(Duration::from_secs(started + age));
+            assert_eq!(admits(&member, ["a/2"]), [age == 16], "{started} {age}");
+        }
+    }
+}
+
+#[test]
+fn written_bytes_count_once_after_a_restart_whatever_the_file_has() {
+    const MINUTE: Duration = Duration::from_secs(60);
+    let text = "t/* written=1MB/16m";
+    let written = |member: &Member| -> u64 {
+        member.store.reader().quotas().expect("quotas").usages.iter().map(|it| it.written).sum()
+    };
+    // Of three puts, the file has the first `committed`, and the record the first `saved`. The log has all.
+    for (committed, saved) in [(3, 3), (3, 1), (1, 3), (1, 2), (2, 1)] {
+        let mut before = with_rules(text);
+        let mut record = Vec::new();
+        for number in 1..=3 {
+            put(&mut before, "t/a/1", 100);
+            if number == committed {
+                before.commit();
+            }
+            if number == saved {
+                record = before.store.save_written(START, 100 * MINUTE).expect("a record");
+            }
+        }
+        for (pause, is_damaged, expected) in [(10, false, 300), (16, false, 0), (10, true, 0)] {
+            let mut member = before.restart();
+            set_rules(&mut member, text);
+            let record = &record[usize::from(is_damaged)..];
+            member.store.resume_written(record, START, (100 + pause) * MINUTE);
+            (committed..3).for_each(|_| put(&mut member, "t/a/1", 100));
+            member.store.count_writes(true);
+            for (minutes, expected) in [(5, expected), (6, 0)] {
+                member.store.tick_quotas(minutes * MINUTE);
+                assert_eq!(written(&member), expected, "{committed} {saved} {pause} {minutes}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_store_from_a_snapshot_inherits_the_written_bytes() {
+    let mut old = with_rules("t/* written=1000/1h");
+    put(&mut old, "t/a/1", 1000);
+    let record = old.store.save_written(START, START).expect("a record");
+    let mut member = with_rules("t/* written=1000/1h");
+    member.store.inherit_written(&record, START);
+    assert_eq!(admits(&member, ["t/a/2", "t/b/2"]), [false, true]);
+}
+
+#[test]
+fn the_children_of_one_rule_take_no_accounts_from_another() {
+    let text = "j/* keys=1 report-only\nt/* keys=2";
+    let mut member = with_rules(text);
+    (0..=CHILDREN_MAX).for_each(|number| put(&mut member, &format!("j/{number}/k"), 10));
+    for key in ["t/a/1", "t/b/1"] {
+        put(&mut member, key, 10);
+    }
+    member.commit();
+    let mut restarted = member.restart();
+    set_rules(&mut restarted, text);
+    for member in [member, restarted] {
+        assert_eq!(used(&member)["j/*"], (1, 10));
+        assert_eq!(admits(&member, ["t/a/2", "t/b/2", "t/new/1"]), [true; 3]);
     }
 }
 

@@ -461,6 +461,15 @@ impl Machine {
         self.lock().applier.handle(input, Duration::ZERO, &mut Output::default());
     }
 
+    /// Sets the one rule of the quotas by prefix.
+    pub(crate) fn set_prefix_quota(&self, rule: &str) {
+        let prefix_quotas = mvcc::quota::Rules::parse(&[rule]).expect("a rule");
+        let settings = apply::Settings { prefix_quotas, ..apply::Settings::default() };
+        let mut inner = self.lock();
+        let now = inner.clock.monotonic();
+        inner.applier.handle(Input::Reconfigure(settings), now, &mut Output::default());
+    }
+
     /// Sets what raft says when a learner is to be promoted.
     pub(crate) fn set_learner(&self, learner: Result<(), Error>) {
         self.lock().learner = learner;

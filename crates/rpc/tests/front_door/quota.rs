@@ -1,4 +1,4 @@
-//! Tests of writes that exceed the quota. The member does not publish alarms by itself, so each test chooses when one appears.
+//! Tests of writes that exceed the quota of the backend or of a prefix. The member does not publish alarms by itself, so each test chooses when one appears.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use rpc::Limits;
 
-use crate::client::{Call, Client, PUT, TXN, frame};
+use crate::client::{Call, Client, PUT, RANGE, TXN, frame};
 use crate::deadlines::{settle, sum};
 use crate::member::Member;
 
@@ -104,4 +104,80 @@ async fn the_error_is_the_same_if_the_alarm_does_not_come() {
         member.state.leader.store(0, Ordering::Relaxed);
         assert_eq!(call.answer().await.error(), FULL, "{stage:?}");
     }
+}
+
+fn put_of(key: String) -> pb::PutRequest {
+    pb::PutRequest { key: key.into(), ..Default::default() }
+}
+
+/// The number of keys below `t/`. The member has handled this client's earlier requests when it answers.
+async fn count_keys(client: &Client) -> i64 {
+    let all = pb::RangeRequest {
+        key: "t/".into(),
+        range_end: "t0".into(),
+        serializable: true,
+        ..Default::default()
+    };
+    client.call(RANGE, &all).await.ok::<pb::RangeResponse>().count
+}
+
+#[tokio::test]
+async fn writes_at_once_get_the_answers_that_they_would_get_one_after_the_other() {
+    let (member, client) = Member::start_with_client().await;
+    member.machine.set_prefix_quota("t/* keys=3");
+    member.machine.pause();
+    let mut calls = Vec::new();
+    for number in 0..60 {
+        let put = put_of(format!("t/a/{}", number % 6));
+        let call = if number % 5 == 0 {
+            let request = Some(pb::request_op::Request::RequestPut(put));
+            let ops = vec![pb::RequestOp { request }];
+            let txn = pb::TxnRequest { success: ops.clone(), failure: ops, compare: Vec::new() };
+            begin(&client, TXN, frame(&txn)).await
+        } else {
+            begin(&client, PUT, frame(&put)).await
+        };
+        calls.push(call);
+        assert_eq!(count_keys(&client).await, 0);
+    }
+    member.machine.resume();
+    for (number, call) in calls.into_iter().enumerate() {
+        let expected = if number % 6 < 3 { "0 " } else { FULL };
+        assert_eq!(call.answer().await.error(), expected, "{number}");
+    }
+    settle(&member).await;
+}
+
+#[tokio::test]
+async fn a_write_that_has_timed_out_keeps_its_room() {
+    let (member, client) = Member::start_with_client().await;
+    member.machine.set_prefix_quota("t/* keys=1");
+    member.machine.pause();
+    let first = frame(&put_of("t/a/1".to_owned()));
+    assert_ne!(client.call_with(PUT, &[("grpc-timeout", "20m")], first).await.code, 0);
+    let second = begin(&client, PUT, frame(&put_of("t/a/2".to_owned()))).await;
+    assert_eq!(count_keys(&client).await, 0);
+    member.machine.resume();
+    second.answer().await;
+    assert_eq!(count_keys(&client).await, 1);
+}
+
+#[tokio::test]
+async fn a_write_that_a_prefix_refuses_raises_no_alarm() {
+    let limits =
+        Limits { quota_bytes: 1 << 20, drain_timeout: Duration::ZERO, ..Limits::default() };
+    let member = Member::with_limits(limits);
+    let client = Client::connect(member.address).await;
+    member.machine.set_prefix_quota("t/* keys=1");
+    assert_eq!(client.call(PUT, &put_of("t/a/1".to_owned())).await.code, 0);
+    let put = pb::PutRequest { value: vec![0; 1 << 20].into(), ..put_of("t/a/2".to_owned()) };
+    assert_eq!(client.call(PUT, &put).await.error(), FULL);
+    let request = Some(pb::request_op::Request::RequestPut(put));
+    let txn = pb::TxnRequest { failure: vec![pb::RequestOp { request }], ..Default::default() };
+    assert_eq!(client.call(TXN, &txn).await.error(), FULL);
+    catch_up(&client).await;
+    let list = pb::AlarmRequest::default();
+    let response: pb::AlarmResponse =
+        client.call("/etcdserverpb.Maintenance/Alarm", &list).await.ok();
+    assert!(response.alarms.is_empty(), "{response:?}");
 }

@@ -1,0 +1,157 @@
+//! Which writes and leases may be proposed while others are under way.
+
+use api::Error;
+use api::authpb::{Permission, UserAddOptions, permission};
+use api::etcdserverpb as pb;
+use api::internal::OpRef;
+use api::range::prefix_end;
+use api::request::PutRequestRef;
+use mvcc::quota::{Claim, Doubts, Place, Sharing, Verdict};
+use prost::Message as _;
+
+use super::{put, with_rules};
+use crate::harness::Member;
+
+const ALONE: Sharing = Sharing { members: 1, request_bytes_max: 1000 };
+
+fn empty(key: &str) -> PutRequestRef<'_> {
+    PutRequestRef { key: key.as_bytes(), ..PutRequestRef::default() }
+}
+
+fn copy(key: &str) -> PutRequestRef<'_> {
+    PutRequestRef { ignore_value: true, ..empty(key) }
+}
+
+fn judge(member: &Member, puts: &[PutRequestRef<'_>]) -> Result<Verdict, Error> {
+    member.store.reader().admit(puts, None, ALONE, |_| Ok(()))
+}
+
+#[track_caller]
+fn goes(verdict: Result<Verdict, Error>) -> Claim {
+    let Ok(Verdict::Go(Some(claim))) = verdict else { panic!("{verdict:?}") };
+    claim
+}
+
+#[track_caller]
+fn waits(verdict: Result<Verdict, Error>) -> Place {
+    let Ok(Verdict::Wait(place)) = verdict else { panic!("{verdict:?}") };
+    place
+}
+
+#[test]
+fn writes_wait_in_order_for_those_that_may_fill_their_prefix() {
+    let mut member = with_rules("t/* keys=1");
+    let reader = member.store.reader();
+    let first = goes(judge(&member, &[empty("t/a/1")]));
+    let second = waits(judge(&member, &[empty("t/a/2")]));
+    let third = waits(judge(&member, &[empty("t/a/3")]));
+    goes(judge(&member, &[empty("t/b/1")]));
+    assert!(!second.is_due());
+
+    // The first write has had no effect.
+    drop(first);
+    assert!(second.is_due() && !third.is_due());
+    waits(judge(&member, &[empty("t/a/4")]));
+    let second = goes(reader.admit(&[empty("t/a/2")], Some(second), ALONE, |_| Ok(())));
+    put(&mut member, "t/a/2", 5);
+    drop(second);
+    assert!(third.is_due());
+    let verdict = reader.admit(&[empty("t/a/3")], Some(third), ALONE, |_| Ok(()));
+    assert_eq!(verdict.err(), Some(Error::NoSpace));
+    let _updates: Vec<_> = (0..100).map(|_| goes(judge(&member, &[empty("t/a/2")]))).collect();
+}
+
+#[test]
+fn each_member_claims_only_its_share() {
+    let reader = with_rules("a/ keys=30").store.reader();
+    let three = Sharing { members: 3, ..ALONE };
+    let create = || reader.admit(&[empty("a/1")], None, three, |_| Ok(()));
+    let _claims: Vec<_> = (0..10).map(|_| goes(create())).collect();
+    waits(create());
+}
+
+#[test]
+fn a_value_that_is_stored_again_claims_what_it_may_have_become() {
+    let mut member = with_rules("a/ written=2000/1h");
+    put(&mut member, "a/1", 10);
+    let claims: Vec<_> = (0..3).map(|_| goes(judge(&member, &[copy("a/1")]))).collect();
+    waits(judge(&member, &[copy("a/1")]));
+    drop(claims);
+    for key in ["a/2", "a/3"] {
+        put(&mut member, key, 900);
+    }
+    goes(judge(&member, &[copy("a/1"), copy("a/2")]));
+    assert_eq!(judge(&member, &[copy("a/2"), copy("a/3")]).err(), Some(Error::NoSpace));
+}
+
+#[test]
+fn a_claim_in_doubt_lasts_until_a_later_probe_is_applied() {
+    let member = with_rules("a/ keys=1");
+    let mut doubts = Doubts::default();
+    doubts.on_probe(1);
+    doubts.add(goes(judge(&member, &[empty("a/1")])));
+    doubts.on_probe(2);
+    doubts.on_probe(3);
+    doubts.on_applied(1);
+    let place = waits(judge(&member, &[empty("a/2")]));
+    doubts.on_applied(3);
+    assert!(place.is_due() && doubts.is_empty());
+}
+
+#[test]
+fn a_user_without_permission_claims_nothing() {
+    let mut member = with_rules("a/ keys=1");
+    let reader = member.store.reader();
+    let stranger = || reader.admit(&[empty("a/2")], None, ALONE, |_| Err(Error::PermissionDenied));
+    assert!(matches!(stranger(), Ok(Verdict::Go(None))));
+    put(&mut member, "a/1", 3);
+    assert_eq!(stranger().err(), Some(Error::PermissionDenied));
+}
+
+#[test]
+fn only_a_user_whose_prefixes_are_all_full_gets_no_lease() {
+    let mut member = with_rules("t/* keys=1\nu0 keys=1\nu1 keys=1\nr/ keys=1 report-only");
+    for key in ["t/a/1", "t/b/1", "t/in-no-child", "u0", "u1", "r/1"] {
+        put(&mut member, key, 20);
+    }
+    let prefix = |key: &'static str| (key, prefix_end(key.as_bytes()));
+    let cases = [
+        ("root", vec![prefix("t/a/")], true),
+        ("one", vec![prefix("t/a/")], false),
+        ("two", vec![prefix("t/a/"), prefix("t/b/deep/")], false),
+        ("key", vec![("t/x", "".into())], false),
+        ("adjacent", vec![("u0", "u2".into())], false),
+        ("beyond", vec![("u0", "u3".into())], true),
+        ("endless", vec![("u1", "\0".into())], true),
+        ("other", vec![prefix("t/a/"), prefix("t/c/")], true),
+        ("children", vec![prefix("t/")], true),
+        ("reported", vec![prefix("r/")], true),
+        ("reader", vec![], true),
+    ];
+    let mut users = auth::Store::restore(&mut member.backend).expect("no users");
+    let mut change = |op: OpRef<'_>| {
+        let answer = users.apply(op, (1, 1), &mut member.backend, &mut Vec::new(), &mut Vec::new());
+        answer.expect("a request").expect("a change");
+    };
+    for (name, ranges, _) in &cases {
+        let name = || (*name).to_owned();
+        let options = Some(UserAddOptions { no_password: true });
+        let user = pb::AuthUserAddRequest { name: name(), options, ..Default::default() };
+        change(OpRef::AuthUserAdd(&user.encode_to_vec()));
+        change(OpRef::AuthRoleAdd(&pb::AuthRoleAddRequest { name: name() }.encode_to_vec()));
+        let grant = pb::AuthUserGrantRoleRequest { user: name(), role: name() };
+        change(OpRef::AuthUserGrantRole(&grant.encode_to_vec()));
+        let writable = ranges.iter().cloned().map(|range| (permission::Type::Write, range));
+        for (kind, (key, range_end)) in writable.chain([(permission::Type::Read, prefix("z"))]) {
+            let perm = Some(Permission { perm_type: kind.into(), key: key.into(), range_end });
+            let grant = pb::AuthRoleGrantPermissionRequest { name: name(), perm };
+            change(OpRef::AuthRoleGrantPermission(&grant.encode_to_vec()));
+        }
+    }
+    change(OpRef::AuthEnable(&[]));
+    for (name, _, is_granted) in cases {
+        let user = auth::Identity::new(name, users.reader().revision());
+        let answer = member.store.reader().admit_lease(users.reader(), &user);
+        assert_eq!(answer.is_ok(), is_granted, "{name}");
+    }
+}

@@ -1,0 +1,474 @@
+//! A tenant sends anything below its prefix, through any members and at any concurrency, while members stall, time out and
+//! restart. It stays within the bounds of docs/tasks/quotas.md, and its neighbour gets no error.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use mvcc::quota::{Claim, Doubts, PERIOD_STEPS, Place, Rules, Sharing, UPDATES_MIN, Verdict, puts};
+use pb::request_op::Request;
+use platform::MemDisk;
+
+use super::{delete, put, rules, start};
+use crate::harness::Member;
+
+const SEEDS: u64 = 24;
+const TENANT: &str = "t/a/";
+const NEIGHBOUR: &str = "t/b/";
+/// Stands for `--max-request-bytes`.
+const REQUEST_BYTES: u64 = 4000;
+/// The most puts in a transaction.
+const PUTS_MAX: u64 = 8;
+
+struct Rng(u64);
+
+impl Rng {
+    fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
+        (self.0 >> 33) % end
+    }
+
+    fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len() as u64) as usize]
+    }
+}
+
+fn ops(requests: impl IntoIterator<Item = Request>) -> Vec<pb::RequestOp> {
+    requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect()
+}
+
+fn only(request: Request) -> pb::TxnRequest {
+    pb::TxnRequest { success: ops([request]), ..Default::default() }
+}
+
+/// Draws the operations of one request, with different keys.
+struct Author<'a> {
+    rng: &'a mut Rng,
+    keys: u64,
+    next_key: u64,
+    puts_left: u64,
+    bytes_left: u64,
+    /// How many of four puts have `ignore_value`.
+    copies: u64,
+}
+
+impl Author<'_> {
+    fn put(&mut self) -> Request {
+        self.puts_left -= 1;
+        self.next_key += 1;
+        let ignore_value = self.rng.below(4) < self.copies;
+        let most = if ignore_value { 0 } else { self.rng.pick(&[10, self.bytes_left]) };
+        let bytes = self.rng.below(most.min(self.bytes_left) + 1);
+        self.bytes_left -= bytes;
+        Request::RequestPut(pb::PutRequest {
+            key: format!("{TENANT}{}", self.next_key % self.keys).into(),
+            value: vec![0; bytes as usize].into(),
+            ignore_value,
+            ignore_lease: self.rng.below(8) == 0,
+            ..Default::default()
+        })
+    }
+
+    fn branch(&mut self, depth: u64) -> Vec<pb::RequestOp> {
+        let mut requests = Vec::new();
+        for _ in 0..self.rng.below(4) {
+            if depth > 0 && self.rng.below(3) == 0 {
+                requests.push(Request::RequestTxn(self.txn(depth - 1)));
+            } else if self.puts_left > 0 {
+                requests.push(self.put());
+            }
+        }
+        ops(requests)
+    }
+
+    fn txn(&mut self, depth: u64) -> pb::TxnRequest {
+        let success = self.branch(depth);
+        pb::TxnRequest { success, failure: self.branch(depth), compare: Vec::new() }
+    }
+}
+
+/// The operations that run, if each comparison has a random result.
+fn executed<'a>(txn: &'a pb::TxnRequest, rng: &mut Rng, found: &mut Vec<&'a Request>) {
+    let branch =
+        if txn.failure.is_empty() || rng.below(2) == 0 { &txn.success } else { &txn.failure };
+    for request in branch.iter().filter_map(|op| op.request.as_ref()) {
+        match request {
+            Request::RequestTxn(nested) => executed(nested, rng, found),
+            other => found.push(other),
+        }
+    }
+}
+
+fn text(key: &[u8]) -> String {
+    String::from_utf8_lossy(key).into_owned()
+}
+
+/// A committed request. Each change is a key with its new size, or a prefix that is deleted.
+struct Entry {
+    id: u64,
+    changes: Vec<(String, Option<u64>)>,
+}
+
+/// A member with its front door.
+struct Site {
+    member: Member,
+    applied: usize,
+    /// The record of written bytes that a crash would leave.
+    record: Option<Vec<u8>>,
+    held: BTreeMap<Arc<[u8]>, VecDeque<(Place, pb::TxnRequest)>>,
+    proposed: VecDeque<(u64, pb::TxnRequest)>,
+    claims: BTreeMap<u64, Claim>,
+    doubts: Doubts,
+}
+
+impl Site {
+    fn new(member: Member, applied: usize) -> Self {
+        Self {
+            member,
+            applied,
+            record: None,
+            held: BTreeMap::new(),
+            proposed: VecDeque::new(),
+            claims: BTreeMap::new(),
+            doubts: Doubts::default(),
+        }
+    }
+}
+
+struct World {
+    seed: u64,
+    rng: Rng,
+    rules: Rules,
+    /// The limits of bytes, keys and written bytes. The first follows what is stored at a restart.
+    limits: [Option<u64>; 3],
+    keys: u64,
+    sites: Vec<Site>,
+    log: Vec<Entry>,
+    last_id: u64,
+    /// The time in seconds, which are the steps of the period.
+    now: u64,
+    stored: BTreeMap<String, u64>,
+    /// The tenant's written bytes in each second.
+    written: BTreeMap<u64, u64>,
+    /// The most bytes that one transaction with several copies has stored through each member.
+    copied: BTreeMap<usize, u64>,
+    neighbour_writes: u64,
+    refusals: u64,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let mut rng = Rng(seed);
+        let sizes = [None, Some(5000), Some(100_000)];
+        let mut limits = [rng.pick(&sizes), rng.pick(&[None, Some(3), Some(50)]), rng.pick(&sizes)];
+        if limits == [None; 3] {
+            limits[2] = Some(20_000);
+        }
+        let words = [
+            limits[0].map(|limit| format!(" bytes={limit}")),
+            limits[1].map(|limit| format!(" keys={limit}")),
+            limits[2].map(|limit| format!(" written={limit}/{PERIOD_STEPS}s")),
+        ];
+        let rules = rules(&format!("t/*{}", words.into_iter().flatten().collect::<String>()));
+        let site = |_| {
+            let mut site = Site::new(Member::open(MemDisk::new()), 0);
+            start(&mut site.member, &rules, Duration::ZERO);
+            site.member.store.count_writes(true);
+            site.record = site.member.store.save_written(Duration::ZERO, Duration::ZERO);
+            site
+        };
+        let sites = (0..[1, 3, 1, 5][seed as usize % 4]).map(site).collect();
+        Self {
+            seed,
+            keys: rng.pick(&[PUTS_MAX, 200]),
+            rng,
+            rules,
+            limits,
+            sites,
+            log: Vec::new(),
+            last_id: 0,
+            now: 0,
+            stored: BTreeMap::new(),
+            written: BTreeMap::new(),
+            copied: BTreeMap::new(),
+            neighbour_writes: 0,
+            refusals: 0,
+        }
+    }
+
+    fn send_burst(&mut self, at: usize, count: u64) {
+        let copies = self.rng.pick(&[0, 0, 1, 4]);
+        let depth = self.rng.pick(&[None, None, Some(0), Some(2)]);
+        for _ in 0..count {
+            let mut author = Author {
+                next_key: self.rng.below(self.keys),
+                rng: &mut self.rng,
+                keys: self.keys,
+                puts_left: PUTS_MAX,
+                // The keys take the rest.
+                bytes_left: REQUEST_BYTES - 8 * PUTS_MAX,
+                copies,
+            };
+            let request = match depth {
+                Some(depth) => author.txn(depth),
+                None => only(author.put()),
+            };
+            self.judge(at, request, None);
+        }
+    }
+
+    fn send_deletion(&mut self, at: usize) {
+        let key = format!("{TENANT}{}", self.rng.pick(&["", "1", "2"])).into();
+        let delete = pb::DeleteRangeRequest { key, ..Default::default() };
+        self.judge(at, only(Request::RequestDeleteRange(delete)), None);
+    }
+
+    /// The neighbour has the same limits, and stays below the lowest of them.
+    fn send_for_neighbour(&mut self, at: usize) {
+        for _ in 0..(400 - self.neighbour_writes).min(20) {
+            self.neighbour_writes += 1;
+            let key = format!("{NEIGHBOUR}{}", self.rng.below(2)).into();
+            let ignore_value = self.rng.below(4) == 0;
+            let put = pb::PutRequest { key, ignore_value, ..Default::default() };
+            self.judge(at, only(Request::RequestPut(put)), None);
+        }
+    }
+
+    fn judge(&mut self, at: usize, request: pb::TxnRequest, place: Option<Place>) {
+        let sharing =
+            Sharing { members: self.sites.len() as u64, request_bytes_max: REQUEST_BYTES };
+        let site = &mut self.sites[at];
+        let puts = puts(&request);
+        let is_neighbour = puts.iter().any(|put| put.key.starts_with(NEIGHBOUR.as_bytes()));
+        let verdict = site.member.store.reader().admit(&puts, place, sharing, |_| Ok(()));
+        match verdict {
+            Ok(Verdict::Go(claim)) => {
+                self.last_id += 1;
+                site.claims.extend(claim.map(|claim| (self.last_id, claim)));
+                // The queue of admission is fair among connections, so a write can overtake others.
+                let position = self.rng.below(site.proposed.len() as u64 + 1) as usize;
+                site.proposed.insert(position, (self.last_id, request));
+            }
+            Ok(Verdict::Wait(place)) => {
+                let queue = site.held.entry(Arc::clone(place.prefix())).or_default();
+                let position = queue.partition_point(|(other, _)| other.number() < place.number());
+                queue.insert(position, (place, request));
+            }
+            Err(error) => {
+                assert!(!is_neighbour, "seed {}: the neighbour gets {error}", self.seed);
+                self.refusals += 1;
+            }
+        }
+    }
+
+    fn resume(&mut self, at: usize) {
+        loop {
+            let mut queues = self.sites[at].held.values_mut();
+            let due = queues.find(|queue| queue.front().is_some_and(|(place, _)| place.is_due()));
+            let Some((place, request)) = due.and_then(VecDeque::pop_front) else { return };
+            self.judge(at, request, Some(place));
+        }
+    }
+
+    fn commit(&mut self, at: usize, count: usize) {
+        for _ in 0..count {
+            let Some((id, request)) = self.sites[at].proposed.pop_front() else { return };
+            let changes = self.execute(at, &request).unwrap_or_default();
+            for (key, size) in &changes {
+                match size {
+                    Some(size) => {
+                        self.stored.insert(key.clone(), *size);
+                        if key.starts_with(TENANT) {
+                            *self.written.entry(self.now).or_default() += size;
+                        }
+                    }
+                    None => self.stored.retain(|stored, _| !stored.starts_with(key)),
+                }
+            }
+            self.log.push(Entry { id, changes });
+            self.check_bounds();
+        }
+    }
+
+    /// The changes of a request; `None` if it needs a key that does not exist.
+    fn execute(&mut self, at: usize, txn: &pb::TxnRequest) -> Option<Vec<(String, Option<u64>)>> {
+        let mut requests = Vec::new();
+        executed(txn, &mut self.rng, &mut requests);
+        let mut changes = Vec::new();
+        let mut copies = Vec::new();
+        for request in requests {
+            match request {
+                Request::RequestPut(put) => {
+                    let key = text(&put.key);
+                    let mut size = (put.key.len() + put.value.len()) as u64;
+                    if put.ignore_value {
+                        size = *self.stored.get(&key)?;
+                        copies.push(size);
+                    } else if put.ignore_lease && !self.stored.contains_key(&key) {
+                        return None;
+                    }
+                    changes.push((key, Some(size)));
+                }
+                Request::RequestDeleteRange(delete) => changes.push((text(&delete.key), None)),
+                _ => {}
+            }
+        }
+        if copies.len() > 1 {
+            let most = self.copied.entry(at).or_default();
+            *most = copies.iter().sum::<u64>().max(*most);
+        }
+        Some(changes)
+    }
+
+    /// The tenant's bytes and keys.
+    fn usage(&self) -> (u64, u64) {
+        let own = self.stored.iter().filter(|(key, _)| key.starts_with(TENANT));
+        own.fold((0, 0), |(bytes, keys), (_, size)| (bytes + size, keys + 1))
+    }
+
+    /// The formulas are those of the manual.
+    fn check_bounds(&self) {
+        let members = self.sites.len() as u64;
+        let bytes_max = |limit: u64| match members {
+            1 => limit * 11 / 10 + 3 * REQUEST_BYTES,
+            _ => limit * 22 / 10 + (2 * members + 2) * REQUEST_BYTES,
+        };
+        let keys_max = |limit: u64| match members {
+            1 => limit + PUTS_MAX,
+            _ => 2 * limit + members * (UPDATES_MIN + PUTS_MAX),
+        };
+        let on_top: u64 = if members == 1 { 0 } else { self.copied.values().sum() };
+        let first = (self.now + 1).saturating_sub(u64::from(PERIOD_STEPS) - 1);
+        let written: u64 = self.written.range(first..).map(|(_, bytes)| bytes).sum();
+        let (bytes, keys) = self.usage();
+        for (name, used, bound) in [
+            ("bytes", bytes, self.limits[0].map(bytes_max)),
+            ("keys", keys, self.limits[1].map(keys_max)),
+            ("written", written, self.limits[2].map(|limit| bytes_max(limit) + on_top)),
+        ] {
+            let is_within = bound.is_none_or(|bound| used <= bound);
+            assert!(is_within, "seed {}: {name} is {used}, beyond {bound:?}", self.seed);
+        }
+    }
+
+    fn apply(&mut self, at: usize, count: usize) {
+        let site = &mut self.sites[at];
+        for Entry { id, changes } in self.log[site.applied..].iter().take(count) {
+            for (key, size) in changes {
+                match size {
+                    Some(size) => put(&mut site.member, key, *size as usize),
+                    None => delete(&mut site.member, key),
+                }
+            }
+            site.claims.remove(id);
+            site.doubts.on_applied(*id);
+            site.applied += 1;
+        }
+    }
+
+    /// Lets the calls time out that wait for results. Their writes stay on their way.
+    fn time_out(&mut self, at: usize) {
+        let site = &mut self.sites[at];
+        std::mem::take(&mut site.claims).into_values().for_each(|claim| site.doubts.add(claim));
+        self.probe(at);
+    }
+
+    fn probe(&mut self, at: usize) {
+        let site = &mut self.sites[at];
+        if !site.doubts.is_empty() {
+            self.last_id += 1;
+            site.doubts.on_probe(self.last_id);
+            site.proposed.push_back((self.last_id, pb::TxnRequest::default()));
+        }
+    }
+
+    fn lose(&mut self, at: usize) {
+        let site = &mut self.sites[at];
+        for (id, _) in site.proposed.drain(..) {
+            site.claims.remove(&id);
+        }
+    }
+
+    fn pass_a_second(&mut self) {
+        self.now += 1;
+        let now = Duration::from_secs(self.now);
+        for site in &mut self.sites {
+            site.member.store.tick_quotas(now);
+            site.record = site.member.store.save_written(now, now);
+        }
+    }
+
+    /// A member serves again when it has applied its publication, which follows all its earlier proposals.
+    fn restart(&mut self, at: usize) {
+        self.commit(at, usize::MAX);
+        let now = Duration::from_secs(self.now);
+        let old = &mut self.sites[at];
+        old.member.commit();
+        let mut site = Site::new(old.member.restart(), old.applied);
+        site.record = old.record.take();
+        start(&mut site.member, &self.rules, now);
+        if let Some(record) = &site.record {
+            site.member.store.resume_written(record, now, now);
+        }
+        let usages = site.member.store.reader().quotas().expect("quotas").usages;
+        let stored = usages.iter().map(|usage| usage.bytes).max().unwrap_or(0);
+        self.limits[0] = self.limits[0].map(|limit| limit.max(stored));
+        self.sites[at] = site;
+        self.apply(at, usize::MAX);
+        self.sites[at].member.store.count_writes(true);
+    }
+
+    fn step(&mut self) {
+        let at = self.rng.below(self.sites.len() as u64) as usize;
+        let count = self.rng.pick(&[1, 5, usize::MAX]);
+        match self.rng.below(40) {
+            0..=9 => {
+                let count = self.rng.pick(&[1, 1, 5, 40]);
+                self.send_burst(at, count);
+            }
+            10..=11 => self.send_deletion(at),
+            12..=13 => self.send_for_neighbour(at),
+            14..=22 => self.commit(at, count),
+            23..=31 => self.apply(at, count),
+            32..=33 => self.time_out(at),
+            34 => self.lose(at),
+            35 if self.rng.below(3) == 0 => self.restart(at),
+            _ => (0..self.rng.pick(&[1, 1, 9])).for_each(|_| self.pass_a_second()),
+        }
+        self.resume(at);
+    }
+
+    /// Ends the faults. Each round must let a write through, so none waits for ever.
+    fn drain(&mut self) {
+        let held = |world: &Self| -> usize {
+            world.sites.iter().flat_map(|site| site.held.values()).map(VecDeque::len).sum()
+        };
+        while held(self) > 0 {
+            let before = held(self);
+            for at in 0..self.sites.len() {
+                self.probe(at);
+                self.commit(at, usize::MAX);
+                self.apply(at, usize::MAX);
+                self.resume(at);
+            }
+            assert!(held(self) < before, "seed {}: {before} writes wait for nothing", self.seed);
+        }
+        (0..self.sites.len()).for_each(|at| self.commit(at, usize::MAX));
+    }
+}
+
+#[test]
+fn a_tenant_stays_within_the_stated_bounds_and_its_neighbour_gets_no_error() {
+    let mut refusals = 0;
+    for seed in 0..SEEDS {
+        let mut world = World::new(seed);
+        (0..100).for_each(|_| world.step());
+        let members = world.sites.len();
+        (0..members).for_each(|at| world.send_burst(at, 1000 / members as u64));
+        (0..100).for_each(|_| world.step());
+        world.drain();
+        refusals += world.refusals;
+    }
+    assert!(refusals > 0, "no tenant has reached a limit");
+}
