@@ -49,7 +49,7 @@ fn prefixes(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
             severity,
             format!("{what}: {}", found.len()),
             found.into_iter().take(PREFIXES_MAX).map(describe).chain(more),
-            ["# Raise --prefix-quotas, or delete keys there. Written bytes count until their period ends.".to_owned(), seen.command("usage")],
+            ["# Raise --prefix-quotas, or delete keys there. Written bytes count for one period.".to_owned(), seen.command("usage")],
         );
     }
 }
