@@ -36,6 +36,12 @@ pub fn keep_owner(path: &Path, replaced: &Metadata) -> io::Result<()> {
     native::keep_owner(path, replaced)
 }
 
+/// Whether an error says that the disk, or a quota on it, has no room.
+#[must_use]
+pub fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Opens a directory, which can then be locked on Unix.
 pub fn open_folder(path: &Path) -> io::Result<fs::File> {
     native::open_folder(path)

@@ -70,6 +70,29 @@ pub trait Layer: Clone + std::fmt::Debug + Send + Sync + 'static {
         self.before(path, call)?;
         go()
     }
+
+    /// Whether to make a call again that has failed, after so many earlier failures. This is asked only for calls that take space
+    /// and can be repeated: those that open, rename, write, set a length or reserve. A sync is never repeated.
+    fn repeats(&self, _path: &Path, _call: Call<'_>, _error: &io::Error, _failures: u32) -> bool {
+        false
+    }
+}
+
+/// Makes a call through a layer for as long as that [repeats](Layer::repeats) it.
+fn repeat<T>(
+    layer: &impl Layer,
+    path: &Path,
+    call: Call<'_>,
+    go: impl Fn() -> io::Result<T>,
+) -> io::Result<T> {
+    let mut failures = 0_u32;
+    loop {
+        match layer.around(path, call, &go) {
+            Err(error) if layer.repeats(path, call, &error, failures) => {}
+            result => return result,
+        }
+        failures = failures.saturating_add(1);
+    }
 }
 
 /// A disk whose calls go through a layer. A clone has a clone of the disk and of the layer.
@@ -108,12 +131,12 @@ impl<D: Disk, L: Layer> Disk for Layered<D, L> {
     type File = LayeredFile<D::File, L>;
 
     fn open(&self, path: &Path, how: Open) -> io::Result<Self::File> {
-        let file = self.layer.around(path, Call::Open(how), || self.disk.open(path, how))?;
+        let file = repeat(&self.layer, path, Call::Open(how), || self.disk.open(path, how))?;
         Ok(LayeredFile { file, layer: self.layer.clone(), path: path.to_owned() })
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.layer.around(from, Call::Rename(to), || self.disk.rename(from, to))
+        repeat(&self.layer, from, Call::Rename(to), || self.disk.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -149,6 +172,10 @@ impl<F: File, L: Layer> LayeredFile<F, L> {
     fn around<T>(&self, call: Call<'_>, go: impl FnOnce(&F) -> io::Result<T>) -> io::Result<T> {
         self.layer.around(&self.path, call, || go(&self.file))
     }
+
+    fn repeat(&self, call: Call<'_>, go: impl Fn(&F) -> io::Result<()>) -> io::Result<()> {
+        repeat(&self.layer, &self.path, call, || go(&self.file))
+    }
 }
 
 impl<F: File, L: Layer> File for LayeredFile<F, L> {
@@ -168,20 +195,20 @@ impl<F: File, L: Layer> File for LayeredFile<F, L> {
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let call = Call::WriteAllAt { offset, len: buf.len() };
-        self.around(call, |file| file.write_all_at(buf, offset))
+        self.repeat(call, |file| file.write_all_at(buf, offset))
     }
 
     fn append_for_sync(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let call = Call::WriteAllAt { offset, len: buf.len() };
-        self.around(call, |file| file.append_for_sync(buf, offset))
+        self.repeat(call, |file| file.append_for_sync(buf, offset))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.around(Call::SetLen(len), |file| file.set_len(len))
+        self.repeat(Call::SetLen(len), |file| file.set_len(len))
     }
 
     fn preallocate(&self, len: u64) -> io::Result<()> {
-        self.around(Call::Preallocate(len), |file| file.preallocate(len))
+        self.repeat(Call::Preallocate(len), |file| file.preallocate(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -49,7 +49,8 @@ pub use bus_error::{BusError, BusErrors};
 pub use cached_read::CachedRead;
 pub use clock::{Clock, OsClock, uptime};
 pub use files::{
-    CreateMode, Inode, keep_new_files_private, keep_owner, open_folder, open_without_waiting,
+    CreateMode, Inode, is_disk_full, keep_new_files_private, keep_owner, open_folder,
+    open_without_waiting,
 };
 pub use heap::trim_heap;
 pub use layered::{Call, Layer, Layered, LayeredFile};

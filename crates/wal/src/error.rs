@@ -116,6 +116,14 @@ pub enum Reason {
     Empty,
 }
 
+impl Error {
+    /// Whether the disk, or a quota on it, has had no room.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if platform::is_disk_full(source))
+    }
+}
+
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -15,6 +15,8 @@ use crate::{Error, Metadata, Replay, SnapshotRecord};
 
 /// Space reserved for a segment. When a segment reaches this size, the log continues in the next one.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
+/// A short segment has this part of the usual size.
+const SHORT_PARTS: u64 = 8;
 /// How many encoded bytes may wait in memory for the next sync.
 const PENDING_BYTES_MAX: usize = 128 << 10;
 /// A write buffer that has grown beyond this size is shrunk after use.
@@ -59,6 +61,10 @@ pub struct Wal<D: Disk> {
     segments: Vec<Segment<D::File>>,
     /// End of the bytes written to the last segment.
     offset: u64,
+    /// The bytes that are reserved for the last segment.
+    reserved: u64,
+    /// The bytes to reserve for the next segment, from [`Wal::defer_next`] until [`Wal::prepare_next`].
+    deferred: Option<u64>,
     /// The records that are encoded but not yet written.
     encoder: Encoder,
     prepared: Option<Prepared<D::File>>,
@@ -79,6 +85,7 @@ struct Segment<F> {
 struct Prepared<F> {
     path: PathBuf,
     file: F,
+    reserved: u64,
 }
 
 impl<D: Disk> Wal<D> {
@@ -125,6 +132,8 @@ impl<D: Disk> Wal<D> {
             snapshot_index: 0,
             segments: vec![Segment { name, file }],
             offset: head.len() as u64,
+            reserved: options.segment_bytes,
+            deferred: None,
             encoder,
             prepared: None,
             prepared_count: 0,
@@ -192,6 +201,8 @@ impl<D: Disk> Wal<D> {
             snapshot_index: from.index,
             segments,
             offset,
+            reserved: if reading.is_torn { offset } else { len },
+            deferred: None,
             encoder: Encoder { crc, buf: Vec::new() },
             prepared: None,
             prepared_count: 0,
@@ -225,7 +236,7 @@ impl<D: Disk> Wal<D> {
                 wal.encoder.state(state);
                 wal.state = *state;
             }
-            let is_full = wal.offset + wal.encoder.buf.len() as u64 >= wal.options.segment_bytes;
+            let is_full = wal.offset + wal.encoder.buf.len() as u64 >= wal.tail_bytes_max();
             if is_full {
                 return wal.roll();
             }
@@ -266,9 +277,33 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// If the disk fails, after which the log cannot be used.
     pub fn prepare_next(&mut self) -> Result<(), Error> {
+        self.deferred = None;
         self.guarded(|wal| {
             if wal.prepared.is_none() {
                 wal.prepared = Some(wal.allocate()?);
+            }
+            Ok(())
+        })
+    }
+
+    /// The opposite of [`Wal::prepare_next`], for a disk whose space is scarce. A prepared file is removed, and the next segment is
+    /// created only when it is needed. With `is_short` it gets an eighth of the usual size, so that the log can be cut sooner. If its
+    /// space cannot be reserved, it is written without that.
+    ///
+    /// # Errors
+    /// If the disk fails, after which the log cannot be used.
+    pub fn defer_next(&mut self, is_short: bool) -> Result<(), Error> {
+        let bytes = self.options.segment_bytes / if is_short { SHORT_PARTS } else { 1 };
+        if self.deferred.replace(bytes).is_some() {
+            return Ok(());
+        }
+        self.guarded(|wal| {
+            wal.prepared = None;
+            // A crash may have left a file of either name.
+            for path in [0, 1].map(|count| wal.dir.join(prepared_name(count))) {
+                if wal.disk.exists(&path).context("stat", &path)? {
+                    wal.disk.remove(&path).context("remove", &path)?;
+                }
             }
             Ok(())
         })
@@ -317,6 +352,16 @@ impl<D: Disk> Wal<D> {
 
     fn tail(&self) -> &Segment<D::File> {
         self.segments.last().expect("a log has a segment")
+    }
+
+    /// The size at which the last segment is full.
+    fn tail_bytes_max(&self) -> u64 {
+        let usual = self.options.segment_bytes;
+        if self.deferred.is_some() {
+            self.reserved.clamp(usual / SHORT_PARTS, usual)
+        } else {
+            usual
+        }
     }
 
     fn tail_path(&self) -> PathBuf {
@@ -371,7 +416,7 @@ impl<D: Disk> Wal<D> {
         self.tail().file.set_len(end).map_err(|err| self.io_error("truncate", err))?;
         self.sync_data()?;
 
-        let Prepared { path, file } = match self.prepared.take() {
+        let Prepared { path, file, reserved } = match self.prepared.take() {
             Some(prepared) => prepared,
             None => self.allocate()?,
         };
@@ -386,6 +431,7 @@ impl<D: Disk> Wal<D> {
         }
         self.segments.push(Segment { name, file });
         self.offset = 0;
+        self.reserved = reserved;
         self.flush()?;
         self.sync_data()?;
         self.disk.rename(&path, &self.tail_path()).context("rename", &path)?;
@@ -398,8 +444,14 @@ impl<D: Disk> Wal<D> {
     fn allocate(&mut self) -> Result<Prepared<D::File>, Error> {
         let path = self.dir.join(prepared_name(self.prepared_count));
         self.prepared_count += 1;
-        let file = new_file(&self.disk, &path, self.options.segment_bytes)?;
-        Ok(Prepared { path, file })
+        let bytes = self.deferred.unwrap_or(self.options.segment_bytes);
+        let (file, reserved) = match new_file(&self.disk, &path, bytes) {
+            Err(err) if self.deferred.is_some() && err.is_disk_full() => {
+                (new_file(&self.disk, &path, 0)?, 0)
+            }
+            other => (other?, bytes),
+        };
+        Ok(Prepared { path, file, reserved })
     }
 }
 
@@ -477,13 +529,34 @@ pub fn purge<D: Disk>(disk: &D, dir: &Path, keep: usize) -> Result<Vec<String>, 
     let excess = segments.len().saturating_sub(keep);
     let mut removed = Vec::new();
     for name in segments.into_iter().take(excess) {
-        let path = dir.join(&name);
-        let file = disk.open(&path, Open::ReadWrite).context("open", &path)?;
-        if !file.try_lock().context("lock", &path)? {
+        if !remove_released(disk, &dir.join(&name))? {
             break;
         }
-        disk.remove(&path).context("remove", &path)?;
         removed.push(name);
     }
     Ok(removed)
+}
+
+/// Removes the oldest segment, unless it is locked or a start from the snapshot at the index `recorded`
+/// ([`Wal::snapshot_index`]) would need it. Returns whether it did. Unlike [`purge`], this is safe after the log was closed.
+///
+/// # Errors
+/// If the disk fails.
+pub fn purge_oldest<D: Disk>(disk: &D, dir: &Path, recorded: u64) -> Result<bool, Error> {
+    match names::segments(disk, dir)?[..] {
+        [oldest, next, ..] if next.index < recorded => {
+            remove_released(disk, &dir.join(oldest.to_string()))
+        }
+        _ => Ok(false),
+    }
+}
+
+/// Removes a segment unless it is locked. Returns whether it did.
+fn remove_released<D: Disk>(disk: &D, path: &Path) -> Result<bool, Error> {
+    let file = disk.open(path, Open::ReadWrite).context("open", path)?;
+    let is_released = file.try_lock().context("lock", path)?;
+    if is_released {
+        disk.remove(path).context("remove", path)?;
+    }
+    Ok(is_released)
 }

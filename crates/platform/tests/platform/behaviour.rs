@@ -185,6 +185,38 @@ fn a_disk_in_a_layer_behaves() {
     assert!(disk.disk().exists(Path::new("/layered")).expect("exists"));
 }
 
+/// Lifts the disk's limit at the third failure of a call.
+#[derive(Clone, Debug)]
+struct Patient(MemDisk);
+
+impl Layer for Patient {
+    fn repeats(&self, _: &Path, _: Call<'_>, error: &io::Error, failures: u32) -> bool {
+        assert!(platform::is_disk_full(error), "{error}");
+        self.0.set_capacity((failures < 2).then_some(0));
+        true
+    }
+}
+
+#[test]
+fn a_layer_can_repeat_a_write_but_no_sync() {
+    let disk = MemDisk::new();
+    let layered = Layered::new(disk.clone(), Patient(disk.clone()));
+    let file = layered.open(Path::new("f"), Open::Create(0o600)).expect("a file");
+    let calls: [&dyn Fn() -> io::Result<()>; 4] = [
+        &|| file.write_all_at(b"a", 0),
+        &|| file.append_for_sync(b"b", 1),
+        &|| file.set_len(3),
+        &|| file.preallocate(4),
+    ];
+    for (count, call) in (1..).zip(calls) {
+        disk.set_capacity(Some(0));
+        call().expect("room at last");
+        assert_eq!((disk.used(), disk.failures()), (count, 3 * count));
+    }
+    disk.set_fault(Some(Fault { after: 0, error: ErrorKind::StorageFull }));
+    file.sync_data().expect_err("the only attempt");
+}
+
 #[test]
 fn mem_disk_behaves() {
     check_behaviour(&MemDisk::new(), Path::new("/mem"), true);

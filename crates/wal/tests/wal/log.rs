@@ -326,6 +326,48 @@ fn segments_of_two_members() {
     );
 }
 
+#[test]
+fn a_log_that_defers_its_segments_lives_on_any_disk_that_holds_the_first() {
+    const SEGMENT: u64 = 16_000;
+    for (capacity, is_short) in [(17_000, true), (17_000, false), (33_000, false)] {
+        let disk = disk();
+        let mut wal = create(&disk, SEGMENT);
+        wal.prepare_next().expect("prepared");
+        wal.defer_next(is_short).expect("deferred");
+        assert_eq!(disk.used(), SEGMENT);
+        disk.set_capacity(Some(capacity));
+        for index in 1..=600 {
+            fill(&mut wal, 1, index..=index, 50);
+            if segments(&disk).len() > 1 {
+                wal.save_snapshot(&snapshot(1, index)).expect("recorded");
+                wal.release(index);
+                wal::purge_oldest(&disk, dir(), index).expect("no fault");
+            }
+        }
+        assert!(!is_short || disk.used() <= SEGMENT / 2, "{} bytes", disk.used());
+        let from = snapshot(1, wal.snapshot_index());
+        wal.close().expect("closed");
+        let (_, replay) = Wal::open(disk, dir(), &from, options(SEGMENT)).expect("opened");
+        assert_eq!(from.index + replay.entries.len() as u64, 600);
+    }
+}
+
+#[test]
+fn the_segments_that_a_start_needs_stay_also_without_their_locks() {
+    for recorded in 1..=40 {
+        let disk = disk();
+        let mut wal = create(&disk, 4096);
+        fill(&mut wal, 1, 1..=recorded, 500);
+        wal.save_snapshot(&snapshot(1, recorded)).expect("recorded");
+        fill(&mut wal, 1, recorded + 1..=50, 500);
+        assert!(!wal::purge_oldest(&disk, dir(), recorded).expect("no fault"), "all are locked");
+        wal.close().expect("closed");
+        while wal::purge_oldest(&disk, dir(), recorded).expect("no fault") {}
+        let opened = Wal::open(disk, dir(), &snapshot(1, recorded), options(4096));
+        assert_eq!(opened.expect("opened").1.entries.len() as u64, 50 - recorded);
+    }
+}
+
 /// The first failure poisons the log: a second sync could succeed although the first lost pages.
 #[test]
 fn nothing_is_retried() {
