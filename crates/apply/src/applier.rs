@@ -16,14 +16,13 @@ use mvcc::watch::WantPrev;
 use mvcc::{CompactionProgress, Reader, Store};
 use raft::{EntryId, Snapshot, SnapshotMetadata};
 
-use crate::auto_defrag::AutoDefrag;
 use crate::commit::Commits;
 use crate::compactor::Compactor;
 use crate::deletion::Deleting;
 use crate::entries::Observer;
 use crate::message::{Compacted, Input, Output, SnapshotView};
 use crate::scans::Scans;
-use crate::{AutoCompaction, DefragNeed, DefragRatio, DefragState, Stats};
+use crate::{AutoCompaction, DefragRatio, Stats};
 
 pub use restore::RestoreError;
 
@@ -136,8 +135,7 @@ pub struct Applier {
     pub(crate) scans: Option<Box<Scans>>,
     pub(crate) deleting: Option<Box<Deleting>>,
     compactor: Compactor,
-    auto_defrag: AutoDefrag,
-    space: Option<Box<space::Space>>,
+    space: Box<space::Space>,
     pub(crate) conf_state: raft::ConfState,
     /// The last applied entry.
     pub(crate) applied: EntryId,
@@ -266,7 +264,10 @@ impl Applier {
             return;
         }
         match input {
-            Input::Entries(entries) => self.apply_all(&entries, now, out, observer),
+            Input::Entries(entries) => {
+                self.space.count(&entries);
+                self.apply_all(&entries, now, out, observer);
+            }
             Input::Command { token, command } => self.handle_command(token, command, now, out),
             Input::LeasesDue(due) => self.encode_lease_requests(&due, out),
             Input::Committed(done) => {
@@ -275,15 +276,13 @@ impl Applier {
             }
             Input::Defragmented(result) => {
                 let result = result.map(|done| self.backend.handle_committed(done));
-                self.auto_defrag.handle_finished(now, result.is_ok());
-                if let Some(space) = &mut self.space {
-                    let size = result.is_ok().then(|| self.backend.size());
-                    space.auto_free.handle_defragmented(now, size);
-                }
+                let size = result.is_ok().then(|| self.backend.size());
+                self.space.policy.handle_defragmented(now, size);
                 self.commits.handle_defragmented(result, out);
             }
             Input::LeaderChanged { term, leader } => {
-                self.handle_leader_change(term, leader, now, out)
+                self.space.policy.handle_leader_change();
+                self.handle_leader_change(term, leader, now, out);
             }
             Input::Install(snapshot) => {
                 self.complete_deletion(out);
@@ -293,7 +292,10 @@ impl Applier {
             Input::Installed(backend) => return self.handle_installed(backend, now, out),
             Input::SendSnapshot(message) => self.commits.wait_for_send(message),
             Input::Reconfigure(settings) => self.reconfigure(&settings, now),
-            Input::DiskFree(bytes) => self.space.iter_mut().for_each(|it| it.disk_free = bytes),
+            Input::Disk(disk) => {
+                self.space.disk = self.options.settings.auto_free_retention.map(|_| disk);
+            }
+            Input::OtherDisks(answers) => self.space.handle_answers(&answers),
             Input::Stop => self.complete_deletion(out),
         }
         self.settle(now, out);
@@ -307,7 +309,6 @@ impl Applier {
         }
         self.options.settings = settings.clone();
         self.configure_space(now);
-        self.auto_defrag.ratio = settings.auto_defrag_ratio;
         // A compaction must not sit out a long pause that was just shortened.
         self.compaction_batch_at =
             self.compaction_batch_at.min(now + settings.compaction_sleep_interval);
@@ -315,7 +316,7 @@ impl Applier {
 
     /// Does what is due: continues deletions and compactions, and commits a batch that is old enough. Call it at [`Applier::next_tick`].
     pub fn tick(&mut self, now: Duration, out: &mut Output) {
-        self.auto_defrag.tick(now);
+        self.space.policy.tick(now);
         if self.installing.is_some() {
             return;
         }
@@ -360,9 +361,8 @@ impl Applier {
             self.backend.next_commit(),
             self.next_publication(),
             self.leads.and_then(|_| self.compactor.next_due()),
-            self.auto_defrag.pause_end(),
             self.store.quotas_due_at(),
-            self.space.as_ref().map(|space| space.next_tick()),
+            self.space.next_tick(),
         ];
         times.into_iter().flatten().min()
     }
@@ -388,29 +388,6 @@ impl Applier {
     #[must_use]
     pub fn is_defragmenting(&self) -> bool {
         self.commits.is_defragmenting()
-    }
-
-    /// Whether the database needs an automatic defragmentation, which [`crate::Command::DefragmentIfDue`] begins.
-    #[must_use]
-    pub fn defrag_state(&self, now: Duration) -> DefragState {
-        if self.auto_defrag.ratio == DefragRatio::default() && self.space.is_none() {
-            return DefragState::default();
-        }
-        let need = if self.commits.has_defragment() {
-            DefragNeed::Running
-        } else if self.is_busy() {
-            DefragNeed::Compacting
-        } else if self.is_defrag_due(now) {
-            DefragNeed::Due
-        } else {
-            DefragNeed::Nothing
-        };
-        DefragState { need, compact_revision: self.store.compact_revision() }
-    }
-
-    fn is_defrag_due(&self, now: Duration) -> bool {
-        self.auto_defrag.is_due(now, self.backend.size(), self.backend.size_in_use())
-            || self.space.as_ref().is_some_and(|space| space.auto_free.is_defrag_due())
     }
 
     /// Returns the last batch, which must be written before the process ends. `None` if nothing is

@@ -1,7 +1,8 @@
 //! Automatic compaction, by age or by number of revisions, as in etcd's compactor.
 
-use std::collections::VecDeque;
 use std::time::Duration;
+
+use crate::space::RevisionTimes;
 
 /// How old revisions are compacted automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,39 +26,31 @@ const SAMPLES_PER_INTERVAL: u32 = 10;
 #[derive(Debug)]
 pub(crate) struct Compactor {
     mode: Option<AutoCompaction>,
-    /// The store's revision at regular times, oldest first, for the length of the period.
-    samples: VecDeque<i64>,
-    sample_at: Duration,
+    times: RevisionTimes,
     compact_at: Duration,
     last: i64,
 }
 
 impl Compactor {
     pub(crate) fn new(mode: Option<AutoCompaction>) -> Self {
-        Self {
-            mode,
-            samples: VecDeque::new(),
-            sample_at: Duration::ZERO,
-            compact_at: Duration::ZERO,
-            last: 0,
-        }
+        Self { mode, times: RevisionTimes::default(), compact_at: Duration::ZERO, last: 0 }
     }
 
     /// Starts again on a new leader, which has no samples from before.
     pub(crate) fn restart(&mut self, now: Duration) {
-        self.samples.clear();
-        self.sample_at = now;
-        self.compact_at = now
-            + match self.mode {
-                Some(AutoCompaction::Periodic(period)) => period,
-                _ => REVISION_CHECK,
-            };
+        self.times = RevisionTimes::default();
+        self.compact_at = now + REVISION_CHECK;
+        if let Some(AutoCompaction::Periodic(period)) = self.mode {
+            let step = period.min(PERIOD_MAX) / SAMPLES_PER_INTERVAL;
+            self.times.configure(period, step.max(Duration::from_millis(1)));
+            self.compact_at = now + period;
+        }
     }
 
     /// When [`Compactor::due`] must be called next.
     pub(crate) fn next_due(&self) -> Option<Duration> {
         Some(match self.mode? {
-            AutoCompaction::Periodic(_) => self.sample_at.min(self.compact_at),
+            AutoCompaction::Periodic(_) => self.times.next_sample().min(self.compact_at),
             AutoCompaction::Revision(_) => self.compact_at,
         })
     }
@@ -66,21 +59,12 @@ impl Compactor {
     pub(crate) fn due(&mut self, now: Duration, revision: i64) -> Option<i64> {
         let target = match self.mode? {
             AutoCompaction::Periodic(period) => {
-                let interval = period.min(PERIOD_MAX);
-                let step = (interval / SAMPLES_PER_INTERVAL).max(Duration::from_millis(1));
-                if now >= self.sample_at {
-                    self.samples.push_back(revision);
-                    self.sample_at = now + step;
-                    let kept = period.as_nanos().div_ceil(step.as_nanos());
-                    while self.samples.len() as u128 > kept + 1 {
-                        self.samples.pop_front();
-                    }
-                }
+                self.times.note(now, revision);
                 if now < self.compact_at {
                     return None;
                 }
-                self.compact_at = now + interval;
-                *self.samples.front()?
+                self.compact_at = now + period.min(PERIOD_MAX);
+                self.times.oldest()?
             }
             AutoCompaction::Revision(kept) => {
                 if now < self.compact_at {

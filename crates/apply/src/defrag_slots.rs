@@ -17,7 +17,6 @@ use std::time::Duration;
 
 pub use self::report::SlotReport;
 use self::report::Stage;
-use crate::auto_defrag::{DefragNeed, DefragState};
 
 /// A member that has not answered for this long counts as down.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -28,13 +27,44 @@ const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// The leader waits for the compactions of followers for at most this long.
 const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// Whether a database needs an automatic defragmentation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DefragNeed {
+    /// Automatic defragmentation is off.
+    #[default]
+    Off,
+    /// Too little space is free, or the last defragmentation is too recent.
+    Nothing,
+    /// A compaction is still freeing space.
+    Compacting,
+    /// The database should be defragmented.
+    Due,
+    /// A defragmentation is under way.
+    Running,
+}
+
+/// What a member must know about its database to agree on slots with the others, and to compare its disks with theirs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DefragState {
+    /// Whether the database needs a defragmentation.
+    pub need: DefragNeed,
+    /// The revision of the last compaction that was applied.
+    pub compact_revision: i64,
+    /// The bytes in use at which the member's disks would be full; 0 if they are, and `None` if it does not watch them.
+    pub disk_limit: Option<u64>,
+    /// Whether its disks are short of space, so that it needs the reports of the other voters as [`crate::Input::OtherDisks`].
+    pub asks_for_room: bool,
+}
+
 /// What a request for another member's report has brought.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SlotAnswer {
     /// The member takes part.
     Report(SlotReport),
-    /// The member takes no part: its process has ended, it runs another program, or automatic defragmentation is off there.
+    /// The member takes no part: it runs another program, or automatic defragmentation is off there.
     Absent,
+    /// The member's process has ended.
+    Down,
     /// The member has not answered. It may be in its slot.
     Silent,
 }
@@ -83,6 +113,7 @@ impl DefragSlots {
         self.need = state.need;
         self.own.is_leader = is_leader;
         self.own.compact_revision = state.compact_revision;
+        self.own.disk_limit = state.disk_limit;
         if self.own.stage == Stage::Running {
             return;
         }
@@ -206,7 +237,7 @@ impl SlotAnswer {
     fn report(&self) -> Option<&SlotReport> {
         match self {
             Self::Report(report) => Some(report),
-            Self::Absent | Self::Silent => None,
+            Self::Absent | Self::Down | Self::Silent => None,
         }
     }
 }

@@ -13,8 +13,6 @@
 //! failed disk stops the process.
 
 mod applier;
-mod auto_defrag;
-mod auto_free;
 mod commit;
 mod compactor;
 mod defrag_slots;
@@ -31,15 +29,14 @@ pub mod precautions;
 pub mod quota;
 mod response;
 mod scans;
+mod space;
 mod stats;
 mod tables;
 mod txn;
 
 pub use applier::{Applier, Options, RestoreError, Settings};
-pub use auto_defrag::{DefragNeed, DefragRatio, DefragState};
-pub use auto_free::{Room, SpaceEvent};
 pub use compactor::AutoCompaction;
-pub use defrag_slots::{DefragSlots, SlotAnswer, SlotReport, SlotStep};
+pub use defrag_slots::{DefragNeed, DefragSlots, DefragState, SlotAnswer, SlotReport, SlotStep};
 pub use entries::Observer;
 pub use execute::op_name;
 pub use lease_requests::{LeaseChange, LeaseRequests, LeasesDue};
@@ -50,6 +47,9 @@ pub use message::{
 pub use permissions::check_lease;
 pub use response::{delete_response, put_response, response_size, txn_response};
 pub use scans::UnfinishedReply;
+pub use space::{
+    AlarmWait, DefragRatio, DiskLevel, DiskSpace, Room, SpaceEvent, is_alarm_due, is_refused_early,
+};
 pub use stats::{OPS, Stats};
 pub use tables::TablesHash;
 pub use txn::{evaluate_read_only, is_read_only, is_serializable, is_short};

@@ -1,5 +1,6 @@
 //! The inputs and outputs of the apply thread.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -40,8 +41,10 @@ pub enum Input {
     SendSnapshot(raft::Message),
     /// The member's settings have changed.
     Reconfigure(crate::Settings),
-    /// The bytes that are free on the database's disk; see [`crate::Applier::is_space_check_due`].
-    DiskFree(Option<u64>),
+    /// The state of the member's disks; see [`crate::Applier::is_space_check_due`].
+    Disk(crate::DiskSpace),
+    /// The answers of the other voters, by their ids; see [`crate::DefragState::asks_for_room`].
+    OtherDisks(BTreeMap<u64, crate::SlotAnswer>),
     /// No more entries will be applied; see [`crate::Applier::close`].
     Stop,
 }
@@ -178,6 +181,8 @@ pub struct Output {
     pub tokens: Vec<auth::TokenChange>,
     /// Messages about users and roles for the log.
     pub notes: Vec<auth::LogMessage>,
+    /// For consensus: this member is short of disk space, and these voters should lead instead.
+    pub successors: Vec<u64>,
     /// What the member has done or found to free space, for the log.
     pub space_events: Vec<crate::SpaceEvent>,
     /// The prefixes that have reached their quotas, for the log.

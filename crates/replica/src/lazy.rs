@@ -87,6 +87,9 @@ impl Untold {
         for requests in out.lease_requests.drain(..) {
             self.requests.push_back(Event::LeaseRequests(requests));
         }
+        if !out.successors.is_empty() {
+            self.requests.push_back(Event::ShortOfSpace(std::mem::take(&mut out.successors)));
+        }
         if !out.proposals.is_empty() {
             let own = out.proposals.drain(..).map(|data| Proposal { id: self.proposal_id, data });
             self.requests.push_back(Event::Propose(own.collect()));

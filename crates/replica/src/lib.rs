@@ -28,6 +28,7 @@ mod pace;
 mod reads;
 pub mod relay;
 mod replica;
+mod reserve;
 pub mod standby;
 mod standby_notes;
 mod time_limits;
@@ -42,4 +43,5 @@ pub use replica::{
     Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
     UNAPPLIED_MAX,
 };
+pub use reserve::Reserve;
 pub use time_limits::TimeLimits;

@@ -106,6 +106,9 @@ pub enum Event {
     },
     /// Transfer the leadership to this member, if possible.
     TransferLeader(u64),
+    /// This member is short of disk space, and these voters have more. It hands the leadership to one of them, and does not ask for
+    /// it. Apply repeats this for as long as it holds.
+    ShortOfSpace(Vec<u64>),
     /// Stop accepting proposals, and hand the leadership over if another member can take it. The
     /// owner should keep the replica running while [`crate::Replica::is_handing_over`], up to a
     /// time limit of its own.

@@ -251,6 +251,7 @@ impl Replica {
             }
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
             Event::TransferLeader(id) => self.node.transfer_leader(id),
+            Event::ShortOfSpace(successors) => self.handle_short_of_space(&successors, out),
             Event::Stop => self.handle_stop(out),
         }
     }

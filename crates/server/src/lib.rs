@@ -25,7 +25,7 @@
 //! | `monitors` | comparisons with the other members: hashes, versions, slots to defragment |
 //! | `peers` | questions to other members, and answers to theirs |
 //! | `ports` | listeners, acceptors, and the limits on connections |
-//! | `storage` | disks that measure or fail, locked memory, defragmentation |
+//! | `storage` | disks that measure, fail or wait for room, locked memory, defragmentation |
 //! | `shared` | what every thread needs: queues, state, notices, failpoints |
 //! | `config` | the settings, and the options of each part that follow from them |
 //! | `process` | the log, binding and systemd, from the crate `daemon` |

@@ -1,7 +1,8 @@
-//! What the server adds to the storage crates: disks that measure or fail, locked memory, sealing with progress, defragmentation in steps,
+//! What the server adds to the storage crates: disks that measure, fail or wait for room, locked memory, sealing with progress, defragmentation in steps,
 //! and the record of the tenants' written bytes.
 
 pub(crate) mod defrag;
+pub(crate) mod disk_guard;
 #[cfg(feature = "failpoints")]
 mod failpoint_disk;
 pub(crate) mod memory_lock;

@@ -35,6 +35,7 @@ use self::scrub::ScrubHandle;
 use self::trace_export::Exporter;
 use crate::heal::monitor::MonitorHandle;
 use crate::shared::spawn::join;
+use crate::storage::disk_guard::DiskGuard;
 
 /// All threads of a member except the acceptors, with the queues through which they are stopped.
 #[derive(Debug)]
@@ -43,6 +44,7 @@ pub(crate) struct Threads {
     pub(crate) front_door: Vec<JoinHandle<()>>,
     pub(crate) consensus: ConsensusHandle,
     pub(crate) disk: JoinHandle<()>,
+    pub(crate) disk_guard: DiskGuard,
     pub(crate) to_apply: SyncSender<::apply::Input>,
     pub(crate) apply: JoinHandle<()>,
     pub(crate) commit: JoinHandle<()>,
@@ -72,6 +74,7 @@ impl Reporters {
 impl Threads {
     /// Answers open calls, hands leadership over, and writes everything that is in memory to disk.
     pub(crate) fn stop(self) {
+        self.disk_guard.stop();
         self.scrub.stop();
         if let Some(check) = self.reporters.certificate_check {
             check.stop();

@@ -12,7 +12,6 @@ use raft::{EntryId, Snapshot};
 
 use super::{Applier, Options};
 use crate::Stats;
-use crate::auto_defrag::AutoDefrag;
 use crate::commit::Commits;
 use crate::compactor::Compactor;
 use crate::message::Output;
@@ -62,8 +61,7 @@ impl Applier {
             scans: None,
             deleting: None,
             compactor: Compactor::new(options.settings.auto_compaction),
-            auto_defrag: AutoDefrag::new(options.settings.auto_defrag_ratio),
-            space: None,
+            space: Box::default(),
             next_request_id: options.first_request_id,
             options,
             backend,
@@ -134,10 +132,8 @@ impl Applier {
         if let Some(record) = written {
             self.store.inherit_written(&record, now);
         }
-        if let Some(space) = &mut self.space {
-            space.census = None;
-            space.auto_free.handle_installed(now);
-        }
+        self.space.census = None;
+        self.space.policy.handle_new_file(now);
         out.is_removed |= self.cluster.is_removed(self.options.member_id);
         out.restored = Some(self.store.reader());
         self.settle(now, out);

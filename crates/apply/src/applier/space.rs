@@ -1,29 +1,60 @@
-//! Gives [`AutoFree`] its facts, and carries out its decisions.
+//! Gives the [`Policy`] for space its facts, and carries out its decisions.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
+use backend::{Bucket, CONSISTENT_INDEX_KEY};
+use bytes::Bytes;
+use known_bugs::known_bug;
 use pb::alarm_request::AlarmAction;
 use prost::Message as _;
 
 use super::Applier;
-use crate::auto_free::{AlarmChange, AutoFree, Facts, Remedies};
 use crate::execute::{CORRUPT, NOSPACE};
-use crate::{Output, Room, SpaceEvent};
+use crate::space::{AlarmChange, Facts, Policy};
+use crate::{DefragNeed, DefragState, DiskLevel, DiskSpace, Output, Room, SlotAnswer, SpaceEvent};
 
-/// The state of `--auto-free-retention` while it is on.
+/// However soon entries fill this part of a segment, a check follows them.
+const CHECKS_PER_SEGMENT: u64 = 16;
+
+/// The policy, and what its checks need.
 #[derive(Debug, Default)]
 pub(super) struct Space {
-    pub(super) auto_free: AutoFree,
+    pub(super) policy: Policy,
     pub(super) census: Option<mvcc::Census>,
-    pub(super) disk_free: Option<u64>,
-    check_at: Duration,
+    pub(super) disk: Option<DiskSpace>,
+    /// When the next check is due; `None` without `--auto-free-retention`.
+    check_at: Option<Duration>,
+    unchecked_bytes: u64,
 }
 
 impl Space {
-    pub(super) fn next_tick(&self) -> Duration {
-        if self.census.is_some() { Duration::ZERO } else { self.check_at }
+    pub(super) fn next_tick(&self) -> Option<Duration> {
+        let census = self.census.as_ref().map(|_| Duration::ZERO);
+        [census, self.check_at, self.policy.next_tick()].into_iter().flatten().min()
+    }
+
+    /// Counts entries, because fast writes can fill a disk between two checks.
+    #[inline]
+    pub(super) fn count(&mut self, entries: &[raft::Entry]) {
+        let Some(disk) = &self.disk else { return };
+        self.unchecked_bytes += entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
+        if self.unchecked_bytes >= disk.segment_bytes / CHECKS_PER_SEGMENT {
+            self.hurry();
+        }
+    }
+
+    pub(super) fn handle_answers(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
+        self.policy.handle_answers(answers);
+        if self.policy.disk_state().0 == DiskLevel::Full {
+            self.hurry();
+        }
+    }
+
+    fn hurry(&mut self) {
+        self.check_at = self.check_at.map(|_| Duration::ZERO);
     }
 }
 
@@ -32,16 +63,32 @@ impl Applier {
     pub(super) fn configure_space(&mut self, now: Duration) {
         self.store.set_quotas(&self.options.settings.prefix_quotas, now);
         self.store.count_writes(!self.is_catching_up);
-        match self.options.settings.auto_free_retention {
-            Some(time) => self.space.get_or_insert_default().auto_free.set_retention(time),
-            None => self.space = None,
+        let settings = &self.options.settings;
+        let space = &mut self.space;
+        space.policy.configure(settings.auto_defrag_ratio, settings.auto_free_retention);
+        space.check_at = settings.auto_free_retention.map(|_| now);
+        if space.check_at.is_none() {
+            space.census = None;
+            space.disk = None;
         }
     }
 
-    /// Whether the next tick looks at the space, and so should follow an [`Input::DiskFree`](crate::Input::DiskFree).
+    /// Whether the next tick looks at the space, and so should follow an [`Input::Disk`](crate::Input::Disk).
     #[must_use]
     pub fn is_space_check_due(&self, now: Duration) -> bool {
-        self.space.as_ref().is_some_and(|space| now >= space.check_at)
+        self.space.check_at.is_some_and(|at| now >= at)
+    }
+
+    /// The space that the database is about to take, for its next commits and for a defragmentation. The log should leave it free.
+    #[must_use]
+    pub fn wanted_disk_bytes(&self) -> u64 {
+        self.backend.unwritten_bytes() as u64 + self.space.policy.copy_bytes()
+    }
+
+    /// Whether this voter's disk is full while the others are a quorum with room. It then need not wait for room when a write fails.
+    #[must_use]
+    pub fn is_dispensable(&self) -> bool {
+        self.space.policy.is_dispensable()
     }
 
     /// The size of the database beside its limits.
@@ -50,19 +97,46 @@ impl Applier {
         Room {
             size: self.backend.size(),
             in_use: self.backend.size_in_use(),
+            unwritten: self.backend.unwritten_bytes() as u64,
             quota: self.options.settings.quota,
-            disk_free: self.space.as_ref().and_then(|space| space.disk_free),
+            disk: self.space.disk,
         }
+    }
+
+    /// What the other members are told, and whether they must be asked. [`crate::Command::DefragmentIfDue`] begins a defragmentation that is due.
+    #[must_use]
+    pub fn defrag_state(&self, now: Duration) -> DefragState {
+        if !self.space.policy.is_on() {
+            return DefragState::default();
+        }
+        let need = if self.commits.has_defragment() {
+            DefragNeed::Running
+        } else if self.is_busy() {
+            DefragNeed::Compacting
+        } else if self.is_defrag_due(now) {
+            DefragNeed::Due
+        } else {
+            DefragNeed::Nothing
+        };
+        let (level, disk_limit) = self.space.policy.disk_state();
+        let asks_for_room = level != DiskLevel::Roomy
+            && !self.cluster.is_local_learner()
+            && self.cluster.voters().count() > 1;
+        let compact_revision = self.store.compact_revision();
+        DefragState { need, compact_revision, disk_limit, asks_for_room }
+    }
+
+    pub(super) fn is_defrag_due(&self, now: Duration) -> bool {
+        self.space.policy.is_defrag_due(now, self.backend.size(), self.backend.size_in_use())
     }
 
     pub(super) fn tick_space(&mut self, now: Duration, out: &mut Output) {
         if self.is_space_check_due(now) {
             self.check_space(now, out);
         }
-        let Some(space) = &mut self.space else { return };
-        let step = space.census.as_mut().and_then(|census| census.step(&self.store).transpose());
-        if let Some(result) = step {
-            space.census = None;
+        let census = self.space.census.as_mut();
+        if let Some(result) = census.and_then(|census| census.step(&self.store).transpose()) {
+            self.space.census = None;
             // Reads and the scrub report damage.
             out.space_events.extend(result.map(SpaceEvent::Census));
         }
@@ -71,31 +145,51 @@ impl Applier {
     fn check_space(&mut self, now: Duration, out: &mut Output) {
         let alarmed: Vec<u64> = self.alarms.get(NOSPACE).into_iter().map(|(id, _)| id).collect();
         let facts = self.space_facts(&alarmed);
-        let Some(space) = &mut self.space else { return };
-        space.check_at = now + space.auto_free.check_interval();
-        let Remedies { compaction, alarm } = space.auto_free.check(now, &facts);
-        if space.census.is_none() {
-            space.census = space.auto_free.census(now, &facts);
-        }
-        if space.auto_free.take_reminder(now, &facts) {
+        let space = &mut self.space;
+        space.check_at = space.policy.check_interval().map(|interval| now + interval);
+        space.unchecked_bytes = 0;
+        let remedies = space.policy.check(now, &facts);
+        space.census = space.census.take().or(remedies.census);
+        out.space_events.extend(remedies.level.map(SpaceEvent::Disk));
+        if remedies.is_reminder_due {
             out.space_events.push(SpaceEvent::Waiting(alarmed.clone()));
+        }
+        out.successors = remedies.successors;
+        if remedies.is_snapshot_due
+            && self.applied.index > self.snapshot_index
+            && !self.commits.has_snapshot()
+        {
+            self.force_snapshot();
+            self.propose_snapshot();
+        }
+        if remedies.is_commit_due && self.backend.pending() == 0 && !self.is_committing() {
+            let index = self.backend.consistent_index().index.to_be_bytes();
+            self.backend.put(Bucket::Meta, CONSISTENT_INDEX_KEY, Bytes::copy_from_slice(&index));
         }
         // An operator may need the history to compare members, and etcd 3.5 forgets CORRUPT when NOSPACE changes.
         if !self.has_leader || self.alarms.is_raised(CORRUPT) {
             return;
         }
-        if let Some(revision) = compaction {
+        if let Some(revision) = remedies.compaction {
             let request = pb::CompactionRequest { revision, physical: false };
             self.propose(OpRef::Compaction(&request.encode_to_vec()), out);
             out.space_events.push(SpaceEvent::Compaction(revision));
         }
         let own = self.options.member_id;
-        if alarm == Some(AlarmChange::Raise) {
-            self.propose_no_space(AlarmAction::Activate, own, out);
-            out.space_events.push(SpaceEvent::Raise);
+        if let Some(change) = remedies.alarm {
+            let (action, event) = match change {
+                AlarmChange::Join => (AlarmAction::Activate, SpaceEvent::Join),
+                AlarmChange::RaiseForDisk => (AlarmAction::Activate, SpaceEvent::RaiseForDisk),
+                AlarmChange::Clear => (AlarmAction::Deactivate, SpaceEvent::Clear(own)),
+            };
+            self.propose_no_space(action, own, out);
+            out.space_events.push(event);
         }
+        // No process clears the alarm of a member that was removed, or that came with the snapshot of another cluster.
         for id in alarmed {
-            if (id == own && alarm == Some(AlarmChange::Clear)) || self.cluster.is_removed(id) {
+            let is_unknown =
+                self.cluster.member(id).is_none() && !known_bug!("space-foreign-alarm");
+            if id != own && (is_unknown || self.cluster.is_removed(id)) {
                 self.propose_no_space(AlarmAction::Deactivate, id, out);
                 out.space_events.push(SpaceEvent::Clear(id));
             }
@@ -107,10 +201,12 @@ impl Applier {
         let is_learner = |id: u64| self.cluster.member(id).map(|member| member.is_learner);
         Facts {
             room: self.room(),
+            applied_index: self.applied.index,
             revision: self.store.revision(),
             compact_revision: self.store.compact_revision(),
             is_leader: self.leads.is_some(),
             is_voter: is_learner(own) == Some(false),
+            other_voters: self.cluster.voters().map(|it| it.id).filter(|id| *id != own).collect(),
             is_compacting: self.is_busy(),
             is_defragmenting: self.commits.has_defragment(),
             has_any_alarm: !alarmed.is_empty(),

@@ -1,4 +1,4 @@
-//! What a member tells the others about its automatic defragmentation, and the text in which it travels.
+//! What a member tells the others about its automatic defragmentation and its disks, and the text in which it travels.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -46,12 +46,26 @@ pub struct SlotReport {
     pub(super) wish: u64,
     /// The members that were waiting when this one began its last slot, with the numbers of their wishes.
     pub(super) passed: BTreeMap<u64, u64>,
+    /// See [`crate::DefragState::disk_limit`]. Earlier releases do not tell it.
+    pub(super) disk_limit: Option<u64>,
 }
 
 impl SlotReport {
     pub(super) fn idle(id: u64, wish: u64) -> Self {
         let passed = BTreeMap::new();
-        Self { id, stage: Stage::Idle, is_leader: false, compact_revision: 0, wish, passed }
+        Self {
+            id,
+            stage: Stage::Idle,
+            is_leader: false,
+            compact_revision: 0,
+            wish,
+            passed,
+            disk_limit: None,
+        }
+    }
+
+    pub(crate) fn disk_limit(&self) -> Option<u64> {
+        self.disk_limit
     }
 
     /// Whether the member waits, and all members that it has passed have had their slots.
@@ -76,6 +90,7 @@ impl SlotReport {
             compact_revision: field("compact-revision")?.parse().ok()?,
             wish: field("wish")?.parse().ok()?,
             passed: passed.collect::<Option<_>>()?,
+            disk_limit: field("disk-limit").map(str::parse).transpose().ok()?,
         };
         (report.id == id).then_some(report)
     }
@@ -90,6 +105,9 @@ impl fmt::Display for SlotReport {
         writeln!(f, "leader={}", self.is_leader)?;
         writeln!(f, "compact-revision={}", self.compact_revision)?;
         writeln!(f, "wish={}", self.wish)?;
+        if let Some(limit) = self.disk_limit {
+            writeln!(f, "disk-limit={limit}")?;
+        }
         writeln!(f, "passed={}", passed.join(" "))
     }
 }

@@ -158,7 +158,7 @@ impl World {
 }
 
 fn state(need: DefragNeed, compact_revision: i64) -> DefragState {
-    DefragState { need, compact_revision }
+    DefragState { need, compact_revision, ..DefragState::default() }
 }
 
 fn member(id: u64, need: DefragNeed, compact_revision: i64, is_leader: bool) -> DefragSlots {
@@ -254,6 +254,7 @@ fn members_that_crash_or_hang_at_any_stage_do_not_block_the_others() {
 fn each_wait_for_another_member_has_a_limit() {
     let follower = || member(2, DefragNeed::Due, 7, false);
     assert_eq!(begins_at(follower(), |_| SlotAnswer::Absent), Duration::ZERO);
+    assert_eq!(begins_at(follower(), |_| SlotAnswer::Down), Duration::ZERO);
     assert_eq!(begins_at(follower(), |_| SlotAnswer::Silent), SILENCE_MAX);
 
     let for_client = member(1, DefragNeed::Running, 7, false);

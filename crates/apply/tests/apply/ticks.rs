@@ -125,6 +125,40 @@ fn a_tick_marks_the_end_of_the_pause_after_a_defragmentation() {
     assert_eq!(member.applier.next_tick(), None);
 }
 
+#[test]
+fn the_alarm_of_a_member_that_the_cluster_never_had_ends_only_with_auto_free() {
+    for auto_free_retention in [None, Some(HOUR)] {
+        let settings = Settings { auto_free_retention, ..Settings::default() };
+        let mut member = Driver::with(Options { settings, ..Options::default() });
+        let alarm = pb::AlarmRequest {
+            action: pb::alarm_request::AlarmAction::Activate.into(),
+            member_id: 77,
+            alarm: pb::AlarmType::Nospace.into(),
+        };
+        let alarm = alarm.encode_to_vec();
+        let request = InternalRequestRef { op: Some(OpRef::Alarm(&alarm)), ..Default::default() };
+        member.apply(request.encode_to_vec().into());
+        member.wait(HOUR / 60);
+        assert_eq!(member.applier.alarms().is_empty(), auto_free_retention.is_some());
+    }
+}
+
+#[test]
+fn fast_writes_bring_a_check_forward_and_a_short_log_gets_its_snapshot() {
+    for (log_free, is_cut) in [(100, true), (1 << 30, false)] {
+        let settings = Settings { auto_free_retention: Some(HOUR), ..Settings::default() };
+        let mut member = Driver::with(Options { settings, ..Options::default() });
+        member.wait(HOUR / 60);
+        assert!(!member.applier.is_space_check_due(member.now));
+        let disk = apply::DiskSpace { free: 1 << 30, log_free, ..Default::default() };
+        member.handle(Input::Disk(apply::DiskSpace { segments: 2, segment_bytes: 64, ..disk }));
+        member.put();
+        assert!(member.applier.is_space_check_due(member.now));
+        member.wait(Duration::ZERO);
+        assert_eq!(member.snapshot_index == member.applier.applied_index(), is_cut);
+    }
+}
+
 /// A follower with a full backlog gets no further input.
 #[test]
 fn the_last_snapshot_that_is_due_needs_no_further_input() {

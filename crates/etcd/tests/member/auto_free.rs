@@ -1,9 +1,10 @@
 //! Tests how a full database frees itself.
 
+use api::etcdserverpb as pb;
 use testkit::etcd::{Client, Cluster, Failure, Launch};
 use testkit::{Scratch, eventually};
 
-use crate::space::on_small_disk;
+use crate::space::{on_small_disk, with_small_disk};
 
 pub(crate) fn no_space() -> Failure {
     Failure::Status(8, "etcdserver: mvcc: database space exceeded".to_owned())
@@ -63,21 +64,119 @@ fn current_keys_stay_and_the_log_names_their_prefix() {
     eventually("room", || client.put(b"k", b"").ok());
 }
 
+/// Puts new keys of 256 KiB until a put fails. Returns their number, and the failure.
+fn fill_disk(client: &Client) -> (usize, Failure) {
+    let value = vec![b'v'; 256 << 10];
+    let put = |number: usize| client.put(number.to_string().as_bytes(), &value).err();
+    (0..5000).find_map(|number| Some((number, put(number)?))).expect("a full disk")
+}
+
 #[test]
-fn writes_stop_while_the_disk_has_room_for_a_defragmentation() {
+fn a_member_takes_more_writes_than_its_twin_without_the_setting_and_recovers() {
     let scratch = Scratch::new("auto-free-disk");
-    let Some(launch) = on_small_disk(&scratch, 400) else { return };
+    let Some(launch) = on_small_disk(&scratch, 200) else { return };
+    let twin = launch.start();
+    let (twin_count, _) = fill_disk(&twin.client());
+    assert!(twin.wait().log().contains("No space left on device"));
+
     let mut server = launch.flags(&["--auto-free-retention=1s"]).start();
     let client = server.client();
-    let count = fill(&client, 256 << 10, |number| number.to_string());
+    let (count, failure) = fill_disk(&client);
+    assert_eq!((count >= twin_count, failure), (true, no_space()), "{count} {twin_count}");
     server.wait_for_text("the disk is nearly full");
-    let request = api::etcdserverpb::DefragmentRequest {};
-    let _: api::etcdserverpb::DefragmentResponse =
-        client.call("Maintenance/Defragment", &request).expect("the copy fits");
-    for number in 0..count {
+    // Half of the keys leave no room for a defragmentation, so their pages must do.
+    for number in 0..count / 2 {
         client.delete(number.to_string().as_bytes()).expect("a deletion");
     }
-    eventually("room", || client.put(b"k", b"").ok());
+    for number in 0..count / 4 {
+        let key = format!("new{number}");
+        eventually("room", || client.put(key.as_bytes(), &vec![b'v'; 256 << 10]).ok());
+    }
+}
+
+#[test]
+fn refused_writes_take_no_space() {
+    let scratch = Scratch::new("auto-free-refused");
+    let Some(launch) = on_small_disk(&scratch, 100) else { return };
+    let server = launch.flags(&["--auto-free-retention=1h"]).start();
+    let client = server.client();
+    assert_eq!(fill_disk(&client).1, no_space());
+    let index = client.status().raft_index;
+    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    let request = Some(pb::request_op::Request::RequestPut(put));
+    let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+    let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
+    for _ in 0..20 {
+        assert_eq!(client.put(b"k", b"v"), Err(no_space()));
+        assert_eq!(client.call::<pb::TxnResponse>("KV/Txn", &txn), Err(no_space()));
+        let granted = client.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant);
+        assert_eq!(granted, Err(no_space()));
+    }
+    // The member may have proposed its alarm once more.
+    assert!(client.status().raft_index < index + 10);
+    client.delete(b"0").expect("a deletion");
+    assert!(server.kill().log().contains("smaller than two files of the log"));
+}
+
+#[test]
+fn a_volume_that_is_too_small_for_the_log_is_named() {
+    for mib in [50, 100] {
+        let scratch = Scratch::new("auto-free-tiny");
+        let Some(launch) = on_small_disk(&scratch, mib) else { return };
+        let log = launch.end().log();
+        assert!(log.contains("two files of 64 MB"), "{log}");
+    }
+}
+
+#[test]
+fn a_log_lives_on_a_small_disk_of_its_own() {
+    let scratch = Scratch::new("auto-free-wal-dir");
+    let folder = scratch.join("wal");
+    let flags = ["--auto-free-retention=1h", &format!("--wal-dir={}", folder.display())];
+    let launch = Launch::new(&scratch.data()).flags(&flags);
+    let Some(launch) = with_small_disk(launch, &folder, 130) else { return };
+    let server = launch.start();
+    let client = server.client();
+    for _ in 0..150 {
+        client.put(b"k", &vec![b'v'; 1 << 20]).expect("the log stays small");
+    }
+    assert!(server.metrics()["etcd_server_auto_free_disk_available_bytes"] < 130e6);
+}
+
+#[test]
+fn one_full_disk_stops_writes_only_while_the_quorum_needs_it() {
+    let scratch = Scratch::new("auto-free-mount");
+    if on_small_disk(&scratch, 1).is_none() {
+        return;
+    }
+    let mut cluster = Cluster::start("auto-free-quorum", 0, &["--auto-free-retention=1s"]);
+    cluster.start_together(0..3, |cluster, number| {
+        let launch = cluster.launch(number, 3, "new");
+        match number {
+            0 => with_small_disk(launch, &cluster.data(0), 100).expect("a mount"),
+            _ => launch,
+        }
+    });
+    let request = pb::MoveLeaderRequest { target_id: cluster.id(0) };
+    eventually("the full member leads", || {
+        let leader = cluster.leader();
+        let client = cluster.server(leader).client();
+        let moves = || client.call::<pb::MoveLeaderResponse>("Maintenance/MoveLeader", &request);
+        (leader == 0 || moves().is_ok()).then_some(())
+    });
+    cluster.server_mut(0).wait_for_text("is short of disk space");
+    eventually("another leader", || (cluster.leader() != 0).then_some(()));
+    let client = cluster.server(1).client();
+    cluster.put(1, "k");
+    for _ in 0..150 {
+        assert_ne!(client.put(b"k", b"v"), Err(no_space()));
+    }
+
+    cluster.stop(2);
+    eventually("the alarm", || (client.put(b"k", b"v") == Err(no_space())).then_some(()));
+    eventually("a deletion", || client.delete(b"k").ok());
+    cluster.restart(2);
+    cluster.put(1, "again");
 }
 
 #[test]

@@ -193,8 +193,13 @@ fn status(client: &Client) -> (pb::ResponseHeader, i64) {
 
 /// A member whose disk has so many MiB, of which two segments of the log take 122. `None` if the test must be skipped.
 pub(crate) fn on_small_disk(scratch: &Scratch, mib: u64) -> Option<Launch> {
-    std::fs::create_dir(scratch.data()).expect("a mount point");
-    let data = scratch.data().display().to_string();
+    with_small_disk(Launch::new(&scratch.data()), &scratch.data(), mib)
+}
+
+/// Gives a member a disk of so many MiB at `folder`. `None` if the test must be skipped.
+pub(crate) fn with_small_disk(launch: Launch, folder: &Path, mib: u64) -> Option<Launch> {
+    std::fs::create_dir_all(folder).expect("a mount point");
+    let data = folder.display().to_string();
     let mount = format!(r#"mount -t tmpfs -o size={mib}m,mode=700 tmpfs "$0" && exec "$@""#);
     let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", &mount, &data];
     let trial = std::process::Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status();
@@ -202,5 +207,5 @@ pub(crate) fn on_small_disk(scratch: &Scratch, mib: u64) -> Option<Launch> {
         testkit::skip("this user can't mount a small file system");
         return None;
     }
-    Some(Launch::new(&scratch.data()).under(&wrapper))
+    Some(launch.under(&wrapper))
 }

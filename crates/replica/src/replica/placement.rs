@@ -1,4 +1,4 @@
-//! Moves the leadership of a working cluster: away from a slow leader, and to the voter with the highest priority.
+//! Moves the leadership of a working cluster: away from a leader that is slow or short of disk space, and to the voter with the highest priority.
 //!
 //! A follower tells its priority in each answer to a heartbeat, in a field that raft does not read there. Times are counted in
 //! rounds of one election timeout. A transfer holds up writes, so each attempt makes the next one wait longer.
@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use known_bugs::known_bug;
 use raft::{Level, LogLine, Message, MessageType, Storage};
 
 use super::{Replica, UNAPPLIED_MAX};
@@ -32,6 +33,8 @@ pub(super) struct Placement {
     rest: u32,
     /// How often it has rested.
     rests: u32,
+    /// For so many ticks this member claims no priority, because it is short of disk space.
+    short_ticks: u32,
     /// The last leader that has told this member to take over, and its term.
     handed_by: Option<(u64, u64)>,
     /// Set while this member leads other voters.
@@ -49,7 +52,9 @@ struct Tenure {
     wait: u32,
     /// The member that has handed over to this one, while that is the reason for `wait`.
     predecessor: Option<u64>,
-    /// How many transfers by priority it has tried.
+    /// For so many rounds a lack of disk space causes no transfer.
+    space_wait: u32,
+    /// How many transfers it has tried for either reason.
     attempts: u32,
     pace: Option<Pace>,
 }
@@ -124,16 +129,38 @@ impl Replica {
         self.node.transfer_leader(follower);
     }
 
+    /// Hands over to the one of `successors` that has most of the log, if it has kept up.
+    pub(super) fn handle_short_of_space(&mut self, successors: &[u64], out: &mut Vec<Effect>) {
+        self.placement.short_ticks = self.options.change_ticks;
+        if !self.may_transfer() || known_bug!("space-full-leader") {
+            return;
+        }
+        let Some(tenure) = self.placement.tenure.as_mut().filter(|it| it.space_wait == 0) else {
+            return;
+        };
+        let mut fit = voters(&self.node);
+        fit.retain(|(id, stored)| successors.contains(id) && *stored >= tenure.committed);
+        let Some((id, _)) = fit.into_iter().max_by_key(|(_, stored)| *stored) else { return };
+        tenure.space_wait = tenure.note_attempt();
+        let text = format!(
+            "{:x} is short of disk space, and {id:x} has more. Transferring leadership to {id:x}",
+            self.options.id
+        );
+        out.push(Effect::Log(vec![LogLine { level: Level::Warning, text }]));
+        self.node.transfer_leader(id);
+    }
+
     /// The priority that this member tells its leader: its own while it is fit to lead, otherwise the lowest.
     pub(super) fn claimed_priority(&self) -> u64 {
         let is_behind = self.committed.saturating_sub(self.applied) > UNAPPLIED_MAX;
-        let is_unfit =
-            self.placement.rest > 0 || self.is_stopping || self.is_stalled() || is_behind;
+        let is_resting = self.placement.rest > 0 || self.placement.short_ticks > 0;
+        let is_unfit = is_resting || self.is_stopping || self.is_stalled() || is_behind;
         if is_unfit { 0 } else { self.options.leader_priority }
     }
 
     /// At the end of each round, a leader judges its followers, and hands over if one should lead instead.
     pub(super) fn tick_placement(&mut self, out: &mut Vec<Effect>) {
+        self.placement.short_ticks = self.placement.short_ticks.saturating_sub(1);
         self.placement.ticks += 1;
         if self.placement.ticks < self.options.election_ticks {
             return;
@@ -149,8 +176,7 @@ impl Replica {
         let own = self.options.leader_priority;
         let favorite = tenure.end_round(&followers, own, self.committed);
         if let Some((priority, id)) = favorite.filter(|_| tenure.wait == 0 && self.may_transfer()) {
-            tenure.wait = (2 * FIT_ROUNDS) << tenure.attempts.min(DOUBLINGS_MAX);
-            tenure.attempts += 1;
+            tenure.wait = tenure.note_attempt();
             let text = format!(
                 "{:x} has leader priority {own}, and {id:x} has {priority}. Transferring leadership to {id:x}",
                 self.options.id
@@ -185,6 +211,12 @@ impl Replica {
 }
 
 impl Tenure {
+    /// Counts a transfer. Returns the rounds for which the next one waits.
+    fn note_attempt(&mut self) -> u32 {
+        self.attempts += 1;
+        (2 * FIT_ROUNDS) << (self.attempts - 1).min(DOUBLINGS_MAX)
+    }
+
     /// Takes each follower's id and last stored index. Returns the priority and id of the one that should lead, if it is fit.
     fn end_round(
         &mut self,
@@ -203,6 +235,7 @@ impl Tenure {
         }
         self.committed = committed;
         self.wait = self.wait.saturating_sub(1);
+        self.space_wait = self.space_wait.saturating_sub(1);
         self.predecessor = self.predecessor.filter(|_| self.wait > 0);
         // The best one is waited for, so that the leadership moves only once.
         let (priority, fit_rounds, id) = best?;

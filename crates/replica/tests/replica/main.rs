@@ -4,5 +4,6 @@ mod boot;
 mod heal;
 mod invariants;
 mod members;
+mod reserve;
 mod scripts;
 mod standby;

@@ -25,8 +25,10 @@ pub(super) fn propose_with(
     op: OpRef<'_>,
     attachment: Attachment,
 ) -> Result<Next> {
+    let frees_space = || !reactor.link.limits.extra.auto_free_retention().is_zero();
     if reactor.has_alarm
-        && precautions::is_due_under_alarm(op, reactor.link.state.cluster().version())
+        && (precautions::is_due_under_alarm(op, reactor.link.state.cluster().version())
+            || (frees_space() && apply::is_refused_early(op)))
     {
         return prepare(reactor, call, op, attachment);
     }

@@ -15,6 +15,7 @@ pub(super) const FORBIDDEN_ADDRESS: &str =
 pub(super) const OTHER_MEMBERS: &str = "add a new member with `etcdctl member add NAME --peer-urls=URL` before its first start. --initial-cluster must then list exactly the members that `etcdctl member list` shows";
 pub(super) const CLUSTER_UNREACHABLE: &str = "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new";
 pub(super) const ALREADY_BOOTSTRAPPED: &str = "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove`, `etcdctl member add`, then start it with --initial-cluster-state=existing";
+pub(crate) const DISK_FULL: &str = "the disk, or the quota of its volume, is full. The log alone reserves two files of 64 MB, so a smaller volume cannot hold a member. Enlarge the volume, or delete other files from it, but none of the member's";
 pub(super) const TOO_MANY_LEARNERS: &str =
     "start this member with the same --max-learners as the others. Standbys count as learners";
 
@@ -32,7 +33,10 @@ impl LaunchError {
             Self::TooManyLearners => TOO_MANY_LEARNERS,
             Self::Initial(error) => about_initial_cluster(error)?,
             Self::DataDir { .. } | Self::Disk { .. } | Self::Wal(_) | Self::Backend(_) => {
-                return is_access_denied(self).then(about_owner);
+                if !os_errors(self).any(platform::is_disk_full) {
+                    return is_access_denied(self).then(about_owner);
+                }
+                DISK_FULL
             }
             _ => return None,
         };
@@ -55,9 +59,12 @@ pub(super) fn about_initial_cluster(error: &InitialError) -> Option<&'static str
 /// Whether the permissions of a file are the cause. [`ErrorKind::PermissionDenied`] also stands for `EPERM`, against which
 /// another owner does not help.
 fn is_access_denied(error: &LaunchError) -> bool {
+    os_errors(error).any(|error| Errno::from_io_error(error) == Some(Errno::ACCESS))
+}
+
+fn os_errors(error: &LaunchError) -> impl Iterator<Item = &io::Error> {
     let causes = std::iter::successors(error.source(), |&cause| cause.source());
-    let mut os_errors = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
-    os_errors.any(|error| Errno::from_io_error(error) == Some(Errno::ACCESS))
+    causes.filter_map(|cause| cause.downcast_ref::<io::Error>())
 }
 
 pub(super) fn about_owner() -> String {

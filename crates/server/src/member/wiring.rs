@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 
 use apply::Applier;
 use backend::Committer;
-use platform::OsClock;
+use platform::{Layered, OsClock};
 use replica::heal::Start;
 use replica::{Event, LogWriter};
 use rpc::Tracer;
@@ -21,6 +21,7 @@ use crate::standby::{SharedLookout, Startup};
 use crate::start::data_dir::{self, Loaded};
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
+use crate::storage::disk_guard::DiskGuard;
 use crate::storage::memory_lock::MemoryLock;
 use crate::storage::metered_disk::{Metered, MeteredDisk};
 use crate::threads::apply::Outputs;
@@ -32,7 +33,7 @@ use crate::threads::reclaim::Reclaimer;
 use crate::threads::{self, Reporters, Threads};
 use crate::{LaunchError, heal, standby};
 
-type MemberDisk = MeteredDisk<SystemDisk, OsClock>;
+type MemberDisk = MeteredDisk<Layered<SystemDisk, DiskGuard>, OsClock>;
 
 /// What the threads take over from the start.
 pub(super) struct Parts {
@@ -104,6 +105,8 @@ impl Launch<'_> {
             forced.write(&mut writer.log)?;
         }
         let (to_watch, watchers, watch) = threads::watch::start(shared, hub)?;
+        let disk_guard = disks.guard.clone();
+        disk_guard.configure(applier.settings());
         let Writers { to_commit, commit, to_disk, disk } =
             disks.start_writers(shared, &applier, committer, writer, wal_dir.clone())?;
         let scrub = threads::scrub::start(shared, &peers.requests)?;
@@ -113,6 +116,7 @@ impl Launch<'_> {
             scans: to_scans,
             peers: peers.clone(),
             monitor: monitor_queue,
+            disk_guard: disk_guard.clone(),
         };
         let apply = threads::apply::start(shared, inputs, applier, publisher, outputs, watchers)?;
         let consensus = threads::consensus::start(
@@ -127,6 +131,7 @@ impl Launch<'_> {
             front_door,
             consensus,
             disk,
+            disk_guard,
             to_apply: shared.apply.clone(),
             apply,
             commit,
@@ -181,6 +186,7 @@ impl Launch<'_> {
 pub(super) struct Disks {
     log: MemberDisk,
     backend: MemberDisk,
+    guard: DiskGuard,
     memory_lock: Option<MemoryLock>,
     reclaimer: Reclaimer,
 }
@@ -201,13 +207,15 @@ impl Disks {
         start: &Start,
     ) -> Result<(Self, Loaded<MemberDisk>), LaunchError> {
         let Launch { config, security, options, .. } = launch;
-        let log = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
-        let backend = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
+        let guard = DiskGuard::new(heal::files(config), config.request_timeout(), clock);
+        let guarded = || Layered::new(SystemDisk::default(), guard.clone());
+        let log = MeteredDisk::new(guarded(), Metered::new(clock));
+        let backend = MeteredDisk::new(guarded(), Metered::new(clock));
         let is_standby = options.extra.standby();
         let loaded = data_dir::load(&log, &backend, config, is_standby, &security.peers, start)?;
         let memory_lock = config.memory_mlock.then(|| MemoryLock::new(&loaded.storage));
         let reclaimer = threads::reclaim::start(clock)?;
-        Ok((Self { log, backend, memory_lock, reclaimer }, loaded))
+        Ok((Self { log, backend, guard, memory_lock, reclaimer }, loaded))
     }
 
     fn start_writers(
@@ -218,7 +226,7 @@ impl Disks {
         writer: LogWriter<MemberDisk>,
         wal_dir: PathBuf,
     ) -> Result<Writers, LaunchError> {
-        let Self { log, backend, memory_lock, reclaimer } = self;
+        let Self { log, backend, guard, memory_lock, reclaimer } = self;
         let (to_commit, commit) = threads::commit::start(
             shared,
             &backend,
@@ -228,7 +236,8 @@ impl Disks {
             memory_lock,
             &reclaimer,
         )?;
-        let (to_disk, disk) = threads::disk::start(shared, log, writer, wal_dir, &reclaimer)?;
+        let (to_disk, disk) =
+            threads::disk::start(shared, log, writer, wal_dir, &reclaimer, guard)?;
         Ok(Writers { to_commit, commit, to_disk, disk })
     }
 }

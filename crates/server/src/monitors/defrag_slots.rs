@@ -1,13 +1,14 @@
 //! Agrees on slots for automatic defragmentation with the other members: asks for their reports, shows this member's, and tells apply
-//! when to begin. [`DefragSlots`] makes the decisions.
+//! when to begin. [`DefragSlots`] makes the decisions. The same reports tell a member that is short of disk space how much the others have.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, TrySendError};
 use std::time::Duration;
 
 use api::page::PeerPage;
-use apply::{Command, DefragSlots, DefragState, SlotAnswer, SlotReport, SlotStep};
+use apply::{Command, DefragSlots, DefragState, Input, SlotAnswer, SlotReport, SlotStep};
 use cluster::{Member, hex};
 use parking_lot::{Mutex, MutexGuard};
 use platform::{Clock, OsClock};
@@ -31,6 +32,7 @@ pub(crate) struct SlotTaker {
     slots: Mutex<DefragSlots>,
     state: watch::Receiver<DefragState>,
     requests: Arc<PeerRequests>,
+    apply: SyncSender<Input>,
     pages: PageClient,
     clock: OsClock,
 }
@@ -42,6 +44,7 @@ impl SlotTaker {
             slots: Mutex::new(DefragSlots::new(shared.state.member_id, seed)),
             state: shared.defrag_state.subscribe(),
             requests: Arc::clone(requests),
+            apply: shared.apply.clone(),
             pages: PageClient::new(&requests.tls, shared.config.request_timeout()),
             clock: shared.clock,
         })
@@ -54,11 +57,12 @@ impl SlotTaker {
 
     /// Takes a slot whenever the database needs one. Ends with the apply thread.
     pub(crate) async fn run(self: Arc<Self>) {
+        tokio::spawn(Arc::clone(&self).ask_for_room());
         let mut changes = self.state.clone();
         while changes.changed().await.is_ok() {
             let mut awaited = None;
             while self.current().is_waiting() {
-                let answers = self.ask_all().await;
+                let answers = self.ask_all(|_| true).await;
                 let step = self.current().handle_answers(self.clock.monotonic(), &answers);
                 match step {
                     SlotStep::Confirm => continue,
@@ -70,6 +74,21 @@ impl SlotTaker {
                 }
                 tokio::time::sleep(INTERVAL).await;
             }
+        }
+    }
+
+    /// Brings apply the reports of the other voters for as long as it asks for them, also during a defragmentation.
+    async fn ask_for_room(self: Arc<Self>) {
+        let mut changes = self.state.clone();
+        while changes.wait_for(|state| state.asks_for_room).await.is_ok() {
+            let answers = self.ask_all(|member| !member.is_learner).await;
+            // If the queue is full, the next round brings newer answers.
+            if let Err(TrySendError::Disconnected(_)) =
+                self.apply.try_send(Input::OtherDisks(answers))
+            {
+                return;
+            }
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 
@@ -92,10 +111,10 @@ impl SlotTaker {
         self.slots.lock().handle_finished();
     }
 
-    async fn ask_all(&self) -> BTreeMap<u64, SlotAnswer> {
+    async fn ask_all(&self, is_asked: fn(&Member) -> bool) -> BTreeMap<u64, SlotAnswer> {
         let cluster = self.requests.state.cluster();
         let mut asking = JoinSet::new();
-        for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
+        for member in cluster.members().filter(|it| it.id != cluster.local_id() && is_asked(it)) {
             let member = member.clone();
             let pages = self.pages.clone();
             let state = Arc::clone(&self.requests.state);
@@ -111,16 +130,18 @@ impl SlotTaker {
 
 /// Asks a member at each of its URLs, until one has its report.
 async fn ask(member: &Member, pages: &PageClient) -> SlotAnswer {
-    let mut result = SlotAnswer::Absent;
+    let mut result = SlotAnswer::Down;
     for call in member.peer_urls.iter().flat_map(|url| pages.call(url, PeerPage::DefragTurn)) {
         match pages.connections.send(Call { answer_bytes_max: REPORT_BYTES_MAX, ..call }).await {
-            Ok(page) if page.status == 200 => {
+            Ok(page) if matches!(page.status, 200 | 404) => {
                 let text = String::from_utf8_lossy(&page.body);
                 if let Some(report) = SlotReport::parse(&text, member.id) {
                     return SlotAnswer::Report(report);
                 }
+                if result == SlotAnswer::Down {
+                    result = SlotAnswer::Absent;
+                }
             }
-            Ok(page) if page.status == 404 => {}
             Err(err) if err.kind() == ErrorKind::ConnectionRefused => {}
             Ok(_) | Err(_) => result = SlotAnswer::Silent,
         }

@@ -2,7 +2,6 @@
 
 mod slow_entries;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendError};
@@ -11,7 +10,7 @@ use std::time::Duration;
 
 use apply::{Applier, Input, Output, UnfinishedReply};
 use mvcc::watch::Response;
-use platform::{Clock, Disk as _, OsClock, OsDisk};
+use platform::{Clock, OsClock};
 use replica::Event;
 use replica::lazy::Untold;
 use rpc::{Inbox, PEER_REACTOR, ReactorMessage, RequestIds, SERVER_REACTOR, SharedTask, Token};
@@ -35,6 +34,7 @@ use crate::shared::notices::Notices;
 use crate::shared::own_request_durations::OwnRequestDurations;
 use crate::shared::queues::APPLY_BATCH_MAX;
 use crate::shared::spawn::start_thread;
+use crate::storage::disk_guard::DiskGuard;
 use crate::storage::written::SAVE_INTERVAL;
 
 /// How long a removed member keeps running, as in etcd. A removed leader must still tell the other members that its
@@ -59,6 +59,7 @@ pub(crate) struct Outputs {
     pub(crate) peers: Peers,
     /// The queue of the thread `self-heal`, if it runs.
     pub(crate) monitor: Option<Sender<MonitorInput>>,
+    pub(crate) disk_guard: DiskGuard,
 }
 
 /// Starts the thread, whose queue is `inputs`. It ends at [`Input::Stop`], after it has written what is still in memory into the
@@ -74,7 +75,6 @@ pub(crate) fn start(
     let stage = ApplyStage {
         applier,
         clock: shared.clock,
-        database_dir: shared.config.data_dir().join("member/snap"),
         warning_duration: shared.config.warning_apply_duration,
         consensus: shared.consensus.clone(),
         consensus_task: shared.consensus_task.clone(),
@@ -97,7 +97,6 @@ pub(crate) fn start(
 struct ApplyStage {
     applier: Applier,
     clock: OsClock,
-    database_dir: PathBuf,
     /// An entry that takes longer to apply is logged.
     warning_duration: Duration,
     consensus: mpsc::Sender<Event>,
@@ -154,8 +153,12 @@ impl ApplyStage {
         let mut now = self.clock.monotonic();
         let mut wakes_at = self.next_turn(now);
         if wakes_at <= now {
-            if self.applier.is_space_check_due(now) {
-                self.handle(Input::DiskFree(OsDisk.free_bytes(&self.database_dir)), out);
+            let checks_space = self.applier.is_space_check_due(now);
+            if checks_space
+                && let Some(disk) =
+                    self.outputs.disk_guard.measure(self.applier.wanted_disk_bytes())
+            {
+                self.handle(Input::Disk(disk), out);
                 self.publisher.publish_space(&self.applier);
                 now = self.clock.monotonic();
             }
@@ -166,6 +169,9 @@ impl ApplyStage {
             let is_compacting = self.applier.is_busy();
             self.applier.tick(now, out);
             let took = self.clock.monotonic() - now;
+            if checks_space {
+                self.outputs.disk_guard.set_dispensable(self.applier.is_dispensable());
+            }
             self.publisher.on_tick(&self.applier, is_compacting, now, took);
             self.dispatch(out);
             now = self.clock.monotonic();
@@ -196,6 +202,7 @@ impl ApplyStage {
     fn handle(&mut self, input: Input, out: &mut Output) {
         if let Input::Reconfigure(settings) = &input {
             self.warning_duration = settings.warning_duration;
+            self.outputs.disk_guard.configure(settings);
         }
         let begin = self.clock.monotonic();
         let entries = if let Input::Entries(entries) = &input { entries.len() } else { 0 };

@@ -16,10 +16,12 @@ use wal::SnapshotRecord;
 
 use super::reclaim::Reclaimer;
 use crate::LaunchError;
+use crate::error::DISK_FULL;
 use crate::shared::Shared;
 use crate::shared::failpoint::reach;
 use crate::shared::fatal::fatal;
 use crate::shared::spawn::start_thread;
+use crate::storage::disk_guard::DiskGuard;
 use crate::storage::metered_disk::{Meter, MeteredDisk, Spent};
 
 /// A sync that takes longer is logged as a warning, as in etcd.
@@ -44,12 +46,14 @@ pub(crate) fn start<D: Disk>(
     writer: LogWriter<MeteredDisk<D, OsClock>>,
     wal_dir: PathBuf,
     reclaimer: &Reclaimer,
+    guard: DiskGuard,
 ) -> Result<(Sender<DiskInput>, JoinHandle<()>), LaunchError> {
     let (queue, inputs) = mpsc::channel();
     let thread = DiskThread {
         meter: disk.layer().meter(),
         disk: Layered::new(disk, reclaimer.clone()),
         writer,
+        guard,
         wal_dir,
         max_wals: shared.config.max_wals as usize,
         max_snapshots: shared.config.max_snapshots as usize,
@@ -67,6 +71,7 @@ struct DiskThread<D: Disk, C> {
     disk: Layered<D, Reclaimer>,
     meter: Meter,
     writer: LogWriter<D>,
+    guard: DiskGuard,
     wal_dir: PathBuf,
     max_wals: usize,
     max_snapshots: usize,
@@ -81,6 +86,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     fn run(mut self) {
         let mut purge_at = self.clock.monotonic() + PURGE_INTERVAL;
         let mut batch = Vec::new();
+        self.guard.set_recorded(self.writer.log.snapshot_index());
+        self.defer_next();
         loop {
             let wait = purge_at.saturating_sub(self.clock.monotonic());
             match self.inputs.recv_timeout(wait) {
@@ -94,15 +101,28 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
             }
             // All that has arrived during the last sync shares the next. Consensus bounds its bytes.
             batch.extend(self.inputs.try_iter());
+            self.defer_next();
             self.write(&mut batch);
-            if let Err(err) = self.writer.log.prepare_next() {
-                fatal("failed to prepare the next log segment", &err);
+            self.guard.set_recorded(self.writer.log.snapshot_index());
+            if !self.guard.is_on()
+                && let Err(err) = self.writer.log.prepare_next()
+            {
+                fail("failed to prepare the next log segment", &err);
             }
             // No request waits for this, so its time is not measured.
             self.meter.take();
         }
         if let Err(err) = self.writer.log.close() {
-            fatal("failed to close the log", &err);
+            fail("failed to close the log", &err);
+        }
+    }
+
+    /// While the guard is on, its reserve takes the place of a prepared segment.
+    fn defer_next(&mut self) {
+        if self.guard.is_on()
+            && let Err(err) = self.writer.log.defer_next(self.guard.is_log_short())
+        {
+            fail("failed to remove the prepared log segment", &err);
         }
     }
 
@@ -129,7 +149,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         let must_sync = persist.must_sync;
         let written = self.writer.log.bytes_written();
         if let Err(err) = self.perform(&persist) {
-            fatal("failed to save hard state and entries", &err);
+            fail("failed to save hard state and entries", &err);
         }
         let responses = persist.responses;
         let written = self.writer.log.bytes_written() - written;
@@ -193,7 +213,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         let begin = self.clock.monotonic();
         self.meter.take();
         if let Err(err) = self.writer.snapshotter.save(snapshot) {
-            fatal("failed to save snapshot", &err);
+            fail("failed to save snapshot", &err);
         }
         let took = self.clock.monotonic() - begin;
         let spent = self.meter.take();
@@ -208,7 +228,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         };
         reach!(raftBeforeWALSaveSnaphot);
         if let Err(err) = self.writer.log.save_snapshot(&record) {
-            fatal("failed to record snapshot", &err);
+            fail("failed to record snapshot", &err);
         }
         self.writer.log.release(keep_from);
         self.meter.take();
@@ -236,4 +256,12 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
             }
         }
     }
+}
+
+/// Ends the process, and says what to do if the disk is full.
+fn fail(what: &str, err: &wal::Error) -> ! {
+    if err.is_disk_full() {
+        fatal(what, &format!("{err}; {DISK_FULL}"));
+    }
+    fatal(what, err)
 }

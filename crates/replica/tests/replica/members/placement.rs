@@ -117,6 +117,30 @@ fn a_follower_whose_disk_has_stalled_claims_no_priority() {
 }
 
 #[test]
+fn a_leader_that_is_short_of_space_hands_over_and_tries_ever_less_often() {
+    let mut replica = leader_of_five(true);
+    let mut attempts = Vec::new();
+    for round in 0..100 {
+        let orders = messages_after(&mut replica, Event::ShortOfSpace(vec![2, 9])).into_iter();
+        let orders = orders.filter(|message| message.msg_type == MessageType::TimeoutNow);
+        attempts.extend(orders.map(|message| (round, message.to)));
+        assert_eq!(transfers(&mut replica, 1, |_| [Some(0), Some(0)]), []);
+    }
+    assert_eq!(attempts, [(0, 2), (20, 2), (60, 2)]);
+}
+
+#[test]
+fn a_follower_claims_no_priority_while_it_is_short_of_space() {
+    let mut follower = member_with(Options { leader_priority: 5, ..options(1, 7) });
+    step(&mut follower, Event::ShortOfSpace(vec![2]));
+    let ticks = (0..1000).find(|_| {
+        messages_after(&mut follower, Event::Tick);
+        claimed(&mut follower) == 5
+    });
+    assert_eq!(ticks, Some(69));
+}
+
+#[test]
 fn a_slow_leader_hands_over_and_claims_no_priority_for_a_while() {
     let mut replica = leader_of_five(false);
     let mut unwritten = Vec::new();

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::range::show_prefix;
-use apply::{Applier, Output, Room, SpaceEvent};
+use apply::{Applier, DiskLevel, DiskSpace, Output, Room, SpaceEvent};
 use cluster::hex;
 use metrics::Metrics;
 use metrics::quotas::{Amount, PrefixQuota, Quotas};
@@ -35,7 +35,8 @@ impl SpaceMeter {
     pub(super) fn new(metrics: &Metrics) -> Self {
         let source = Arc::default();
         let mut described = Quotas::default().collectors();
-        described.extend(auto_free(Duration::ZERO, Room { disk_free: Some(0), ..Room::default() }));
+        let room = Room { disk: Some(DiskSpace::default()), ..Room::default() };
+        described.extend(auto_free(Duration::ZERO, room));
         let descriptions = described.iter().flat_map(|it| it.desc()).cloned().collect();
         let collector = SpaceCollector { source: Arc::downgrade(&source), descriptions };
         metrics.show(vec![Box::new(collector)]);
@@ -90,14 +91,11 @@ fn auto_free(retention: Duration, room: Room) -> Vec<Box<dyn Collector>> {
     };
     let help = "The history that this member keeps when it frees space.";
     let mut gauges = vec![gauge("retention_seconds", help, retention.as_secs_f64())];
-    if let Some(free) = room.disk_free {
-        gauges.push(gauge(
-            "disk_available_bytes",
-            "The free space on the database's disk.",
-            free as f64,
-        ));
-        let help = "The free space below which this member stops writes.";
-        gauges.push(gauge("disk_needed_bytes", help, room.disk_needed() as f64));
+    if let Some((free, needed)) = room.disk_free_and_needed() {
+        let help = "The free space on the disk of the database, or on that of the log if it has less to spare.";
+        gauges.push(gauge("disk_available_bytes", help, free as f64));
+        let help = "The free space that the log and a defragmentation need on that disk.";
+        gauges.push(gauge("disk_needed_bytes", help, needed as f64));
     }
     gauges
 }
@@ -126,15 +124,21 @@ fn log_event(event: &SpaceEvent, room: Room) {
             revision,
             "db-size-in-use" = human_size(room.in_use),
             quota = size(room.quota),
-            "disk-available" = size(room.disk_free),
+            "disk-available" = size(room.disk_free_and_needed().map(|(free, _)| free)),
             "auto-free: compacting to make room"
         ),
-        SpaceEvent::Raise if room.is_disk_full() => warn!(
-            "disk-available" = size(room.disk_free),
-            "disk-needed" = human_size(room.disk_needed()),
-            "auto-free: the disk is nearly full, so writes stop; enlarge it, or delete other files or keys"
+        SpaceEvent::Disk(DiskLevel::Roomy) => info!("auto-free: the disk has room again"),
+        SpaceEvent::Disk(DiskLevel::Short) => log_disk(
+            "the disk is short of space, so this member keeps its log small, and lets a voter with more room lead",
+            room,
         ),
-        SpaceEvent::Raise => warn!(
+        SpaceEvent::Disk(DiskLevel::Full) => {
+            log_disk("the disk is nearly full; writes go on only while a quorum has room", room);
+        }
+        SpaceEvent::RaiseForDisk => {
+            log_disk("the disk is nearly full, and no quorum has room, so writes stop", room);
+        }
+        SpaceEvent::Join => warn!(
             "db-size" = human_size(room.size),
             quota = size(room.quota),
             "auto-free: raising NOSPACE, because this member has no room either"
@@ -146,6 +150,27 @@ fn log_event(event: &SpaceEvent, room: Room) {
         ),
         SpaceEvent::Census(prefixes) => log_census(prefixes, room),
     }
+}
+
+fn log_disk(what: &str, room: Room) {
+    let disk = room.disk.unwrap_or_default();
+    let advice = if disk.has_hidden_limit {
+        "the volume has a limit that the system does not show, such as a quota; raise it, or delete keys"
+    } else if disk.log_free.saturating_add(disk.log_bytes) < disk.log_needed() {
+        "the volume, or what other files leave of it, is smaller than two files of the log, which have 64 MB each; enlarge it"
+    } else if disk.log_free.saturating_add(disk.segment_bytes) < disk.free {
+        "the disk of --wal-dir fills up; enlarge it, or delete other files from it"
+    } else {
+        "other files or the database fill the disk; enlarge it, or delete other files or keys"
+    };
+    warn!(
+        "data-dir-available" = human_size(disk.free),
+        "wal-dir-available" = human_size(disk.log_free),
+        "db-size" = human_size(room.size),
+        "wal-size" = human_size(disk.log_bytes),
+        advice,
+        "auto-free: {what}"
+    );
 }
 
 fn log_census(prefixes: &[PrefixSize], room: Room) {

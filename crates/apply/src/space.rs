@@ -1,0 +1,365 @@
+//! The one policy for space, which `--auto-defrag-ratio` and `--auto-free-retention` feed.
+//!
+//! The cure is an operator's: compact, defragment, disarm. Each member decides only about itself, and proposes ordinary entries, so
+//! the leader may be one of etcd. While any NOSPACE is raised, each member without room raises its own, and each with room clears its own.
+//! So the last alarm ends when all have room. A full disk is a reason for the alarm only while the other voters are no quorum with room.
+// DIFF(etcd): etcd leaves this to the operator.
+
+mod alarm_wait;
+mod disks;
+mod ratio;
+mod revision_times;
+mod room;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use known_bugs::known_bug;
+
+pub use self::alarm_wait::{AlarmWait, is_alarm_due, is_refused_early};
+pub use self::disks::DiskLevel;
+use self::disks::Disks;
+pub use self::ratio::DefragRatio;
+pub(crate) use self::revision_times::RevisionTimes;
+pub use self::room::{DiskSpace, Room};
+use crate::SlotAnswer;
+
+/// The shares of the quota, in percent, at which the bytes in use cause a compaction. The leader acts first, so that there is only one.
+const COMPACT_AS_LEADER: u64 = 65;
+const COMPACT_AS_FOLLOWER: u64 = 75;
+/// The share at which a file is defragmented, and at which the log says what fills it. Below that, its free pages are just reused.
+const CROWDED: u64 = 85;
+/// An alarm ends only below this share, or the next writes would raise it again.
+const ROOMY: u64 = 95;
+/// Keys count as new if they were created since the bytes in use were last below this share.
+const CALM: u64 = 50;
+
+/// The samples of the revision in one retention. At most so many compactions follow in that time.
+const SAMPLES: u32 = 8;
+/// The longest time between two checks. An alarm is also kept, and a proposal about it awaited, for this long.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The usual time from the end of a defragmentation to the next automatic one.
+const PAUSE: Duration = Duration::from_secs(60);
+/// The same after a failure, which usually means that the disk is too full.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(600);
+/// How often a member with room names the members whose alarms stay.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(15);
+/// The least time between two censuses of the keys, unless the alarm is raised in between.
+const CENSUS_INTERVAL: Duration = Duration::from_secs(600);
+
+/// What a member knows at a check.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Facts {
+    pub(crate) room: Room,
+    pub(crate) applied_index: u64,
+    pub(crate) revision: i64,
+    pub(crate) compact_revision: i64,
+    pub(crate) is_leader: bool,
+    pub(crate) is_voter: bool,
+    pub(crate) other_voters: Vec<u64>,
+    pub(crate) is_compacting: bool,
+    pub(crate) is_defragmenting: bool,
+    /// Whether NOSPACE is raised for any member, for this one, and for a learner.
+    pub(crate) has_any_alarm: bool,
+    pub(crate) has_own_alarm: bool,
+    pub(crate) has_learner_alarm: bool,
+}
+
+/// What a member does after a check.
+#[derive(Debug)]
+pub(crate) struct Remedies {
+    /// The revision to compact to.
+    pub(crate) compaction: Option<i64>,
+    pub(crate) alarm: Option<AlarmChange>,
+    /// The level of the disks, if it has changed.
+    pub(crate) level: Option<DiskLevel>,
+    /// The voters that should lead rather than this member.
+    pub(crate) successors: Vec<u64>,
+    /// Whether to take a snapshot, so that older segments of the log can be removed.
+    pub(crate) is_snapshot_due: bool,
+    /// Whether to commit without a write. The last pages of a compaction count as free only after another commit.
+    pub(crate) is_commit_due: bool,
+    /// Whether to name the other members whose alarms stay.
+    pub(crate) is_reminder_due: bool,
+    /// A census of the keys to begin, because the database is nearly full.
+    pub(crate) census: Option<mvcc::Census>,
+}
+
+/// A change of the member's own alarm NOSPACE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AlarmChange {
+    Join,
+    RaiseForDisk,
+    Clear,
+}
+
+/// What a member does about its space, for its log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SpaceEvent {
+    /// It has proposed a compaction to this revision.
+    Compaction(i64),
+    /// Its disks have reached this level.
+    Disk(DiskLevel),
+    /// It has proposed to raise its alarm beside that of another member.
+    Join,
+    /// It has proposed to raise its alarm, because its disk is full and the other voters are no quorum with room.
+    RaiseForDisk,
+    /// It has proposed to clear the alarm of this member: its own, or that of one which the cluster does not have.
+    Clear(u64),
+    /// It has room, but the alarms of these members have stayed.
+    Waiting(Vec<u64>),
+    /// The database is nearly full, and has these current keys.
+    Census(Vec<mvcc::PrefixSize>),
+}
+
+/// The last defragmentation, which a client may have requested.
+#[derive(Clone, Copy, Debug)]
+struct Defragmented {
+    ended_at: Duration,
+    /// The size of the new file; `None` after a failure.
+    size: Option<u64>,
+    /// The compaction whose rows were gone when it began.
+    compact_revision: i64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Policy {
+    ratio: DefragRatio,
+    defragmented: Option<Defragmented>,
+    /// When the ratio can make a defragmentation due although the database does not change, until a tick has passed that time.
+    pause_end: Option<Duration>,
+    /// Whether `--auto-free-retention` is on. Only then are there checks, to which the remaining fields belong.
+    is_freeing: bool,
+    times: RevisionTimes,
+    disks: Disks,
+    /// The applied index at the last check, and the revision at the last one with plenty of room.
+    checked_index: Option<u64>,
+    calm_revision: i64,
+    /// The last proposed compaction, and when it may be proposed again.
+    proposed: (i64, Duration),
+    had_own_alarm: bool,
+    alarm_paused_until: Duration,
+    /// The compact revision at the last check without a defragmentation under way.
+    compacted_before_defrag: i64,
+    /// Whether a lack of room calls for a defragmentation, and whether the disk has no room for one.
+    needs_defrag: bool,
+    is_copy_too_large: bool,
+    /// The space that the log should leave to a defragmentation.
+    copy_bytes: u64,
+    is_dispensable: bool,
+    census_paused_until: Duration,
+    reminder_at: Option<Duration>,
+}
+
+impl Policy {
+    pub(crate) fn configure(&mut self, ratio: DefragRatio, retention: Option<Duration>) {
+        match retention {
+            Some(retention) => self.times.configure(retention, retention / SAMPLES),
+            None => {
+                let Self { defragmented, pause_end, .. } = *self;
+                *self = Self { defragmented, pause_end, ..Self::default() };
+            }
+        }
+        self.is_freeing = retention.is_some();
+        self.ratio = ratio;
+    }
+
+    /// Whether either setting is on.
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_freeing || self.ratio != DefragRatio::default()
+    }
+
+    /// The time between two checks; `None` if there are none.
+    pub(crate) fn check_interval(&self) -> Option<Duration> {
+        self.is_freeing.then(|| self.times.step().min(CHECK_INTERVAL))
+    }
+
+    /// Takes the facts of a check, and decides what to do.
+    pub(crate) fn check(&mut self, now: Duration, facts: &Facts) -> Remedies {
+        self.times.note(now, facts.revision);
+        if !facts.room.is_used(CALM) {
+            self.calm_revision = facts.revision;
+        }
+        if facts.has_own_alarm != self.had_own_alarm {
+            // The writes that wait for an alarm must get to see it. After its end, the next one may be needed at once.
+            self.alarm_paused_until = if facts.has_own_alarm { now + CHECK_INTERVAL } else { now };
+        }
+        if facts.has_own_alarm && !self.had_own_alarm {
+            self.census_paused_until = now;
+        }
+        self.had_own_alarm = facts.has_own_alarm;
+        let level = self.disks.check(now, facts);
+        let is_full = self.disks.level == DiskLevel::Full;
+        self.is_dispensable =
+            is_full && facts.is_voter && self.disks.have_others_room(facts) == Some(true);
+        self.plan_defrag(now, facts);
+        Remedies {
+            compaction: self.compaction(now, facts),
+            alarm: self.alarm(now, facts),
+            level,
+            successors: self.disks.successors(facts),
+            is_snapshot_due: facts.room.disk.is_some_and(|it| it.is_log_short() && it.segments > 1),
+            is_commit_due: facts.has_any_alarm && (is_full || self.is_copy_too_large),
+            is_reminder_due: self.take_reminder(now, facts),
+            census: self.census(now, facts),
+        }
+    }
+
+    fn compaction(&mut self, now: Duration, facts: &Facts) -> Option<i64> {
+        let share = if facts.is_leader { COMPACT_AS_LEADER } else { COMPACT_AS_FOLLOWER };
+        // A learner's settings must not decide about the voters' history, so they compact for it.
+        let is_needed =
+            facts.room.is_used(share) || facts.room.is_disk_tight() || facts.has_learner_alarm;
+        if !is_needed || !facts.is_voter || facts.is_compacting {
+            return None;
+        }
+        let target = match facts.has_own_alarm && known_bug!("space-history") {
+            true => facts.revision,
+            false => self.times.expired(now)?,
+        };
+        let (proposed, repeat_at) = self.proposed;
+        if target <= facts.compact_revision.max(1) || (target == proposed && now < repeat_at) {
+            return None;
+        }
+        self.proposed = (target, now + CHECK_INTERVAL);
+        Some(target)
+    }
+
+    fn alarm(&mut self, now: Duration, facts: &Facts) -> Option<AlarmChange> {
+        let checked_index = self.checked_index.replace(facts.applied_index);
+        // A member that applies nothing may be receiving a snapshot, which takes space for a while.
+        let is_writing = checked_index.is_some_and(|before| facts.applied_index > before)
+            || facts.room.disk.is_some_and(|disk| disk.is_blocked);
+        // The disk of a learner must not stop the cluster.
+        let is_full = facts.is_voter && self.disks.level == DiskLevel::Full;
+        let is_near_quota = facts.room.is_file_above(ROOMY);
+        let change = if facts.has_own_alarm {
+            let stays = is_near_quota || (is_full && !self.is_dispensable);
+            (!stays || known_bug!("space-disarm")).then_some(AlarmChange::Clear)
+        } else if is_full && is_writing && self.disks.have_others_room(facts) == Some(false) {
+            Some(AlarmChange::RaiseForDisk)
+        } else {
+            (facts.has_any_alarm && is_near_quota).then_some(AlarmChange::Join)
+        };
+        let change = change.filter(|_| now >= self.alarm_paused_until)?;
+        self.alarm_paused_until = now + CHECK_INTERVAL;
+        Some(change)
+    }
+
+    fn plan_defrag(&mut self, now: Duration, facts: &Facts) {
+        if facts.is_defragmenting {
+            return;
+        }
+        let room = &facts.room;
+        self.compacted_before_defrag = facts.compact_revision;
+        let last = self.defragmented.and_then(|it| Some((it.size?, it.compact_revision)));
+        let has_compacted = last.is_some_and(|(_, revision)| facts.compact_revision > revision);
+        // The free pages alone do not tell, because a compaction leaves pages half empty.
+        let may_have_gaps = last.is_none_or(|(size, _)| {
+            has_compacted && (room.size > size + size / 20 || facts.has_any_alarm)
+        });
+        // The pause spares clients, so it ends when their writes have stopped and a compaction has freed more.
+        let is_paused = now < self.paused_until(true) && !(facts.has_own_alarm && has_compacted);
+        self.needs_defrag = (room.is_file_above(CROWDED) || room.is_disk_tight())
+            && (may_have_gaps || room.unused() > room.size / 10)
+            && !is_paused;
+
+        let Some(disk) = room.disk else { return };
+        // The copy leaves room for two short segments. On a full disk it is the way out, and gets that room, too.
+        let spared = if self.disks.level == DiskLevel::Full { 0 } else { disk.segment_bytes / 4 };
+        let needed = room.copy_bytes() + spared;
+        self.is_copy_too_large = needed > disk.free && !known_bug!("space-copy-fills-disk");
+        let could_fit =
+            needed <= disk.free.saturating_add(disk.log_bytes.saturating_sub(disk.segment_bytes));
+        let is_planned = could_fit && self.wants_defrag(now, room.size, room.in_use);
+        self.copy_bytes = if is_planned { needed } else { 0 };
+    }
+
+    /// When the pause after the last defragmentation ends. A lack of room shortens it, because that would soon stop all writes.
+    fn paused_until(&self, lacks_room: bool) -> Duration {
+        let Some(last) = self.defragmented else { return Duration::ZERO };
+        let pause = match (last.size.is_some(), lacks_room) {
+            (true, true) => self.times.step().min(PAUSE),
+            (true, false) | (false, true) => PAUSE,
+            (false, false) => PAUSE_AFTER_FAILURE,
+        };
+        last.ended_at + pause
+    }
+
+    fn wants_defrag(&self, now: Duration, size: u64, in_use: u64) -> bool {
+        self.needs_defrag
+            || (self.ratio.is_reached(size, in_use) && now >= self.paused_until(false))
+    }
+
+    /// Whether a database of `size` bytes should be defragmented now. The member then waits for its slot ([`crate::DefragSlots`]).
+    pub(crate) fn is_defrag_due(&self, now: Duration, size: u64, in_use: u64) -> bool {
+        self.wants_defrag(now, size, in_use) && !self.is_copy_too_large
+    }
+
+    /// Handles the end of any defragmentation, with the new size if it has succeeded.
+    pub(crate) fn handle_defragmented(&mut self, now: Duration, size: Option<u64>) {
+        self.handle_new_file(now);
+        let compact_revision = self.compacted_before_defrag;
+        self.defragmented = Some(Defragmented { ended_at: now, size, compact_revision });
+        self.pause_end = Some(self.paused_until(false));
+    }
+
+    /// Handles that the file was replaced, as a snapshot does.
+    pub(crate) fn handle_new_file(&mut self, now: Duration) {
+        self.defragmented = None;
+        self.needs_defrag = false;
+        self.copy_bytes = 0;
+        self.disks.handle_new_file(now);
+    }
+
+    /// When [`Policy::tick`] must be called.
+    pub(crate) fn next_tick(&self) -> Option<Duration> {
+        self.pause_end
+    }
+
+    pub(crate) fn tick(&mut self, now: Duration) {
+        self.pause_end.take_if(|end| now >= *end);
+    }
+
+    /// The level of the disks, and the bytes in use at which they would be full.
+    pub(crate) fn disk_state(&self) -> (DiskLevel, Option<u64>) {
+        (self.disks.level, self.disks.limit)
+    }
+
+    /// The space that the log should leave to a defragmentation.
+    pub(crate) fn copy_bytes(&self) -> u64 {
+        self.copy_bytes
+    }
+
+    /// Whether this voter's disk is full, and the others are a quorum with room.
+    pub(crate) fn is_dispensable(&self) -> bool {
+        self.is_dispensable
+    }
+
+    /// Takes the answers of the other voters about their disks.
+    pub(crate) fn handle_answers(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
+        self.disks.handle_answers(answers);
+    }
+
+    pub(crate) fn handle_leader_change(&mut self) {
+        self.disks.forget_voters();
+    }
+
+    fn take_reminder(&mut self, now: Duration, facts: &Facts) -> bool {
+        let is_waiting = facts.has_any_alarm && !facts.has_own_alarm;
+        let is_due = self.reminder_at.take_if(|at| now >= *at).is_some();
+        self.reminder_at = is_waiting.then(|| self.reminder_at.unwrap_or(now + REMINDER_INTERVAL));
+        is_waiting && is_due
+    }
+
+    fn census(&mut self, now: Duration, facts: &Facts) -> Option<mvcc::Census> {
+        if !facts.room.is_used(CROWDED) || now < self.census_paused_until {
+            return None;
+        }
+        self.census_paused_until = now + CENSUS_INTERVAL;
+        Some(mvcc::Census::new(self.calm_revision, facts.room.in_use / 20))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+//! Compares the size of a database with its quota and its disks.
+
+/// The state of a member's disks, in bytes. A free space that the system does not tell is [`u64::MAX`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// The free space on the database's disk.
+    pub free: u64,
+    /// The free space on the log's disk, which may be the same.
+    pub log_free: u64,
+    /// The space that the log takes, with what is reserved for it.
+    pub log_bytes: u64,
+    /// The number of the log's segments.
+    pub segments: usize,
+    /// The usual size of a segment. All limits for the free space are multiples of it.
+    pub segment_bytes: u64,
+    /// Whether the free space is an estimate, because the disk has refused space that the system shows as free.
+    pub has_hidden_limit: bool,
+    /// Whether a write waits for room.
+    pub is_blocked: bool,
+}
+
+impl DiskSpace {
+    /// The free space that the log wants.
+    #[must_use]
+    pub fn log_needed(&self) -> u64 {
+        2 * self.segment_bytes
+    }
+
+    /// Whether the log should be kept small: with short segments, and with snapshots that release them.
+    #[must_use]
+    pub fn is_log_short(&self) -> bool {
+        self.log_free < self.log_needed()
+    }
+}
+
+/// The sizes that decide whether a member has room, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Room {
+    /// The size of the database's file.
+    pub size: u64,
+    /// The part of it that is in use.
+    pub in_use: u64,
+    /// The applied values that the file does not have yet.
+    pub unwritten: u64,
+    /// The limit for the size.
+    pub quota: Option<u64>,
+    /// The disks, once they have been measured.
+    pub disk: Option<DiskSpace>,
+}
+
+impl Room {
+    /// The free space, and the space with which a defragmentation succeeds while the log goes on. If the log has a disk of its own,
+    /// these are the figures of the disk that has less to spare.
+    #[must_use]
+    pub fn disk_free_and_needed(&self) -> Option<(u64, u64)> {
+        let disk = self.disk?;
+        let pairs = [
+            (disk.free, self.copy_bytes() + disk.log_needed()),
+            (disk.log_free, disk.log_needed()),
+        ];
+        let known = pairs.into_iter().filter(|(free, _)| *free < u64::MAX);
+        known.min_by_key(|(free, needed)| i128::from(*free) - i128::from(*needed))
+    }
+
+    /// The free space that a defragmentation takes.
+    pub(super) fn copy_bytes(&self) -> u64 {
+        backend::defrag_space(self.in_use)
+    }
+
+    /// The free pages of the file.
+    pub(super) fn unused(&self) -> u64 {
+        self.size.saturating_sub(self.in_use)
+    }
+
+    /// Whether the database's disk will soon have no room for a defragmentation.
+    pub(super) fn is_disk_tight(&self) -> bool {
+        self.disk.is_some_and(|it| !reaches(it.free, 150, self.copy_bytes() + it.log_needed()))
+    }
+
+    pub(super) fn is_used(&self, percent: u64) -> bool {
+        self.quota.is_some_and(|quota| reaches(self.in_use, percent, quota))
+    }
+
+    pub(super) fn is_file_above(&self, percent: u64) -> bool {
+        self.quota.is_some_and(|quota| reaches(self.size, percent, quota))
+    }
+}
+
+fn reaches(part: u64, percent: u64, whole: u64) -> bool {
+    u128::from(part) * 100 >= u128::from(whole) * u128::from(percent)
+}

@@ -1,0 +1,298 @@
+use super::*;
+use crate::{DefragNeed, DefragSlots, DefragState, SlotReport};
+
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+const SEGMENT: u64 = 64_000_000;
+
+fn at(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// One disk for the database and a young log.
+fn disk(free: u64) -> DiskSpace {
+    DiskSpace {
+        free,
+        log_free: free,
+        log_bytes: 2 * SEGMENT,
+        segments: 1,
+        segment_bytes: SEGMENT,
+        ..DiskSpace::default()
+    }
+}
+
+/// A member that keeps 80 seconds, and the facts of a lone leader with 1 GiB and plenty of room.
+fn member() -> (Policy, Facts) {
+    let mut policy = Policy::default();
+    policy.configure(DefragRatio::default(), Some(at(80)));
+    let disk = Some(disk(3 * GIB));
+    let facts = Facts {
+        room: Room { size: GIB, in_use: GIB, unwritten: 0, quota: Some(8 * GIB), disk },
+        revision: 1000,
+        compact_revision: -1,
+        is_leader: true,
+        is_voter: true,
+        ..Facts::default()
+    };
+    (policy, facts)
+}
+
+/// Checks after one more write.
+fn write(policy: &mut Policy, second: u64, facts: &mut Facts) -> Remedies {
+    facts.revision += 1;
+    facts.applied_index += 1;
+    policy.check(at(second), facts)
+}
+
+fn is_defrag_due(policy: &Policy, second: u64, facts: &Facts) -> bool {
+    policy.is_defrag_due(at(second), facts.room.size, facts.room.in_use)
+}
+
+/// The report of a member with so much free space, after its way through the page.
+fn report(free: u64) -> SlotAnswer {
+    let (mut policy, mut facts) = member();
+    facts.room.disk = Some(disk(free));
+    policy.check(at(0), &facts);
+    let disk_limit = policy.disk_state().1;
+    let state = DefragState { need: DefragNeed::Nothing, disk_limit, ..DefragState::default() };
+    let mut slots = DefragSlots::new(2, 0);
+    slots.update(at(0), state, false);
+    let text = slots.report(at(0)).expect("it takes part").to_string();
+    SlotAnswer::Report(SlotReport::parse(&text, 2).expect("a report"))
+}
+
+/// A member with so much free space, which has got the answers of the other voters so often.
+fn voter(free: u64, answers: &[SlotAnswer], rounds: usize) -> (Policy, Facts) {
+    let (mut policy, mut facts) = member();
+    let answers: BTreeMap<u64, SlotAnswer> = (2..).zip(answers.iter().cloned()).collect();
+    facts.other_voters = answers.keys().copied().collect();
+    facts.room.disk = Some(disk(free));
+    policy.check(at(0), &facts);
+    (0..rounds).for_each(|_| policy.handle_answers(&answers));
+    (policy, facts)
+}
+
+/// Checks each second while one revision is written, and returns the time and the revision of the first compaction.
+fn first_compaction(change: impl Fn(&mut Facts)) -> Option<(u64, i64)> {
+    let (mut policy, mut facts) = member();
+    change(&mut facts);
+    (0..500).find_map(|second| Some((second, write(&mut policy, second, &mut facts).compaction?)))
+}
+
+#[test]
+fn history_is_compacted_only_for_lack_of_room_and_after_the_retention() {
+    assert_eq!(first_compaction(|_| ()), None);
+    assert_eq!(first_compaction(|it| it.room.size = 8 * GIB), None, "free pages suffice");
+    let causes: [fn(&mut Facts); 3] = [
+        |it| it.room.quota = Some(GIB * 3 / 2),
+        |it| it.room.disk = Some(disk(2 * GIB)),
+        |it| it.has_learner_alarm = true,
+    ];
+    for cause in causes {
+        assert_eq!(first_compaction(cause), Some((80, 1001)));
+        let on_learner = |it: &mut Facts| {
+            cause(it);
+            it.is_voter = false;
+        };
+        assert_eq!(first_compaction(on_learner), None);
+    }
+}
+
+#[test]
+fn a_member_without_room_keeps_the_alarm_of_the_cluster_raised() {
+    let (mut policy, mut facts) = member();
+    facts.room.size = 8 * GIB - 1;
+    assert_eq!(policy.check(at(0), &facts).alarm, None);
+    facts.has_any_alarm = true;
+    assert_eq!(policy.check(at(1), &facts).alarm, Some(AlarmChange::Join));
+    facts.has_own_alarm = true;
+    assert!((2..9).all(|second| policy.check(at(second), &facts).alarm.is_none()));
+    facts.room.size = GIB;
+    assert_eq!(policy.check(at(9), &facts).alarm, Some(AlarmChange::Clear));
+}
+
+#[test]
+fn a_disk_is_full_only_where_a_member_without_the_setting_has_ended() {
+    let separate = |log_free| DiskSpace { log_free, ..disk(3 * GIB) };
+    // The disks, the free pages of the file, and whether writes stop.
+    let cases = [
+        (disk(SEGMENT), 0, false),
+        (disk(SEGMENT / 2), 0, true),
+        (disk(SEGMENT / 2), SEGMENT, false),
+        (disk(SEGMENT / 8), SEGMENT, true),
+        (separate(SEGMENT / 2), 0, false),
+        (separate(SEGMENT / 8), 0, true),
+        (DiskSpace { is_blocked: true, ..disk(3 * GIB) }, 0, true),
+        (disk(u64::MAX), 0, false),
+    ];
+    for (disk, unused, stops) in cases {
+        let (mut policy, mut facts) = member();
+        facts.room = Room { in_use: GIB - unused, disk: Some(disk), ..facts.room };
+        let raises = (0..100).any(|second| write(&mut policy, second, &mut facts).alarm.is_some());
+        assert_eq!(raises, stops, "{disk:?} {unused}");
+    }
+}
+
+#[test]
+fn only_a_voter_that_writes_raises_the_alarm_for_its_disk() {
+    for (is_voter, writes, expected) in
+        [(true, 1, Some(AlarmChange::RaiseForDisk)), (true, 0, None), (false, 1, None)]
+    {
+        let (mut policy, mut facts) = member();
+        facts.is_voter = is_voter;
+        facts.room.disk = Some(disk(0));
+        policy.check(at(0), &facts);
+        facts.applied_index += writes;
+        assert_eq!(policy.check(at(1), &facts).alarm, expected);
+    }
+}
+
+#[test]
+fn a_full_disk_has_the_alarm_exactly_while_the_others_are_no_quorum_with_room() {
+    let kinds = [
+        (report(GIB), true),
+        (SlotAnswer::Absent, true),
+        (report(0), false),
+        (SlotAnswer::Down, false),
+        (SlotAnswer::Silent, false),
+    ];
+    for others in 1..=4_u32 {
+        for number in 0..kinds.len().pow(others) {
+            let kind = |place| kinds[number / kinds.len().pow(place) % kinds.len()].clone();
+            let (answers, has_room): (Vec<_>, Vec<bool>) = (0..others).map(kind).unzip();
+            let with_room = has_room.into_iter().filter(|it| *it).count();
+            let is_safe = 2 * with_room > answers.len() + 1;
+            let (mut policy, mut facts) = voter(0, &answers, 2);
+            assert_eq!(write(&mut policy, 1, &mut facts).alarm.is_none(), is_safe, "{answers:?}");
+            assert_eq!(policy.is_dispensable(), is_safe, "{answers:?}");
+            facts.has_own_alarm = true;
+            policy.check(at(2), &facts);
+            assert_eq!(policy.check(at(3), &facts).alarm.is_some(), is_safe, "{answers:?}");
+        }
+    }
+}
+
+#[test]
+fn the_alarm_neither_begins_nor_ends_while_answers_are_missing() {
+    for (rounds, has_new_leader) in [(0, false), (1, false), (2, true)] {
+        for has_own_alarm in [false, true] {
+            let (mut policy, mut facts) = voter(0, &[report(GIB), SlotAnswer::Silent], rounds);
+            if has_new_leader {
+                policy.handle_leader_change();
+            }
+            facts.has_own_alarm = has_own_alarm;
+            assert!((1..9).all(|second| write(&mut policy, second, &mut facts).alarm.is_none()));
+        }
+    }
+}
+
+#[test]
+fn only_a_voter_with_more_room_should_lead_instead() {
+    let answers = [report(0), report(SEGMENT), report(GIB), SlotAnswer::Down, SlotAnswer::Absent];
+    for (free, expected) in [(0, &[3, 4, 6][..]), (SEGMENT, &[4, 6]), (4 * SEGMENT, &[])] {
+        let (mut policy, facts) = voter(free, &answers, 1);
+        assert_eq!(policy.check(at(1), &facts).successors, expected, "{free}");
+    }
+}
+
+#[test]
+fn other_files_stop_a_lone_young_log_early_but_a_small_volume_does_not() {
+    for (free_before, others, stops) in [(GIB, 0, true), (GIB, 1, false), (120 * MIB, 0, false)] {
+        let (mut policy, mut facts) = member();
+        facts.other_voters = (2..2 + others).collect();
+        facts.room = Room { size: 0, in_use: 0, disk: Some(disk(free_before)), ..facts.room };
+        policy.check(at(0), &facts);
+        facts.room.disk = Some(disk(120 * MIB));
+        assert_eq!(write(&mut policy, 1, &mut facts).alarm, None);
+        assert_eq!(policy.disk_state().0, DiskLevel::Short);
+        assert_eq!(write(&mut policy, 20, &mut facts).alarm.is_some(), stops);
+        facts.room.disk = Some(disk(GIB));
+        assert_eq!(policy.check(at(21), &facts).level, Some(DiskLevel::Roomy));
+    }
+}
+
+#[test]
+fn a_copy_of_the_file_raises_no_alarm_but_growth_beside_it_does() {
+    let (mut policy, mut facts) = member();
+    facts.room.disk = Some(disk(GIB));
+    policy.check(at(0), &facts);
+    facts.is_defragmenting = true;
+    facts.room.disk = Some(disk(MIB));
+    assert_eq!(write(&mut policy, 1, &mut facts).alarm, None);
+    facts.room = Room { size: 2 * GIB, in_use: 2 * GIB, ..facts.room };
+    assert_eq!(write(&mut policy, 2, &mut facts).alarm, Some(AlarmChange::RaiseForDisk));
+}
+
+#[test]
+fn neither_setting_begins_a_copy_that_leaves_the_log_no_room() {
+    let copy = backend::defrag_space(GIB / 4);
+    // The free space, whether the copy begins, and whether the log makes room for it.
+    for (free, begins, is_planned) in
+        [(copy + SEGMENT, true, true), (copy, false, true), (copy - SEGMENT, false, false)]
+    {
+        let (mut policy, mut facts) = member();
+        policy.configure("0.5".parse().expect("a ratio"), Some(at(80)));
+        facts.room = Room { in_use: GIB / 4, disk: Some(disk(free)), ..facts.room };
+        policy.check(at(0), &facts);
+        assert_eq!(is_defrag_due(&policy, 0, &facts), begins, "{free}");
+        assert_eq!(policy.copy_bytes() > 0, is_planned, "{free}");
+    }
+}
+
+#[test]
+fn the_ratio_makes_a_defragmentation_due_unless_one_has_just_ended() {
+    let now = at(1);
+    let mut policy = Policy::default();
+    assert!(!policy.is_defrag_due(now, 100 * MIB, 0));
+    policy.configure("0.5".parse().expect("a ratio"), None);
+    assert!(policy.is_defrag_due(now, 100 * MIB, 50 * MIB));
+    assert!(!policy.is_defrag_due(now, 100 * MIB, 51 * MIB));
+    assert!(!policy.is_defrag_due(now, 15 * MIB, 0));
+    for (size, pause) in [(Some(MIB), PAUSE), (None, PAUSE_AFTER_FAILURE)] {
+        policy.handle_defragmented(now, size);
+        assert!(!policy.is_defrag_due(pause, 100 * MIB, 0));
+        assert!(policy.is_defrag_due(now + pause, 100 * MIB, 0));
+    }
+}
+
+#[test]
+fn a_file_of_current_keys_is_defragmented_again_only_after_a_compaction() {
+    let (mut policy, mut facts) = member();
+    facts.room.quota = Some(GIB);
+    facts.has_any_alarm = true;
+    policy.check(at(0), &facts);
+    assert!(is_defrag_due(&policy, 0, &facts));
+    policy.handle_defragmented(at(1), Some(GIB));
+    policy.check(at(9000), &facts);
+    assert!(!is_defrag_due(&policy, 9000, &facts));
+    facts.compact_revision = 1000;
+    policy.check(at(9001), &facts);
+    assert!(is_defrag_due(&policy, 9001, &facts));
+}
+
+#[test]
+fn a_member_with_room_keeps_naming_the_alarms_of_others() {
+    let (mut policy, mut facts) = member();
+    let reminders = (0..100).filter(|second| {
+        facts.has_own_alarm = *second < 20;
+        facts.has_any_alarm = *second < 60;
+        policy.check(at(*second), &facts).is_reminder_due
+    });
+    assert_eq!(reminders.collect::<Vec<_>>(), [35, 50]);
+}
+
+#[test]
+fn under_its_alarm_a_member_pauses_only_after_a_failed_defragmentation() {
+    for (has_alarm, size, is_due) in
+        [(false, Some(GIB), false), (true, Some(GIB), true), (true, None, false)]
+    {
+        let (mut policy, mut facts) = member();
+        policy.handle_defragmented(at(0), size);
+        facts.room = Room { quota: Some(GIB), in_use: GIB / 2, ..facts.room };
+        facts.compact_revision = 1000;
+        facts.has_any_alarm = has_alarm;
+        facts.has_own_alarm = has_alarm;
+        policy.check(at(1), &facts);
+        assert_eq!(is_defrag_due(&policy, 1, &facts), is_due);
+    }
+}

@@ -1,0 +1,168 @@
+//! Measures a member's disks for `--auto-free-retention`, and gives up the files that it can do without when they run short.
+//!
+//! The *reserve* is an empty file of the size of a segment. It takes the place of the log's prepared segment ([`wal::Wal::defer_next`]),
+//! because any thread may remove it. Released segments go first, and the reserve last.
+//!
+//! Some limits, such as the quota of a volume, show only when the disk refuses space. The member's files can then have as many
+//! bytes as they had at that moment, until a larger reservation succeeds.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use apply::DiskSpace;
+use known_bugs::known_bug;
+use platform::{Disk, File, Open};
+
+use crate::heal::Files;
+
+/// etcd ignores this name in the log's folder.
+const NAME: &str = "reserve.tmp";
+const FILE_MODE: u32 = 0o600;
+/// The time in which removed files give their space back. Further refusals say nothing about the limit meanwhile.
+const RELEASE_TIME: Duration = Duration::from_secs(1);
+/// The time from a refusal to the next reservation.
+const RETRY_TIME: Duration = Duration::from_secs(5);
+/// A hidden limit is found in steps of this part of a segment.
+const STEPS: u64 = 8;
+
+/// The files of a member, as far as they can give way. A failure to measure or remove one changes no data, and is ignored.
+#[derive(Debug)]
+pub struct Reserve<D> {
+    files: Files<D>,
+    segment_bytes: u64,
+    /// The bytes that the member's files can have under a hidden limit.
+    ceiling: Option<u64>,
+    refused_at: Option<Duration>,
+}
+
+impl<D: Disk> Reserve<D> {
+    /// Takes over the files of a member that starts, and removes a reserve that a crash has left.
+    pub fn new(files: Files<D>, segment_bytes: u64) -> Self {
+        let reserve = Self { files, segment_bytes, ceiling: None, refused_at: None };
+        reserve.release();
+        reserve
+    }
+
+    /// Gives up or takes back what the free space calls for, and then measures the disks. `wanted` is
+    /// [`apply::Applier::wanted_disk_bytes`], and `recorded` is [`wal::Wal::snapshot_index`].
+    pub fn measure(&mut self, now: Duration, wanted: u64, recorded: u64) -> DiskSpace {
+        let mut space = self.look();
+        let plenty = wanted + space.log_needed();
+        if !self.files.disk.exists(&self.path()).unwrap_or(true)
+            && self.is_refusal_older(now, RETRY_TIME)
+            && self.shown_free(&self.files.wal_dir) >= plenty
+        {
+            self.take(now, space.log_free);
+            space = self.look();
+        }
+        while space.log_free < plenty && self.purge(recorded) {
+            space = self.look();
+        }
+        if space.log_free < wanted + self.segment_bytes && self.release() {
+            space = self.look();
+        }
+        space
+    }
+
+    /// Handles that the disk has had no room for a file in `folder`. Returns whether something was given up, so that it may have now.
+    pub fn handle_full(&mut self, now: Duration, folder: &Path, recorded: u64) -> bool {
+        let is_hidden =
+            self.shown_free(folder) >= 2 * self.segment_bytes && !known_bug!("space-hidden-limit");
+        if is_hidden && self.is_refusal_older(now, RELEASE_TIME) {
+            self.refused_at = Some(now);
+            self.ceiling = Some(self.own_bytes());
+        }
+        let mut has_freed = self.release();
+        while self.purge(recorded) {
+            has_freed = true;
+        }
+        has_freed
+    }
+
+    /// Removes the reserve. Returns whether there was one.
+    pub fn release(&self) -> bool {
+        self.files.disk.remove(&self.path()).is_ok()
+    }
+
+    /// Takes the reserve. Under a hidden limit, as much again must be free; that also ends the limit, until the next refusal.
+    fn take(&mut self, now: Duration, free: u64) {
+        let segment = self.segment_bytes;
+        let tried = if self.ceiling.is_some() { 2 * segment } else { segment };
+        let taken = self.create().and_then(|file| {
+            file.preallocate(tried)?;
+            file.set_len(segment)
+        });
+        let Err(error) = taken else {
+            self.ceiling = None;
+            return;
+        };
+        self.release();
+        self.refused_at = Some(now);
+        // The search fills the volume for a moment, so it waits until the estimate would stop writes.
+        if platform::is_disk_full(&error) && (self.ceiling.is_none() || free < segment) {
+            if let Ok(file) = self.create() {
+                let sizes = (1..2 * STEPS).map(|step| step * segment / STEPS);
+                let found = sizes.take_while(|size| file.preallocate(*size).is_ok()).last();
+                // A reservation that fails may keep a part.
+                let _ = file.set_len(found.unwrap_or(0));
+            }
+            self.ceiling = Some(self.own_bytes()).filter(|_| !known_bug!("space-hidden-limit"));
+            self.release();
+        }
+    }
+
+    fn look(&mut self) -> DiskSpace {
+        let shown = self.shown_free(&self.files.wal_dir);
+        // The system's own figure is good enough when it is low, and only it shows when another program frees space.
+        self.ceiling = self.ceiling.filter(|_| shown >= 2 * self.segment_bytes);
+        let hidden = self.ceiling.map_or(u64::MAX, |all| all.saturating_sub(self.own_bytes()));
+        let names = self.files.disk.list(&self.files.wal_dir).unwrap_or_default();
+        DiskSpace {
+            free: self.shown_free(&self.files.snap_dir()).min(hidden),
+            log_free: shown.min(hidden),
+            log_bytes: self.bytes_in(&self.files.wal_dir),
+            segments: names.iter().filter(|name| name.ends_with(".wal")).count(),
+            segment_bytes: self.segment_bytes,
+            has_hidden_limit: self.ceiling.is_some(),
+            is_blocked: false,
+        }
+    }
+
+    /// Removes the oldest segment if it is not needed, whatever `--max-wals` says.
+    fn purge(&self, recorded: u64) -> bool {
+        !known_bug!("space-own-log")
+            && wal::purge_oldest(&self.files.disk, &self.files.wal_dir, recorded).unwrap_or(false)
+    }
+
+    fn is_refusal_older(&self, now: Duration, age: Duration) -> bool {
+        self.refused_at.is_none_or(|at| now >= at + age)
+    }
+
+    fn shown_free(&self, folder: &Path) -> u64 {
+        self.files.disk.free_bytes(folder).unwrap_or(u64::MAX)
+    }
+
+    fn own_bytes(&self) -> u64 {
+        self.bytes_in(&self.files.wal_dir) + self.bytes_in(&self.files.snap_dir())
+    }
+
+    /// The bytes of the segments, the databases and their temporary files in a folder. Other files are small, or not the member's.
+    fn bytes_in(&self, folder: &Path) -> u64 {
+        let disk = &self.files.disk;
+        let names = disk.list(folder).unwrap_or_default();
+        let is_own = |name: &&String| {
+            name.starts_with("tmp") || name.split('.').any(|it| matches!(it, "wal" | "db" | "tmp"))
+        };
+        let len = |name: &String| disk.open(&folder.join(name), Open::Read).ok()?.len().ok();
+        names.iter().filter(is_own).filter_map(len).sum()
+    }
+
+    fn create(&self) -> io::Result<D::File> {
+        self.files.disk.open(&self.path(), Open::Truncate(FILE_MODE))
+    }
+
+    fn path(&self) -> PathBuf {
+        self.files.wal_dir.join(NAME)
+    }
+}
