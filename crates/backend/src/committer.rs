@@ -72,6 +72,7 @@ pub struct Committer<D: Disk> {
     has_buckets: bool,
     /// The defragmentation under way, or the error that has ended it since its last step.
     defrag: Option<Result<Defrag<D>, Error>>,
+    defrags_begun: u64,
 }
 
 impl Batch {
@@ -102,7 +103,7 @@ impl Batch {
 
 impl<D: Disk> Committer<D> {
     pub(crate) fn new(disk: D, db: bolt::Db<D>) -> Self {
-        Self { disk, db, has_buckets: false, defrag: None }
+        Self { disk, db, has_buckets: false, defrag: None, defrags_begun: 0 }
     }
 
     /// Writes a batch and makes it durable. After an error the process must stop.
@@ -186,8 +187,10 @@ impl<D: Disk> Committer<D> {
     /// `bytes` bytes, and at least twice what was committed since the last one, so the end comes under any load. After an
     /// error or [`Committer::install`], the next step begins anew.
     pub fn defrag_step(&mut self, bytes: usize) -> Result<DefragProgress, Error> {
-        let mut defrag =
-            self.defrag.take().unwrap_or_else(|| Defrag::begin(&self.disk, &self.db))?;
+        let mut defrag = self.defrag.take().unwrap_or_else(|| {
+            self.defrags_begun += 1;
+            Defrag::begin(&self.disk, &self.db, self.defrags_begun)
+        })?;
         if defrag.step(&self.db.begin_read(), bytes)? {
             defrag.replace(&mut self.db)?;
             return Ok(DefragProgress::Finished(self.committed(None)));

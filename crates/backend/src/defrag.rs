@@ -42,11 +42,10 @@ struct Temporary<D: Disk> {
 }
 
 impl<D: Disk> Defrag<D> {
-    /// Creates the new file beside that of `old`.
-    pub(crate) fn begin(disk: &D, old: &bolt::Db<D>) -> Result<Self, Error> {
-        // Any name of this form will do: there is only one defragmentation at a time, and a start
-        // removes what a crash has left.
-        let path = old.path().with_file_name(format!("db.tmp.{}", old.begin_read().txid()));
+    /// Creates the new file beside that of `old`. Each copy needs its own `number`, because a disk's layer still knows `old` by the
+    /// name that it had as a copy. A start removes what a crash has left.
+    pub(crate) fn begin(disk: &D, old: &bolt::Db<D>, number: u64) -> Result<Self, Error> {
+        let path = old.path().with_file_name(format!("db.tmp.{number}"));
         match disk.remove(&path) {
             Err(err) if err.kind() == ErrorKind::NotFound => {}
             result => result.map_err(|source| Error::disk("remove", &path, source))?,
