@@ -66,6 +66,8 @@ struct State {
     short: u64,
     /// The limit for the bytes of all files together.
     capacity: Option<u64>,
+    /// The capacity from which [`Disk::free_bytes`] follows.
+    shown_capacity: Option<u64>,
     /// Counts operations that have failed, because of a simulated failure or a full disk.
     failures: u64,
     /// Counts operations that change the disk: write, set_len, preallocate, sync, rename, remove.
@@ -114,6 +116,17 @@ impl MemDisk {
     /// Limits the bytes of all files together. An operation that needs more fails with [`io::ErrorKind::StorageFull`].
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state.lock().capacity = bytes;
+    }
+
+    /// The limit of [`MemDisk::set_capacity`].
+    #[must_use]
+    pub fn capacity(&self) -> Option<u64> {
+        self.state.lock().capacity
+    }
+
+    /// Lets [`Disk::free_bytes`] tell what is left of so many bytes. The real capacity may be lower, as under the quota of a volume.
+    pub fn show_capacity(&self, bytes: Option<u64>) {
+        self.state.lock().shown_capacity = bytes;
     }
 
     /// The number of bytes in all files.
@@ -357,5 +370,10 @@ impl Disk for MemDisk {
             }
         }
         Ok(())
+    }
+
+    fn free_bytes(&self, _path: &Path) -> Option<u64> {
+        let state = self.state.lock();
+        state.shown_capacity.map(|capacity| capacity.saturating_sub(state.used()))
     }
 }

@@ -43,5 +43,5 @@ pub use replica::{
     Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
     UNAPPLIED_MAX,
 };
-pub use reserve::Reserve;
+pub use reserve::{Recourse, Reserve};
 pub use time_limits::TimeLimits;

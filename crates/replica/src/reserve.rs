@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use apply::DiskSpace;
 use known_bugs::known_bug;
-use platform::{Disk, File, Open};
+use platform::{Call, Disk, File, Open};
 
 use crate::heal::Files;
 
@@ -25,6 +25,21 @@ const RELEASE_TIME: Duration = Duration::from_secs(1);
 const RETRY_TIME: Duration = Duration::from_secs(5);
 /// A hidden limit is found in steps of this part of a segment.
 const STEPS: u64 = 8;
+/// A write that has waited for this long counts as blocked. A defragmentation that has filled the disk gives up sooner.
+const WAIT_TIME: Duration = Duration::from_millis(250);
+/// How long the disk counts as blocked after such a write has failed.
+const BLOCKED_TIME: Duration = Duration::from_secs(1);
+
+/// What becomes of a call for which the disk has had no room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recourse {
+    /// Files were given up, so it is made again at once.
+    Repeat,
+    /// It is made again after a pause, as on a disk that has stalled.
+    Wait,
+    /// Its caller gets the error.
+    Fail,
+}
 
 /// The files of a member, as far as they can give way. A failure to measure or remove one changes no data, and is ignored.
 #[derive(Debug)]
@@ -34,14 +49,39 @@ pub struct Reserve<D> {
     /// The bytes that the member's files can have under a hidden limit.
     ceiling: Option<u64>,
     refused_at: Option<Duration>,
+    blocked_until: Duration,
+    /// How long a write waits if the cluster can do without this member. Its clients go elsewhere only when it has ended.
+    request_timeout: Duration,
+    is_dispensable: bool,
+    is_stopping: bool,
 }
 
 impl<D: Disk> Reserve<D> {
     /// Takes over the files of a member that starts, and removes a reserve that a crash has left.
-    pub fn new(files: Files<D>, segment_bytes: u64) -> Self {
-        let reserve = Self { files, segment_bytes, ceiling: None, refused_at: None };
+    pub fn new(files: Files<D>, segment_bytes: u64, request_timeout: Duration) -> Self {
+        let reserve = Self {
+            files,
+            segment_bytes,
+            ceiling: None,
+            refused_at: None,
+            blocked_until: Duration::ZERO,
+            request_timeout,
+            is_dispensable: false,
+            is_stopping: false,
+        };
         reserve.release();
         reserve
+    }
+
+    /// Takes [`apply::Applier::is_dispensable`].
+    pub fn set_dispensable(&mut self, is_dispensable: bool) {
+        self.is_dispensable = is_dispensable;
+    }
+
+    /// Removes the reserve for good. From now on no write waits, or the member could not stop.
+    pub fn stop(&mut self) {
+        self.is_stopping = true;
+        self.release();
     }
 
     /// Gives up or takes back what the free space calls for, and then measures the disks. `wanted` is
@@ -49,7 +89,8 @@ impl<D: Disk> Reserve<D> {
     pub fn measure(&mut self, now: Duration, wanted: u64, recorded: u64) -> DiskSpace {
         let mut space = self.look();
         let plenty = wanted + space.log_needed();
-        if !self.files.disk.exists(&self.path()).unwrap_or(true)
+        if !self.is_stopping
+            && !self.files.disk.exists(&self.path()).unwrap_or(true)
             && self.is_refusal_older(now, RETRY_TIME)
             && self.shown_free(&self.files.wal_dir) >= plenty
         {
@@ -62,22 +103,50 @@ impl<D: Disk> Reserve<D> {
         if space.log_free < wanted + self.segment_bytes && self.release() {
             space = self.look();
         }
-        space
+        DiskSpace { is_blocked: now < self.blocked_until, ..space }
     }
 
-    /// Handles that the disk has had no room for a file in `folder`. Returns whether something was given up, so that it may have now.
-    pub fn handle_full(&mut self, now: Duration, folder: &Path, recorded: u64) -> bool {
-        let is_hidden =
-            self.shown_free(folder) >= 2 * self.segment_bytes && !known_bug!("space-hidden-limit");
+    /// Handles that the disk has had no room for a call, which has `waited` so far.
+    pub fn handle_full(
+        &mut self,
+        now: Duration,
+        path: &Path,
+        call: Call<'_>,
+        waited: Duration,
+        recorded: u64,
+    ) -> Recourse {
+        let is_hidden = self.shown_free(path.parent().unwrap_or(path)) >= 2 * self.segment_bytes
+            && !known_bug!("space-hidden-limit");
         if is_hidden && self.is_refusal_older(now, RELEASE_TIME) {
             self.refused_at = Some(now);
             self.ceiling = Some(self.own_bytes());
+        }
+        // The copy would use up the reserve, too. A commit that then waits for room holds up the thread that could remove the copy.
+        if self.is_copy(path, call) {
+            return Recourse::Fail;
         }
         let mut has_freed = self.release();
         while self.purge(recorded) {
             has_freed = true;
         }
-        has_freed
+        if has_freed {
+            return Recourse::Repeat;
+        }
+        let is_in_vain = self.is_dispensable && waited >= self.request_timeout;
+        // The log does without a reservation.
+        if self.is_stopping || is_in_vain || matches!(call, Call::Preallocate(_)) {
+            return Recourse::Fail;
+        }
+        if waited >= WAIT_TIME {
+            self.blocked_until = now + BLOCKED_TIME;
+        }
+        Recourse::Wait
+    }
+
+    /// Whether a call is for the new file of a defragmentation. One that has become the database is still known by its former name.
+    fn is_copy(&self, path: &Path, call: Call<'_>) -> bool {
+        path.file_name().unwrap_or_default().as_encoded_bytes().starts_with(b"db.tmp.")
+            && (matches!(call, Call::Open(_)) || self.files.disk.exists(path).unwrap_or(false))
     }
 
     /// Removes the reserve. Returns whether there was one.

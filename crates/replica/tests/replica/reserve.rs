@@ -1,68 +1,24 @@
 //! Tests what a member gives up when its disk runs short, and what it finds out about a limit that the system hides.
 
-use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use platform::{Disk, File, MemDisk, MemFile, Open};
+use platform::{Call, Disk, File, MemDisk, MemFile, Open};
 use raft::{ConfState, Entry, HardState};
-use replica::Reserve;
 use replica::heal::Files;
+use replica::{Recourse, Reserve};
 use wal::{Metadata, SnapshotRecord, Wal};
 
 const SEGMENT: u64 = 8000;
 const WAL: &str = "/member/wal";
 const SNAP: &str = "/member/snap";
-
-/// A disk that shows the free space of this capacity, which may be more than it has.
-#[derive(Clone, Debug)]
-struct Shown(MemDisk, u64);
-
-impl Disk for Shown {
-    type File = MemFile;
-
-    fn open(&self, path: &Path, how: Open) -> io::Result<MemFile> {
-        self.0.open(path, how)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
-    }
-
-    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.0.remove_dir_all(path)
-    }
-
-    fn create_dir_all(&self, path: &Path, mode: u32) -> io::Result<()> {
-        self.0.create_dir_all(path, mode)
-    }
-
-    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        self.0.list(path)
-    }
-
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.0.exists(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.sync_dir(path)
-    }
-
-    fn free_bytes(&self, _: &Path) -> Option<u64> {
-        Some(self.1.saturating_sub(self.0.used()))
-    }
-}
+const TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The files of a member whose log has three released segments and a current one.
 struct Member {
     disk: MemDisk,
     log: Wal<MemDisk>,
-    reserve: Reserve<Shown>,
+    reserve: Reserve<MemDisk>,
     database: MemFile,
 }
 
@@ -83,9 +39,9 @@ impl Member {
         log.save_snapshot(&SnapshotRecord { index: 28, term: 1, conf_state }).expect("recorded");
         log.release(28);
         disk.set_capacity(Some(capacity));
-        let shown = Shown(disk.clone(), shown);
-        let files = Files { disk: shown, member_dir: "/member".into(), wal_dir: WAL.into() };
-        Self { disk, log, reserve: Reserve::new(files, SEGMENT), database }
+        disk.show_capacity(Some(shown));
+        let files = Files { disk: disk.clone(), member_dir: "/member".into(), wal_dir: WAL.into() };
+        Self { disk, log, reserve: Reserve::new(files, SEGMENT, TIMEOUT), database }
     }
 
     fn measure(&mut self, second: u64, wanted: u64) -> apply::DiskSpace {
@@ -95,10 +51,16 @@ impl Member {
     /// Adds an eighth of a segment to the database, as the server would. Returns whether there was room.
     fn grow(&mut self, second: u64) -> bool {
         let len = self.database.len().expect("a length") + SEGMENT / 8;
-        let now = Duration::from_secs(second);
         self.database.set_len(len).is_ok()
-            || (self.reserve.handle_full(now, Path::new(SNAP), self.log.snapshot_index())
+            || (self.refuse(second, "db", Duration::ZERO) == Recourse::Repeat
                 && self.database.set_len(len).is_ok())
+    }
+
+    /// Reports that a file beside the database cannot grow.
+    fn refuse(&mut self, second: u64, name: &str, waited: Duration) -> Recourse {
+        let now = Duration::from_secs(second);
+        let path = Path::new(SNAP).join(name);
+        self.reserve.handle_full(now, &path, Call::SetLen(0), waited, self.log.snapshot_index())
     }
 }
 
@@ -144,4 +106,32 @@ fn a_hidden_limit_is_followed_when_it_rises_and_when_the_database_shrinks() {
     member.database.set_len(0).expect("a smaller file");
     assert_eq!(member.measure(11, 0).free, 6 * SEGMENT);
     assert!(!member.measure(20, 0).has_hidden_limit);
+}
+
+#[test]
+fn a_defragmentation_never_gets_the_reserve_but_the_database_that_it_has_made_does() {
+    let mut member = Member::new(10 * SEGMENT, 100 * SEGMENT);
+    member.measure(0, 0);
+    let used = member.disk.used();
+    let copy = Path::new(SNAP).join("db.tmp.1");
+    member.disk.open(&copy, Open::Create(0o600)).expect("a file");
+    assert_eq!(member.refuse(1, "db.tmp.1", Duration::ZERO), Recourse::Fail);
+    assert_eq!(member.disk.used(), used);
+    member.disk.rename(&copy, &Path::new(SNAP).join("db")).expect("renamed");
+    assert_eq!(member.refuse(2, "db.tmp.1", Duration::ZERO), Recourse::Repeat);
+}
+
+#[test]
+fn a_write_waits_for_room_unless_the_member_is_not_needed_or_stops() {
+    let mut member = Member::new(10 * SEGMENT, 10 * SEGMENT);
+    assert_eq!(member.refuse(0, "db", Duration::ZERO), Recourse::Repeat);
+    assert_eq!(member.refuse(0, "db", 100 * TIMEOUT), Recourse::Wait);
+    member.reserve.set_dispensable(true);
+    assert_eq!(member.refuse(0, "db", TIMEOUT / 2), Recourse::Wait);
+    assert_eq!(member.refuse(0, "db", TIMEOUT), Recourse::Fail);
+    assert!(member.measure(0, 0).is_blocked);
+    member.reserve.stop();
+    let space = member.measure(9, 0);
+    assert_eq!((space.is_blocked, space.log_bytes), (false, SEGMENT));
+    assert_eq!(member.refuse(9, "db", Duration::ZERO), Recourse::Fail);
 }

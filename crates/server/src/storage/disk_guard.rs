@@ -1,4 +1,4 @@
-//! With `--auto-free-retention`, keeps a member alive on a full disk. [`Reserve`] decides what to give up.
+//! With `--auto-free-retention`, keeps a member alive on a full disk. [`Reserve`] makes the decisions.
 //!
 //! The guard is a layer of the disks of the log and the database. A write that finds no room is made again after the reserve and old
 //! segments are gone, and then waits for room, as on a disk that has stalled. Nothing of it was acknowledged, and no sync is repeated.
@@ -12,17 +12,15 @@ use std::time::Duration;
 
 use apply::DiskSpace;
 use parking_lot::Mutex;
-use platform::{Call, Clock, Disk, Layer, OsClock, OsDisk};
-use replica::Reserve;
+use platform::{Call, Clock, Layer, OsClock, OsDisk};
 use replica::heal::Files;
+use replica::{Recourse, Reserve};
 use tracing::warn;
 
 /// The time between two attempts of a write.
 const PAUSE: Duration = Duration::from_millis(50);
-/// After so many failures a write counts as blocked. A defragmentation that has filled the disk gives up sooner.
-const BLOCKED_FAILURES: u32 = 5;
-/// How long the disk counts as blocked after a failure.
-const BLOCKED_TIME: Duration = Duration::from_secs(1);
+/// After so many failures the log says that a write waits.
+const LOGGED_FAILURES: u32 = 5;
 
 /// What apply, the disk thread and the commit thread share about the disks. It does nothing until it is turned on.
 #[derive(Clone, Debug)]
@@ -31,35 +29,18 @@ pub(crate) struct DiskGuard(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     clock: OsClock,
-    /// How long a write waits if the cluster can do without this member. Its clients go elsewhere only when it has ended.
-    patience: Duration,
-    state: Mutex<State>,
+    reserve: Mutex<Reserve<OsDisk>>,
     /// The disk thread uses these for each append, and must not wait for a measurement.
     is_on: AtomicBool,
     is_log_short: AtomicBool,
     recorded: AtomicU64,
 }
 
-#[derive(Debug)]
-struct State {
-    reserve: Reserve<OsDisk>,
-    blocked_until: Duration,
-    is_dispensable: bool,
-    is_stopping: bool,
-}
-
 impl DiskGuard {
-    pub(crate) fn new(files: Files<OsDisk>, patience: Duration, clock: OsClock) -> Self {
-        let state = State {
-            reserve: Reserve::new(files, wal::SEGMENT_BYTES),
-            blocked_until: Duration::ZERO,
-            is_dispensable: false,
-            is_stopping: false,
-        };
+    pub(crate) fn new(files: Files<OsDisk>, request_timeout: Duration, clock: OsClock) -> Self {
         Self(Arc::new(Inner {
             clock,
-            patience,
-            state: Mutex::new(state),
+            reserve: Mutex::new(Reserve::new(files, wal::SEGMENT_BYTES, request_timeout)),
             is_on: AtomicBool::new(false),
             is_log_short: AtomicBool::new(false),
             recorded: AtomicU64::new(0),
@@ -70,7 +51,7 @@ impl DiskGuard {
     pub(crate) fn configure(&self, settings: &apply::Settings) {
         let is_on = settings.auto_free_retention.is_some();
         if !is_on && self.is_on() {
-            self.0.state.lock().reserve.release();
+            self.0.reserve.lock().release();
         }
         self.0.is_on.store(is_on, Ordering::Relaxed);
     }
@@ -89,30 +70,22 @@ impl DiskGuard {
         self.0.recorded.store(index, Ordering::Relaxed);
     }
 
-    /// Takes [`apply::Applier::is_dispensable`].
+    /// See [`Reserve::set_dispensable`].
     pub(crate) fn set_dispensable(&self, is_dispensable: bool) {
-        self.0.state.lock().is_dispensable = is_dispensable;
+        self.0.reserve.lock().set_dispensable(is_dispensable);
     }
 
-    /// See [`Reserve::measure`]. `None` while the member stops, because the reserve must not come back then.
-    pub(crate) fn measure(&self, wanted: u64) -> Option<DiskSpace> {
-        let mut state = self.0.state.lock();
-        if state.is_stopping {
-            return None;
-        }
-        let now = self.0.clock.monotonic();
-        let space = state.reserve.measure(now, wanted, self.0.recorded.load(Ordering::Relaxed));
+    /// See [`Reserve::measure`].
+    pub(crate) fn measure(&self, wanted: u64) -> DiskSpace {
+        let recorded = self.0.recorded.load(Ordering::Relaxed);
+        let space = self.0.reserve.lock().measure(self.0.clock.monotonic(), wanted, recorded);
         self.0.is_log_short.store(space.is_log_short(), Ordering::Relaxed);
-        Some(DiskSpace { is_blocked: now < state.blocked_until, ..space })
+        space
     }
 
-    /// Removes the reserve. From now on no write waits, or the member could not stop.
+    /// See [`Reserve::stop`].
     pub(crate) fn stop(&self) {
-        let mut state = self.0.state.lock();
-        state.is_stopping = true;
-        if self.is_on() {
-            state.reserve.release();
-        }
+        self.0.reserve.lock().stop();
     }
 }
 
@@ -121,42 +94,29 @@ impl Layer for DiskGuard {
         if !self.is_on() || !platform::is_disk_full(error) {
             return false;
         }
-        let mut state = self.0.state.lock();
         let now = self.0.clock.monotonic();
-        let folder = path.parent().unwrap_or(path);
-        if state.reserve.handle_full(now, folder, self.0.recorded.load(Ordering::Relaxed)) {
-            drop(state);
-            warn!(
-                folder = %folder.display(),
+        let recorded = self.0.recorded.load(Ordering::Relaxed);
+        let waited = PAUSE * failures;
+        let recourse = self.0.reserve.lock().handle_full(now, path, call, waited, recorded);
+        let folder = path.parent().unwrap_or(path).display();
+        match recourse {
+            Recourse::Fail => return false,
+            Recourse::Repeat => warn!(
+                %folder,
                 %error,
                 "auto-free: a write has found the disk full, so this member has given up its reserve and the old files of its log"
-            );
-            return true;
+            ),
+            Recourse::Wait => {
+                if failures == LOGGED_FAILURES {
+                    warn!(
+                        %folder,
+                        %error,
+                        "auto-free: the disk is full, and a write waits for room; enlarge the disk, or delete other files from it"
+                    );
+                }
+                sleep(PAUSE);
+            }
         }
-        let is_in_vain = state.is_dispensable && PAUSE * failures >= self.0.patience;
-        if state.is_stopping || is_in_vain || is_optional(path, call) {
-            return false;
-        }
-        if failures >= BLOCKED_FAILURES {
-            state.blocked_until = now + BLOCKED_TIME;
-        }
-        drop(state);
-        if failures == BLOCKED_FAILURES {
-            warn!(
-                folder = %folder.display(),
-                %error,
-                "auto-free: the disk is full, and a write waits for room; enlarge the disk, or delete other files from it"
-            );
-        }
-        sleep(PAUSE);
         true
     }
-}
-
-/// Whether the member goes on if a call fails: the log does without a reservation, and a defragmentation gives up. The copy that has
-/// become the database is still known by its former name.
-fn is_optional(path: &Path, call: Call<'_>) -> bool {
-    let name = path.file_name().unwrap_or_default().as_encoded_bytes();
-    let is_named = || matches!(call, Call::Open(_)) || OsDisk.exists(path).unwrap_or(false);
-    matches!(call, Call::Preallocate(_)) || (name.starts_with(b"db.tmp.") && is_named())
 }

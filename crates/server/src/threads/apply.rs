@@ -154,10 +154,8 @@ impl ApplyStage {
         let mut wakes_at = self.next_turn(now);
         if wakes_at <= now {
             let checks_space = self.applier.is_space_check_due(now);
-            if checks_space
-                && let Some(disk) =
-                    self.outputs.disk_guard.measure(self.applier.wanted_disk_bytes())
-            {
+            if checks_space {
+                let disk = self.outputs.disk_guard.measure(self.applier.wanted_disk_bytes());
                 self.handle(Input::Disk(disk), out);
                 self.publisher.publish_space(&self.applier);
                 now = self.clock.monotonic();
