@@ -1,6 +1,5 @@
-//! The cost of requests against the backend's quota, as etcd estimates it, and their check against the quotas by prefix.
+//! The cost of requests against the backend's quota, as etcd estimates it.
 
-use api::Error;
 use api::etcdserverpb as pb;
 use api::txn::{CommittedOp, CommittedTxn};
 use pb::request_op::Request;
@@ -50,40 +49,6 @@ fn branch_cost(ops: &[pb::RequestOp]) -> u64 {
             _ => 0,
         })
         .sum()
-}
-
-/// The keys and values that a transaction may put, in any branch. The quotas by prefix must admit all of them.
-#[must_use]
-pub fn puts(request: &pb::TxnRequest) -> Vec<(&[u8], &[u8])> {
-    let mut found = Vec::new();
-    for op in request.success.iter().chain(&request.failure) {
-        match &op.request {
-            Some(Request::RequestPut(put)) => found.push((&put.key[..], &put.value[..])),
-            Some(Request::RequestTxn(nested)) => found.extend(puts(nested)),
-            _ => {}
-        }
-    }
-    found
-}
-
-/// Checks a request that may put these keys and values against the quotas by prefix, before it is proposed.
-///
-/// # Errors
-/// If a quota does not admit one of them: the first error of `check_write`, which judges the user's permission for a key, or
-/// else [`Error::NoSpace`].
-#[inline]
-pub fn check_prefixes(
-    reader: &mvcc::Reader,
-    puts: &[(&[u8], &[u8])],
-    mut check_write: impl FnMut(&[u8]) -> Result<(), Error>,
-) -> Result<(), Error> {
-    let Some((refused, _)) = puts.iter().find(|(key, value)| !reader.admits(key, value)) else {
-        return Ok(());
-    };
-    // Otherwise the error would tell another tenant that the key does not exist.
-    puts.iter().try_for_each(|(key, _)| check_write(key))?;
-    reader.count_refusal(refused);
-    Err(Error::NoSpace)
 }
 
 /// Whether a backend of `size` bytes has room for `cost` more. A request without cost always fits.

@@ -125,11 +125,6 @@ impl Reader {
         self.shared.index.read().get(key, i64::MAX).map(|found| found.modified)
     }
 
-    /// Counts a request that was refused because of this key.
-    pub fn count_refusal(&self, key: &[u8]) {
-        self.shared.quotas.ledger.write().refuse(key);
-    }
-
     /// The state of the quotas; `None` if there are none.
     #[must_use]
     pub fn quotas(&self) -> Option<Report> {

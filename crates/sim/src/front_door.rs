@@ -1,14 +1,18 @@
 //! The front door of a member, as far as writes go: they pass through the `replica::admission` that the server runs.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use api::internal::{InternalRequestRef, OpRef};
+use api::wire::Encode as _;
 use bytes::Bytes;
-use replica::Event;
-use replica::admission::{Admission, Call, Flow, Member, Reach, Stage};
+use mvcc::quota::{Claim, Doubts};
+use replica::admission::{Admission, Call, Ended, Flow, Member, Reach, Stage};
+use replica::{Event, Proposal};
 
-use crate::plan::{MS, Plan};
+use crate::plan::{MS, Plan, SECOND};
 use crate::process::Process;
 use crate::world::{Action, World};
 
@@ -16,6 +20,8 @@ use crate::world::{Action, World};
 pub(crate) const MEMORY_WINDOWS: usize = 32;
 /// The interval at which a front door with a leader looks at its writes, if nothing happens.
 pub(crate) const DOOR_TICK: u64 = 100 * MS;
+/// The number of the connection of [`World::admit_request`].
+const OTHER_CLIENT: usize = 300;
 
 /// A client's write.
 #[derive(Debug)]
@@ -122,6 +128,15 @@ pub struct FrontDoor {
     admission: Admission<Write>,
     memory: Rc<Cell<usize>>,
     is_tick_scheduled: bool,
+    /// The room that the writes have claimed in the quotas by prefix, by their ids.
+    claims: BTreeMap<u64, Claim>,
+    doubts: Doubts,
+    /// From then on, the doubts may get their next probe.
+    probe_at: u64,
+}
+
+fn entry(id: u64, op: OpRef<'_>) -> Bytes {
+    InternalRequestRef { id, op: Some(op), ..Default::default() }.encode_to_vec().into()
 }
 
 impl FrontDoor {
@@ -159,8 +174,59 @@ impl World {
         self.end_door_turn(site);
     }
 
+    /// An id for a request of which the ordinary clients know nothing.
+    pub(crate) fn next_request_id(&mut self, site: usize) -> u64 {
+        self.requests += 1;
+        (self.sites[site].identity.metadata.node_id << 48) | (1 << 40) | self.requests
+    }
+
+    /// Gives such a request to a member, with the room that it has claimed. Returns whether the member has taken it.
+    pub(crate) fn admit_request(
+        &mut self,
+        site: usize,
+        id: u64,
+        op: OpRef<'_>,
+        claim: Option<Claim>,
+    ) -> bool {
+        let write = Write { id, client: OTHER_CLIENT, data: entry(id, op), reach: Reach::Keys };
+        self.admit(site, write, "");
+        let door = &mut self.sites[site].door;
+        let is_taken = door.admission.get(id).is_some();
+        door.claims.extend(claim.filter(|_| is_taken).map(|claim| (id, claim)));
+        is_taken
+    }
+
+    /// Proposes a probe for the claims in doubt, if one is due.
+    pub(crate) fn probe_doubts(&mut self, site: usize) {
+        let place = &self.sites[site];
+        let has_leader = place.process.as_ref().is_some_and(|it| it.leadership.leader != 0);
+        if place.door.doubts.is_empty() || !has_leader || self.now < place.door.probe_at {
+            return;
+        }
+        let id = self.next_request_id(site);
+        let door = &mut self.sites[site].door;
+        door.probe_at = self.now + SECOND;
+        door.doubts.on_probe(id);
+        door.admission.add_unawaited(Proposal { id, data: entry(id, OpRef::Alarm(&[])) });
+        self.end_door_turn(site);
+    }
+
+    /// Gives back the claim of a write that has ended without a result, unless it may still be applied.
+    fn end_claim(&mut self, site: usize, ended: &Ended<Write>) {
+        let door = &mut self.sites[site].door;
+        if let Some(claim) = door.claims.remove(&ended.id).filter(|_| ended.stage == Stage::Sent) {
+            door.doubts.add(claim);
+            self.count_fault("claim in doubt");
+        }
+    }
+
     /// Ends a write that apply has answered, or that consensus has refused.
     pub(crate) fn on_result(&mut self, site: usize, id: u64, took: Option<Duration>) {
+        let door = &mut self.sites[site].door;
+        door.claims.remove(&id);
+        if took.is_some() {
+            door.doubts.on_applied(id);
+        }
         self.at_door(site, |door, view, now| match took {
             Some(took) => door.take_applied(id, took, view, now),
             None => door.take(id),
@@ -172,7 +238,10 @@ impl World {
     pub(crate) fn on_lost(&mut self, site: usize, id: u64) {
         let is_open = self.clients.is_waiting_for(id);
         match self.at_door(site, |door, _, now| door.on_lost(id, is_open, now)).flatten() {
-            Some(_) => self.fail(site, id),
+            Some(_) => {
+                self.sites[site].door.claims.remove(&id);
+                self.fail(site, id);
+            }
             None if self.sites[site].door.admission.batch_len() > 0 => {
                 self.count_fault("repeated proposal");
             }
@@ -185,7 +254,9 @@ impl World {
     pub(crate) fn on_doubt(&mut self, site: usize, id: u64) {
         let is_open = self.clients.is_waiting_for(id);
         self.count_fault("proposal in doubt");
-        self.sites[site].door.admission.on_doubt(id, is_open);
+        if let Some(ended) = self.sites[site].door.admission.on_doubt(id, is_open) {
+            self.end_claim(site, &ended);
+        }
         self.end_door_turn(site);
     }
 
@@ -204,6 +275,7 @@ impl World {
         }
         self.sites[site].door.is_tick_scheduled = false;
         let ended = self.at_door(site, |door, view, now| door.expire(view, now, |_| false));
+        ended.iter().flatten().for_each(|ended| self.end_claim(site, ended));
         self.end_door_turn(site);
         for ended in ended.into_iter().flatten() {
             if ended.stage == Stage::QueueTimeout {
@@ -243,7 +315,7 @@ impl World {
     /// Checks that a front door without writes has all of its window and its memory back.
     fn check_door(&mut self, site: usize) {
         let door = &self.sites[site].door;
-        if !door.admission.is_unused() || door.memory.get() > 0 {
+        if !door.admission.is_unused() || door.memory.get() > 0 || !door.claims.is_empty() {
             self.observer.violation(format!("m{site} has no writes, but holds budgets: {door:?}"));
         }
     }

@@ -204,6 +204,9 @@ impl Observer {
         self.gave_way += u64::from(line.contains("has stalled"));
         self.slow_leaders += u64::from(line.contains("slow leader"));
         self.outranked_leaders += u64::from(line.contains("leader priority"));
+        if line.contains("short of disk space") {
+            *self.space_events.entry("leader short of space").or_default() += 1;
+        }
     }
 
     /// Notes that a member is told to install a snapshot.

@@ -22,7 +22,8 @@ pub(crate) const USAGE: &str =
   --faults LIST    with --seed: only these faults take place, such as 3,7-12 or none
   --calls LIST     with --seed: only these calls
   --no-rest        end when the members agree, without the long rest
-  --space          short runs in which databases fill up and free themselves, and tenants meet quotas
+  --space          short runs in which databases fill up and free themselves, and tenants meet quotas;
+                   each fourth seed plays small volumes, with auto-free and without
   --heal           short runs in which members lose data, and heal themselves
   --standby        short runs with a second site: moves and takeovers, with an operator's mistakes
   --mistakes       short runs with an operator's mistakes, each with self-healing and without

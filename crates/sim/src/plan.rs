@@ -247,6 +247,7 @@ impl Plan {
                 inflight_messages: *rng.pick(&[512, 512, 64, 4]),
                 // Otherwise large values would fill thousands of segments.
                 segment_bytes: (*rng.pick(&[2 << 10, 16 << 10, 256 << 10])).max(16 * value_bytes),
+                alloc_bytes: 64 << 10,
                 batch_interval: Duration::from_millis(*rng.pick(&[5, 100, 100, 1000])),
                 batch_limit: *rng.pick(&[1, 20, 10_000]),
                 compaction_batch_limit: *rng.pick(&[1, 10, 1000]),

@@ -7,6 +7,7 @@ mod consensus_stage;
 mod disk_stages;
 mod invariants;
 mod renewals;
+mod space;
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -14,7 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apply::{Answer, Applier, Input, Reply};
+use apply::{Answer, Applier, DefragSlots, Input, Reply};
 use backend::Committer;
 use bytes::Bytes;
 use mvcc::Reader;
@@ -25,6 +26,7 @@ use replica::lazy::{Untold, Unwritten};
 use replica::{Event, LeaseAnswer, LogWriter, Persist, Replica};
 
 pub use self::boot::{Identity, Settings};
+use self::space::{Guard, GuardedDisk, WaitingWrite};
 use crate::observer::Observer;
 
 /// The reactor number in the ids of the server's own requests, as in `rpc`.
@@ -161,10 +163,16 @@ pub struct Process {
     pub held_snapshots: Option<Vec<Message>>,
     /// With self-healing: the terms that it has applied.
     pub history: Option<replica::heal::History>,
-    log: LogWriter<MemDisk>,
+    log: LogWriter<GuardedDisk>,
     wal_dir: PathBuf,
     pub(crate) disk: MemDisk,
-    committer: Committer<MemDisk>,
+    committer: Committer<GuardedDisk>,
+    guard: Guard,
+    waiting_writes: Vec<WaitingWrite>,
+    /// Whether its disk shows no free space.
+    looks_full: bool,
+    slots: DefragSlots,
+    has_slot: bool,
     /// The watchers.
     pub hub: Hub,
     settings: Settings,
@@ -197,9 +205,9 @@ impl Process {
                     || (self.awaits_applied && self.published > self.replica.applied())
             }
             Stage::Scans => !self.scans.is_empty(),
-            Stage::Disk => !self.writes.is_empty(),
+            Stage::Disk => !self.writes.is_empty() && !self.is_waiting(stage),
             Stage::Apply => !self.inputs.is_empty(),
-            Stage::Commit => !self.commits.is_empty(),
+            Stage::Commit => !self.commits.is_empty() && !self.is_waiting(stage),
             Stage::Watch => !self.watch.is_empty() || self.hub.has_work(),
         }
     }
@@ -227,13 +235,6 @@ impl Process {
         self.inputs.push_back(Input::Command { token, command });
     }
 
-    /// Gives the apply stage its settings and the state of its disk.
-    pub fn tell_space(&mut self, settings: &apply::Settings, is_disk_full: bool) {
-        self.inputs.push_back(Input::Reconfigure(settings.clone()));
-        let free = if is_disk_full { 100 << 20 } else { 1 << 30 };
-        self.inputs.push_back(Input::DiskFree(Some(free)));
-    }
-
     /// Has the apply stage send a snapshot.
     pub fn send_snapshot(&mut self, message: Message) {
         self.inputs.push_back(Input::SendSnapshot(message));
@@ -259,9 +260,8 @@ impl Process {
     ) -> Result<(), Death> {
         match stage {
             Stage::Consensus => self.run_consensus(batch, now, out, observer),
-            Stage::Disk => self.run_disk(batch),
+            Stage::Disk | Stage::Commit => self.run_writer(stage, batch, now, observer),
             Stage::Apply => self.run_apply(batch, now, out, observer),
-            Stage::Commit => self.run_commit(batch, observer),
             Stage::Scans => {
                 let Some(unfinished) = self.scans.pop_front() else { return Ok(()) };
                 observer.deferred_scans += 1;

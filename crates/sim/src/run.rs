@@ -100,6 +100,9 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if options.has_mistakes {
         return crate::mistakes::run(seed, options);
     }
+    if options.is_short_of_space && crate::space::has_twin(seed) {
+        return crate::space::twins::run(seed, options);
+    }
     let mut rng = Rng::new(seed);
     let plan = match options {
         Options { is_short_of_space: true, .. } => Plan::space(&mut rng),

@@ -2,17 +2,19 @@
 //!
 //! The operator changes settings on some members and not on others, sets quotas below what is stored, fills disks, and clears
 //! alarms too early. In the end the operator mends the settings and deletes the tenants' keys, and the alarms must end by themselves.
+//! Each fourth seed plays a story on small volumes instead, with `--auto-free-retention` and without it (`twins.rs`).
 
+mod reports;
 mod tenants;
+pub(crate) mod twins;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apply::{
-    Applier, Command, DefragNeed, DefragSlots, Settings, SlotAnswer, SlotStep, SpaceEvent,
-};
+use apply::{Applier, DiskLevel, Settings, SpaceEvent};
 
 pub(crate) use self::tenants::Tenants;
+pub(crate) use self::twins::Calls;
 use crate::nemesis::{Fault, KINDS};
 use crate::observer::Observer;
 use crate::plan::{MS, Plan, SECOND};
@@ -20,7 +22,7 @@ use crate::rng::Rng;
 use crate::world::World;
 
 /// What must happen in a run over many seeds.
-pub const EVENTS: [&str; 13] = [
+pub const EVENTS: [&str; 20] = [
     "alarm raised",
     "alarm ended by itself",
     "alarm for a full disk",
@@ -34,6 +36,13 @@ pub const EVENTS: [&str; 13] = [
     "update within the margin",
     "ledger checked",
     "installed snapshot",
+    "write held for its prefix",
+    "claim in doubt",
+    "leader short of space",
+    "write waits for room",
+    "the twin serves",
+    "the twin fails",
+    "room without an operator",
 ];
 
 /// The position of compactions in [`Plan::calls`].
@@ -44,6 +53,11 @@ const RETENTION: u64 = SECOND;
 const QUOTA: u64 = 192 << 10;
 /// A failed defragmentation is repeated after a minute.
 const FREED_WITHIN: u64 = 120 * SECOND;
+
+/// Whether a seed plays one of the twins' stories.
+pub(crate) fn has_twin(seed: u64) -> bool {
+    seed.is_multiple_of(4)
+}
 
 impl Plan {
     /// Draws a short run in which only the members compact.
@@ -76,16 +90,13 @@ impl Plan {
     }
 }
 
-/// What the operator has given a machine, and the part of its process that takes slots.
+/// What the operator has given a machine.
 #[derive(Debug)]
 struct Machine {
     settings: Settings,
     is_disk_full: bool,
     /// The life of the process that has the settings.
     configured: Option<u64>,
-    /// With the life of its process.
-    slots: Option<(u64, DefragSlots)>,
-    has_slot: bool,
 }
 
 struct Run<'a> {
@@ -129,14 +140,12 @@ impl Run<'_> {
             settings: self.usual.clone(),
             is_disk_full: false,
             configured: None,
-            slots: None,
-            has_slot: false,
         });
         for site in self.world.running() {
             self.inform(site);
-            self.take_slot(site);
             self.world.schedule(site);
         }
+        self.world.take_slots();
         self.world.run_until(self.world.now + STEP);
         self.revisions.insert(self.world.now, self.world.observer.revision());
         self.check_history();
@@ -151,45 +160,6 @@ impl Run<'_> {
             machine.configured = Some(place.life);
             process.tell_space(&machine.settings, machine.is_disk_full);
         }
-        if machine.slots.as_ref().is_none_or(|(life, _)| *life != place.life) {
-            machine.slots = Some((place.life, DefragSlots::new(process.id, place.life << 32)));
-            machine.has_slot = false;
-        }
-    }
-
-    /// Does one round of the server's task that takes slots.
-    fn take_slot(&mut self, site: usize) {
-        let now = self.world.clock(site);
-        let others = (0..self.machines.len()).filter(|other| *other != site);
-        let mut answers: BTreeMap<_, _> =
-            others.map(|other| self.ask_for_slot(site, other)).collect();
-        let Machine { slots: Some((_, slots)), has_slot, .. } = &mut self.machines[site] else {
-            return;
-        };
-        let Some(process) = &mut self.world.sites[site].process else { return };
-        answers.retain(|id, _| process.applier.cluster().member(*id).is_some());
-        let state = process.applier.defrag_state(now);
-        if *has_slot && process.unapplied().0 == 0 && state.need != DefragNeed::Running {
-            *has_slot = false;
-            slots.handle_finished();
-        }
-        slots.update(now, state, process.leadership.leader == process.id);
-        if slots.handle_answers(now, &answers) == SlotStep::Begin {
-            *has_slot = true;
-            process.command(0, Command::DefragmentIfDue);
-            self.world.count_fault("turn to defragment");
-        }
-    }
-
-    fn ask_for_slot(&self, site: usize, other: usize) -> (u64, SlotAnswer) {
-        let place = &self.world.sites[other];
-        let slots = self.machines[other].slots.as_ref().filter(|(life, _)| *life == place.life);
-        let report = slots.and_then(|(_, slots)| slots.report(self.world.clock(other)));
-        let answer = match self.world.net.is_blocked(site, other) {
-            true => SlotAnswer::Silent,
-            false => report.map_or(SlotAnswer::Absent, SlotAnswer::Report),
-        };
-        (place.identity.metadata.node_id, answer)
     }
 
     /// Now and then changes one machine, or all.
@@ -242,7 +212,7 @@ impl Run<'_> {
             machine.configured = None;
         }
         self.step_until("take a put at each voter", |run| {
-            run.tenants.delete_all(run.world);
+            Tenants::delete_all(run.world);
             let world = &*run.world;
             let mut voters = world.members().into_iter().filter(|site| world.is_voter(*site));
             world.leader().is_some()
@@ -250,7 +220,7 @@ impl Run<'_> {
         });
         self.world.clients.is_working = false;
         self.step_until("agree without an alarm", |run| {
-            run.tenants.delete_all(run.world);
+            Tenants::delete_all(run.world);
             let leader = run.world.leader().and_then(|it| run.world.sites[it].process.as_ref());
             leader.is_some_and(|it| it.applier.alarms().is_empty()) && run.world.is_quiet()
         });
@@ -285,16 +255,19 @@ impl Observer {
         let room = applier.room();
         let cluster = applier.cluster();
         let is_voter = cluster.member(cluster.local_id()).is_some_and(|it| !it.is_learner);
-        let is_disk_full = is_voter && room.is_disk_full();
-        let has_room = !is_disk_full && room.quota.is_none_or(|quota| room.size < quota);
+        let is_full = applier.defrag_state(Duration::ZERO).disk_limit == Some(0);
+        let endangers_quorum = is_voter && is_full && !applier.is_dispensable();
+        let has_room = !endangers_quorum && room.quota.is_none_or(|quota| room.size < quota);
         let (name, is_right) = match *event {
             SpaceEvent::Compaction(_) => ("compaction for room", is_voter),
-            SpaceEvent::Raise if is_disk_full => ("alarm for a full disk", true),
-            SpaceEvent::Raise => ("alarm joined", !applier.alarms().is_empty()),
-            SpaceEvent::Clear(id) if cluster.is_removed(id) => ("alarm of a removed member", true),
-            SpaceEvent::Clear(id) => {
-                ("alarm ended by itself", id == cluster.local_id() && has_room)
+            SpaceEvent::Disk(DiskLevel::Full) => ("disk nearly full", true),
+            SpaceEvent::Disk(_) => ("disk short or roomy", true),
+            SpaceEvent::RaiseForDisk => ("alarm for a full disk", endangers_quorum),
+            SpaceEvent::Join => ("alarm joined", !applier.alarms().is_empty()),
+            SpaceEvent::Clear(id) if id == cluster.local_id() => {
+                ("alarm ended by itself", has_room)
             }
+            SpaceEvent::Clear(id) => ("alarm of a stranger", cluster.member(id).is_none()),
             SpaceEvent::Waiting(_) => ("alarm of another member", true),
             SpaceEvent::Census(_) => ("survey of keys", true),
         };

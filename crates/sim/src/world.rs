@@ -26,6 +26,7 @@ use crate::process::{Death, Identity, Stage};
 use crate::queue::Queue;
 use crate::relay;
 use crate::rng::Rng;
+use crate::space::Calls;
 use crate::standby::TwoSites;
 use crate::trace::Trace;
 use crate::watchers::Watchers;
@@ -123,6 +124,10 @@ pub struct World {
     pub operator: Operator,
     /// What the operator has done and been told, in runs with standbys.
     pub(crate) two_sites: TwoSites,
+    /// The open calls of the client in the twins of `--space`.
+    pub(crate) calls: Calls,
+    /// How many ids [`World::next_request_id`] has made.
+    pub(crate) requests: u64,
     /// A checksum of everything that has happened.
     pub trace: Trace,
     /// How often each fault has struck.
@@ -195,6 +200,8 @@ impl World {
             shelved: BTreeMap::new(),
             operator: Operator::default(),
             two_sites: TwoSites::default(),
+            calls: Calls::default(),
+            requests: 0,
             sites,
             trace,
             faults: BTreeMap::new(),

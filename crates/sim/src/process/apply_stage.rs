@@ -21,9 +21,17 @@ impl Process {
         out: &mut Vec<Output>,
         observer: &mut Observer,
     ) -> Result<Duration, Death> {
+        self.repeat_writes(now)?;
         let mut output = apply::Output::default();
         let is_due = self.applier.next_tick().is_some_and(|at| at <= now);
+        if is_due
+            && self.applier.is_space_check_due(now)
+            && let Some(disk) = self.measure_disk(now)
+        {
+            self.applier.handle(Input::Disk(disk), now, &mut output);
+        }
         self.applier.tick(now, &mut output);
+        self.guard.set_dispensable(self.applier.is_dispensable());
         // The server ticks only at the times that the applier names.
         if !is_due && has_work_of_tick(&output) {
             let id = self.id;

@@ -5,15 +5,16 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
 
-use apply::Applier;
+use apply::{Applier, DefragSlots};
 use cluster::{Cluster, Member};
-use platform::MemDisk;
+use platform::{Layered, MemDisk};
 use replica::boot::{self, Beginning};
 use replica::heal::{Files, Start};
 use replica::lazy::{Untold, Unwritten};
 use replica::{LogWriter, Replica, TimeLimits};
 
 use super::renewals::Renewals;
+use super::space::{Guard, GuardedDisk};
 use super::{Death, Leadership, Process, SERVER_REACTOR, disk_error, invariants};
 
 /// The identity of a member, which stays the same from its first start on.
@@ -54,6 +55,8 @@ pub struct Settings {
     pub inflight_messages: usize,
     /// Size of log segments.
     pub segment_bytes: u64,
+    /// How much the database's file grows beyond what it needs.
+    pub alloc_bytes: u64,
     /// How long a batch of the backend stays open.
     pub batch_interval: Duration,
     /// The number of writes that fills a batch.
@@ -121,11 +124,8 @@ impl Process {
         seed: u64,
         now: Duration,
     ) -> Result<Self, Death> {
-        let files = Files {
-            disk: disk.clone(),
-            member_dir: "/data/member".into(),
-            wal_dir: "/data/member/wal".into(),
-        };
+        let guard = Guard::default();
+        let files = files_on(Layered::new(disk.clone(), guard.clone()));
         let findings = match wal::exists(disk, &files.wal_dir).map_err(disk_error)? {
             true => invariants::in_directory(disk, Path::new("/data/member/snap"), &files.wal_dir),
             false => Vec::new(),
@@ -186,6 +186,11 @@ impl Process {
             wal_dir,
             disk: disk.clone(),
             committer,
+            guard,
+            waiting_writes: Vec::new(),
+            looks_full: false,
+            slots: DefragSlots::new(id, seed),
+            has_slot: false,
             hub,
             settings: settings.clone(),
             renewals: Renewals::default(),
@@ -198,13 +203,17 @@ impl Process {
     }
 }
 
+pub(super) fn files_on<D>(disk: D) -> Files<D> {
+    Files { disk, member_dir: "/data/member".into(), wal_dir: "/data/member/wal".into() }
+}
+
 /// Takes the steps of [`boot`]. The identity stands for the flags.
 fn load(
     start: &Start,
-    files: &Files<MemDisk>,
+    files: &Files<GuardedDisk>,
     identity: &Identity,
     settings: &Settings,
-) -> Result<boot::Loaded<MemDisk>, Death> {
+) -> Result<boot::Loaded<GuardedDisk>, Death> {
     let failed = |err: boot::Error| match err {
         boot::Error::Force(_) | boot::Error::OtherId(..) | boot::Error::TooManyLearners => {
             Death::Refused(err.to_string())
@@ -216,7 +225,7 @@ fn load(
             batch_interval: settings.batch_interval,
             batch_limit: settings.batch_limit,
             map_bytes: 64 << 20,
-            alloc_bytes: 64 << 10,
+            alloc_bytes: settings.alloc_bytes,
             ..backend::Options::default()
         },
         log: wal::Options { segment_bytes: settings.segment_bytes, ..wal::Options::default() },

@@ -50,6 +50,10 @@ impl Process {
     }
 
     pub(super) fn run_disk(&mut self, batch: usize) -> Result<(), Death> {
+        let is_log_short = self.guard.is_log_short();
+        if let Some(is_short) = is_log_short {
+            self.log.log.defer_next(is_short).map_err(disk_error)?;
+        }
         let mut merged = Persist::default();
         for input in self.writes.drain(..batch.min(self.writes.len())) {
             let alone = match input {
@@ -79,7 +83,10 @@ impl Process {
         }
         let responses = self.log.append(merged).map_err(disk_error)?;
         self.events.push_back(Event::Persisted(responses));
-        self.log.log.prepare_next().map_err(disk_error)
+        if is_log_short.is_none() {
+            self.log.log.prepare_next().map_err(disk_error)?;
+        }
+        Ok(())
     }
 
     pub(super) fn run_commit(

@@ -4,19 +4,17 @@ use std::collections::BTreeMap;
 
 use api::Error;
 use api::etcdserverpb as pb;
-use api::internal::{InternalRequestRef, OpRef};
+use api::internal::OpRef;
 use api::key_value::KeyValueRef;
 use api::range::prefix_end;
 use api::service::Rpc;
 use bytes::Bytes;
 use cluster::standby::{Need, Passage};
-use mvcc::quota::{Rules, Usage};
+use mvcc::quota::{Claim, Place, Rules, Sharing, Usage, Verdict, puts};
 use mvcc::{RangeArgs, Reader};
 use pb::request_op::Request;
 use prost::Message as _;
-use replica::admission::Reach;
 
-use crate::front_door::Write;
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -32,14 +30,25 @@ const LIMITS: [&str; 6] = [
     "bytes=1GB keys=1000",
     "keys=1 report-only",
 ];
-/// The number of the tenants' connection.
-const CLIENT: usize = 300;
+const VALUE_BYTES_MAX: u64 = 8000;
+/// Stands for `--max-request-bytes`.
+const REQUEST_BYTES_MAX: u64 = VALUE_BYTES_MAX + 100;
+/// The puts that a tenant sends at once.
+const BURST: u64 = 6;
+
+/// A write that waits for earlier ones to its prefix, in the process with this life.
+struct Held {
+    site: usize,
+    life: u64,
+    place: Place,
+    request: Request,
+}
 
 pub(crate) struct Tenants {
     rng: Rng,
     /// The keys of each folder. With many, the current keys fill the database.
     keys: u64,
-    requests: u64,
+    held: Vec<Held>,
     /// The prefixes of all rules that were drawn, by their checksum.
     layouts: BTreeMap<u32, &'static [&'static str]>,
 }
@@ -63,6 +72,32 @@ fn stored(reader: &Reader) -> Vec<(String, u64)> {
     keys
 }
 
+fn reader_of(world: &World, site: usize) -> Option<Reader> {
+    world.sites[site].process.as_ref().map(|process| process.reader.clone())
+}
+
+/// Returns whether the member has taken the request.
+fn send(world: &mut World, site: usize, op: OpRef<'_>, claim: Option<Claim>) -> bool {
+    let id = world.next_request_id(site);
+    world.pass_gate(site, Need::of(Rpc::KvTxn, false)) == Passage::Now
+        && world.admit_request(site, id, op, claim)
+}
+
+fn delete(world: &mut World, site: usize, prefix: &str) {
+    let range_end = prefix_end(prefix.as_bytes());
+    let delete =
+        pb::DeleteRangeRequest { key: prefix.to_owned().into(), range_end, prev_kv: false };
+    send(world, site, OpRef::DeleteRange(&delete.encode_to_vec()), None);
+}
+
+fn branch(request: Request) -> Vec<pb::RequestOp> {
+    vec![pb::RequestOp { request: Some(request) }]
+}
+
+fn put_of(key: &str, value: &Bytes) -> pb::PutRequest {
+    pb::PutRequest { key: key.to_owned().into(), value: value.clone(), ..Default::default() }
+}
+
 /// Whether an enforced limit is reached, and whether one of bytes is exceeded by a tenth.
 fn fullness(usage: &Usage) -> (bool, bool) {
     let limits = usage.limits;
@@ -76,7 +111,7 @@ fn fullness(usage: &Usage) -> (bool, bool) {
 
 impl Tenants {
     pub(crate) fn new(mut rng: Rng) -> Self {
-        Self { keys: *rng.pick(&[2, 4, 30]), rng, requests: 0, layouts: BTreeMap::new() }
+        Self { keys: *rng.pick(&[2, 4, 30]), rng, held: Vec::new(), layouts: BTreeMap::new() }
     }
 
     pub(crate) fn draw_rules(&mut self) -> Rules {
@@ -94,99 +129,155 @@ impl Tenants {
         if serving.is_empty() {
             return;
         }
+        serving.iter().for_each(|site| world.probe_doubts(*site));
+        self.resume(world, &serving);
         let site = *self.rng.pick(&serving);
         let folder = *self.rng.pick(&FOLDERS);
         let key = format!("{folder}{}", self.rng.below(self.keys));
-        let value = Bytes::from(vec![b'.'; self.rng.below(8000) as usize]);
+        let value = Bytes::from(vec![b'.'; self.rng.below(VALUE_BYTES_MAX) as usize]);
         match self.rng.below(30) {
-            0 => self.delete(world, site, folder),
-            1..=3 => self.delete(world, site, &key),
+            0 => delete(world, site, folder),
+            1..=3 => delete(world, site, &key),
             4..=7 => self.check_ledger(world, site),
             8..=13 => self.transact(world, site, &key, &value),
-            _ if self.is_admitted(world, site, &key, &value) => {
-                let put = pb::PutRequest { key: key.into(), value, ..Default::default() };
-                self.send(world, site, OpRef::Put(&put.encode_to_vec()));
+            14 => self.burst(world, site, &key),
+            _ => {
+                self.submit(world, site, Request::RequestPut(put_of(&key, &value)), None, None);
             }
-            _ => world.count_fault("tenant refused"),
+        }
+    }
+
+    /// Has the held writes judged again whose places are due.
+    fn resume(&mut self, world: &mut World, serving: &[usize]) {
+        for held in std::mem::take(&mut self.held) {
+            if world.sites[held.site].life != held.life {
+                continue;
+            }
+            if serving.contains(&held.site) && held.place.is_due() {
+                self.submit(world, held.site, held.request, Some(held.place), None);
+            } else {
+                self.held.push(held);
+            }
         }
     }
 
     /// Sends a transaction that puts `key`, and has a put of any tenant's key in its other branch.
     fn transact(&mut self, world: &mut World, site: usize, key: &str, value: &Bytes) {
         let other = format!("{}{}", self.rng.pick(&FOLDERS), self.rng.below(self.keys));
-        let branch = |request| vec![pb::RequestOp { request: Some(request) }];
-        let put = |key: &str| {
-            let put = pb::PutRequest {
-                key: key.to_owned().into(),
-                value: value.clone(),
-                ..Default::default()
-            };
-            branch(Request::RequestPut(put))
-        };
+        let put = |key: &str| branch(Request::RequestPut(put_of(key, value)));
         let mut txn =
             pb::TxnRequest { success: put(key), failure: put(&other), compare: Vec::new() };
         for _ in 0..self.rng.below(3) {
             txn =
                 pb::TxnRequest { success: branch(Request::RequestTxn(txn)), ..Default::default() };
         }
-        let is_denied = self.rng.chance(200_000);
-        let check_write = |key: &[u8]| match is_denied && key == other.as_bytes() {
-            true => Err(Error::PermissionDenied),
-            false => Ok(()),
-        };
-        let fits = [key, &other].iter().all(|key| self.is_admitted(world, site, key, value));
-        let Some(process) = &world.sites[site].process else { return };
-        match apply::quota::check_prefixes(&process.reader, &apply::quota::puts(&txn), check_write)
-        {
-            Ok(()) if fits => self.send(world, site, OpRef::Txn(&txn.encode_to_vec())),
-            Err(Error::NoSpace) if !fits && !is_denied => world.count_fault("transaction refused"),
-            Err(Error::PermissionDenied) if !fits && is_denied => {
-                world.count_fault("refusal hidden from another tenant");
+        let denied = self.rng.chance(200_000).then_some(other.as_bytes());
+        self.submit(world, site, Request::RequestTxn(txn), None, denied);
+    }
+
+    /// Creates several keys at once, or stores one value several times. Together they must get no more than one could take.
+    fn burst(&mut self, world: &mut World, site: usize, key: &str) {
+        let Some(reader) = reader_of(world, site) else { return };
+        let sizes: BTreeMap<String, u64> = stored(&reader).into_iter().collect();
+        let ignore_value = self.rng.chance(500_000);
+        let mut created = 0;
+        let mut copied = 0;
+        for number in 0..BURST {
+            let key = if ignore_value { key.to_owned() } else { format!("{key}-{number}") };
+            let put = pb::PutRequest { ignore_value, ..put_of(&key, &Bytes::new()) };
+            if self.submit(world, site, Request::RequestPut(put), None, None) {
+                match sizes.get(&key) {
+                    Some(size) if ignore_value => copied += *size,
+                    None if !ignore_value => created += 1,
+                    _ => {}
+                }
             }
-            answer => world
-                .observer
-                .violation(format!("m{site} answers {answer:?} for {key} and {other}")),
+        }
+        let usage = self.usage_of(&reader, key).filter(|usage| !usage.limits.is_report_only);
+        let Some(usage) = usage else { return };
+        let limits = usage.limits;
+        if limits.keys.is_some_and(|limit| created > limit.saturating_sub(usage.keys))
+            || limits.written.is_some_and(|(limit, _)| copied > limit * 11 / 10 + REQUEST_BYTES_MAX)
+        {
+            let what = format!("{created} new keys and {copied} bytes of copies at once");
+            world.observer.violation(format!("m{site} admits {what}, with {usage:?}"));
         }
     }
 
-    pub(super) fn delete_all(&mut self, world: &mut World) {
+    /// Has a member judge a put or a transaction as its front door does, and checks the verdict. The user may not write the key
+    /// `denied`. Returns whether the request is on its way.
+    fn submit(
+        &mut self,
+        world: &mut World,
+        site: usize,
+        request: Request,
+        place: Option<Place>,
+        denied: Option<&[u8]>,
+    ) -> bool {
+        let Some(process) = &world.sites[site].process else { return false };
+        let reader = process.reader.clone();
+        let members = process.applier.cluster().members().len().max(1) as u64;
+        let whole = pb::TxnRequest { success: branch(request.clone()), ..Default::default() };
+        let puts = puts(&whole);
+        let fits = puts.iter().all(|put| self.is_admitted(world, site, put.key, put.value));
+        let sharing = Sharing { members, request_bytes_max: REQUEST_BYTES_MAX };
+        let check_write = |key: &[u8]| match denied == Some(key) {
+            true => Err(Error::PermissionDenied),
+            false => Ok(()),
+        };
+        let verdict = match reader.has_quotas() {
+            true => reader.admit(&puts, place, sharing, check_write),
+            false => Ok(Verdict::Go(None)),
+        };
+        match (verdict, request) {
+            (Ok(Verdict::Go(claim)), Request::RequestPut(put)) if fits => {
+                return send(world, site, OpRef::Put(&put.encode_to_vec()), claim);
+            }
+            (Ok(Verdict::Go(claim)), Request::RequestTxn(txn)) if fits => {
+                return send(world, site, OpRef::Txn(&txn.encode_to_vec()), claim);
+            }
+            (Ok(Verdict::Wait(place)), request) if fits && denied.is_none() => {
+                self.held.push(Held { site, life: world.sites[site].life, place, request });
+                world.count_fault("write held for its prefix");
+            }
+            (Err(Error::NoSpace), _) if !fits && denied.is_none() => {
+                let is_put = puts.len() == 1;
+                world.count_fault(if is_put { "tenant refused" } else { "transaction refused" });
+            }
+            (Err(Error::PermissionDenied), _) if !fits && denied.is_some() => {
+                world.count_fault("refusal hidden from another tenant");
+            }
+            (verdict, _) => {
+                let keys: Vec<_> =
+                    puts.iter().map(|put| String::from_utf8_lossy(put.key)).collect();
+                world.observer.violation(format!("m{site} answers {verdict:?} for {keys:?}"));
+            }
+        }
+        false
+    }
+
+    pub(super) fn delete_all(world: &mut World) {
         let process = |site: &usize| world.sites[*site].process.as_ref();
         let has_keys =
             |site: &usize| process(site).is_some_and(|it| !stored(&it.reader).is_empty());
         if let Some(leader) = world.leader().filter(has_keys) {
-            self.delete(world, leader, "t/");
+            delete(world, leader, "t/");
         }
     }
 
-    fn delete(&mut self, world: &mut World, site: usize, prefix: &str) {
-        let range_end = prefix_end(prefix.as_bytes());
-        let delete =
-            pb::DeleteRangeRequest { key: prefix.to_owned().into(), range_end, prev_kv: false };
-        self.send(world, site, OpRef::DeleteRange(&delete.encode_to_vec()));
+    /// The figures of the account that a key belongs to.
+    fn usage_of(&self, reader: &Reader, key: &str) -> Option<Usage> {
+        let report = reader.quotas()?;
+        let name = account_of(self.layouts[&report.rules_checksum], key)?;
+        report.usages.into_iter().find(|usage| usage.name() == name)
     }
 
-    fn send(&mut self, world: &mut World, site: usize, op: OpRef<'_>) {
-        if world.pass_gate(site, Need::of(Rpc::KvTxn, false)) != Passage::Now {
-            return;
-        }
-        self.requests += 1;
-        let id = (world.sites[site].identity.metadata.node_id << 48) | (1 << 40) | self.requests;
-        let request = InternalRequestRef { id, op: Some(op), ..Default::default() };
-        let data = api::wire::Encode::encode_to_vec(&request).into();
-        world.admit(site, Write { id, client: CLIENT, data, reach: Reach::Keys }, "");
-    }
-
-    /// Asks a member as its front door does, and checks the answer against the member's own figures.
-    fn is_admitted(&self, world: &mut World, site: usize, key: &str, value: &[u8]) -> bool {
-        let Some(reader) = world.sites[site].process.as_ref().map(|it| &it.reader) else {
-            return false;
-        };
-        let is_admitted = !reader.has_full_prefix()
-            || apply::quota::check_prefixes(reader, &[(key.as_bytes(), value)], |_| Ok(())).is_ok();
-        let usage = reader.quotas().and_then(|report| {
-            let name = account_of(self.layouts[&report.rules_checksum], key)?;
-            report.usages.into_iter().find(|usage| usage.name() == name)
-        });
+    /// Asks whether what a member has applied leaves room for a put, and checks the answer against the member's own figures.
+    fn is_admitted(&self, world: &mut World, site: usize, key: &[u8], value: &[u8]) -> bool {
+        let Some(reader) = reader_of(world, site) else { return false };
+        let is_admitted = reader.admits(key, value);
+        let key = String::from_utf8_lossy(key);
+        let usage = self.usage_of(&reader, &key);
         let (is_full, is_beyond_margin) = usage.as_ref().map(fullness).unwrap_or_default();
         let exists = reader.get(key.as_bytes()).is_ok_and(|row| row.is_some());
         let is_right = match (is_full, exists) {

@@ -202,7 +202,7 @@ impl World {
         };
         let receiver = message.to;
         if self.net.is_blocked(from, to)
-            || self.sites[to].process.is_none()
+            || self.sites[to].process.as_ref().is_none_or(|it| it.refuses_database(database.len()))
             || self.cluster_of(from) != self.cluster_of(to)
             || self.is_refused(to, &message)
             || self.refuses_history(from, to)

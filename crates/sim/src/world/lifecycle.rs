@@ -174,6 +174,9 @@ impl World {
                 {
                     process.findings.clear();
                 }
+                if let Some(settings) = &self.sites[site].space {
+                    process.tell_space(settings, false);
+                }
                 let mut out = Vec::new();
                 let result = process.begin(&mut out, &mut self.observer);
                 self.sites[site].process = Some(Box::new(process));

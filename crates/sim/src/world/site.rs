@@ -80,6 +80,8 @@ pub struct Site {
     pub machine: Machine,
     /// What it has besides those in runs with standbys.
     pub(crate) host: Host,
+    /// The settings about space with which its process starts, in the twins of `--space`.
+    pub(crate) space: Option<apply::Settings>,
     /// The site whose name and URL its process has copied. That URL does not lead here.
     pub copy_of: Option<usize>,
     /// Whether each stage is scheduled for its next turn.
@@ -121,6 +123,7 @@ impl Site {
             healer: Healer::default(),
             machine: Machine::default(),
             host: Host::default(),
+            space: None,
             copy_of: None,
             scheduled: [false; STAGES.len()],
             outputs: VecDeque::new(),

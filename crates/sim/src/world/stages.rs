@@ -139,6 +139,9 @@ impl World {
         if wait > 0 {
             return self.after(wait, Action::Timer(site, life, timer));
         }
+        if timer == Timer::Apply {
+            self.ask_for_room(site);
+        }
         let now = self.clock(site);
         let mut out = Vec::new();
         let Some(process) = &mut self.sites[site].process else { return };
@@ -215,6 +218,7 @@ impl World {
         if wait > 0 {
             self.after(wait, Action::Front(site, life));
         } else if let Some(output) = self.sites[site].outputs.pop_front() {
+            self.calls.overhear(&output);
             self.handle_output(site, output);
         }
     }

@@ -5,7 +5,7 @@ use sim::run;
 #[test]
 fn members_free_space_in_the_same_way_each_time() {
     let options = run::Options { is_short_of_space: true, ..run::Options::default() };
-    let reports = [1, 2, 3, 4, 5, 6, 7, 8, 1].map(|seed| run::run(seed, &options));
+    let reports = [1, 2, 3, 5, 6, 7, 9, 10, 1].map(|seed| run::run(seed, &options));
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
     }
@@ -13,4 +13,15 @@ fn members_free_space_in_the_same_way_each_time() {
         assert!(reports.iter().any(|report| report.counts.contains_key(event)), "{event}");
     }
     assert_eq!(reports[0].trace, reports[8].trace);
+}
+
+#[test]
+fn auto_free_makes_no_story_on_small_volumes_worse() {
+    let options = run::Options { is_short_of_space: true, ..run::Options::default() };
+    let reports = [4, 8, 12, 16, 4].map(|seed| run::run(seed, &options));
+    for report in &reports {
+        assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
+        assert!(report.counts.keys().any(|name| name.starts_with("the twin")));
+    }
+    assert_eq!(reports[0].trace, reports[4].trace);
 }

@@ -1,0 +1,231 @@
+//! What a process with `--auto-free-retention` does about its disk and its slots. [`Reserve`] and [`apply::DefragSlots`] decide.
+//!
+//! A stage cannot wait in the middle of a write. So a write that must wait for room borrows it, and its stage then stands still and keeps
+//! its results until the disk really has that room.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use apply::{Command, DefragNeed, DiskSpace, Input, SlotAnswer, SlotReport, SlotStep};
+use platform::{Call, Layer, Layered, MemDisk};
+use replica::{Event, Recourse, Reserve};
+
+use super::boot::files_on;
+use super::{Death, Process, Stage, disk_error};
+use crate::observer::Observer;
+
+/// The first loan to a write. It doubles until the write fits.
+const LOAN_BYTES: u64 = 4096;
+
+pub(super) type GuardedDisk = Layered<MemDisk, Guard>;
+
+/// Stands for the server's `DiskGuard`. It is empty without the setting.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Guard(Arc<Mutex<Option<State>>>);
+
+#[derive(Debug)]
+struct State {
+    disk: MemDisk,
+    reserve: Reserve<MemDisk>,
+    /// The time and the log's snapshot index when the running stage began.
+    now: Duration,
+    recorded: u64,
+    is_log_short: bool,
+    /// The file for which the running stage has borrowed room, and the disk's real capacity.
+    loan: Option<(PathBuf, Option<u64>)>,
+}
+
+/// A write that waits for room, with the results that its stage keeps until then.
+#[derive(Debug)]
+pub(super) struct WaitingWrite {
+    stage: Stage,
+    path: PathBuf,
+    since: Duration,
+    events: VecDeque<Event>,
+    inputs: VecDeque<Input>,
+}
+
+impl Guard {
+    fn lock(&self) -> MutexGuard<'_, Option<State>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the log should have short segments; `None` without the setting.
+    pub(super) fn is_log_short(&self) -> Option<bool> {
+        self.lock().as_ref().map(|state| state.is_log_short)
+    }
+
+    pub(super) fn set_dispensable(&self, is_dispensable: bool) {
+        if let Some(state) = self.lock().as_mut() {
+            state.reserve.set_dispensable(is_dispensable);
+        }
+    }
+}
+
+impl Layer for Guard {
+    fn repeats(&self, path: &Path, call: Call<'_>, error: &io::Error, failures: u32) -> bool {
+        let mut state = self.lock();
+        let Some(state) = state.as_mut().filter(|_| platform::is_disk_full(error)) else {
+            return false;
+        };
+        let recourse =
+            state.reserve.handle_full(state.now, path, call, Duration::ZERO, state.recorded);
+        if recourse == Recourse::Wait {
+            if state.loan.is_none() {
+                state.loan = Some((path.to_owned(), state.disk.capacity()));
+            }
+            state.disk.set_capacity(Some(state.disk.used() + (LOAN_BYTES << failures)));
+        }
+        recourse != Recourse::Fail
+    }
+}
+
+impl Process {
+    /// Gives the process its settings. With `looks_full` its disk shows no free space, but still takes writes.
+    pub fn tell_space(&mut self, settings: &apply::Settings, looks_full: bool) {
+        self.inputs.push_back(Input::Reconfigure(settings.clone()));
+        self.looks_full = looks_full;
+        let mut state = self.guard.lock();
+        if settings.auto_free_retention.is_none() {
+            if let Some(state) = state.take() {
+                state.reserve.release();
+            }
+        } else if state.is_none() {
+            let files = files_on(self.disk.clone());
+            let timeout = self.settings.time_limits().request();
+            *state = Some(State {
+                disk: self.disk.clone(),
+                reserve: Reserve::new(files, self.settings.segment_bytes, timeout),
+                now: Duration::ZERO,
+                recorded: 0,
+                is_log_short: false,
+                loan: None,
+            });
+        }
+    }
+
+    /// Whether a write waits for room.
+    pub(crate) fn waits_for_room(&self) -> bool {
+        !self.waiting_writes.is_empty()
+    }
+
+    pub(super) fn is_waiting(&self, stage: Stage) -> bool {
+        self.waiting_writes.iter().any(|write| write.stage == stage)
+    }
+
+    /// Whether the database of a snapshot is refused for its size. Without the setting, the full disk is left to end the process.
+    pub(crate) fn refuses_database(&self, bytes: usize) -> bool {
+        self.guard.lock().is_some() && !self.has_room(bytes as u64)
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        self.disk.capacity().is_none_or(|capacity| self.disk.used() + bytes <= capacity)
+    }
+
+    /// Runs the disk stage or the commit stage.
+    pub(super) fn run_writer(
+        &mut self,
+        stage: Stage,
+        batch: usize,
+        now: Duration,
+        observer: &mut Observer,
+    ) -> Result<(), Death> {
+        if self.is_waiting(stage) {
+            return Ok(());
+        }
+        if let Some(state) = self.guard.lock().as_mut() {
+            state.now = now;
+            state.recorded = self.log.log.snapshot_index();
+        }
+        let earlier_events = self.events.len();
+        let earlier_inputs = self.inputs.len();
+        let result = match stage {
+            Stage::Disk => self.run_disk(batch),
+            _ => self.run_commit(batch, observer),
+        };
+        let loan = self.guard.lock().as_mut().and_then(|state| state.loan.take());
+        if let Some((path, capacity)) = loan {
+            self.disk.set_capacity(capacity);
+            *observer.space_events.entry("write waits for room").or_default() += 1;
+            let events = self.events.split_off(earlier_events);
+            let inputs = self.inputs.split_off(earlier_inputs);
+            self.waiting_writes.push(WaitingWrite { stage, path, since: now, events, inputs });
+        }
+        result
+    }
+
+    /// Lets the writes that wait for room try again.
+    pub(super) fn repeat_writes(&mut self, now: Duration) -> Result<(), Death> {
+        for mut write in std::mem::take(&mut self.waiting_writes) {
+            if self.has_room(0) {
+                self.events.append(&mut write.events);
+                self.inputs.append(&mut write.inputs);
+                continue;
+            }
+            let waited = now - write.since;
+            let recorded = self.log.log.snapshot_index();
+            let recourse = self.guard.lock().as_mut().map_or(Recourse::Fail, |state| {
+                state.reserve.handle_full(now, &write.path, Call::SetLen(0), waited, recorded)
+            });
+            if recourse == Recourse::Fail {
+                return Err(disk_error(format!("no room for {}", write.path.display())));
+            }
+            self.waiting_writes.push(write);
+        }
+        Ok(())
+    }
+
+    /// The state of the disk for a check; `None` without the setting.
+    pub(super) fn measure_disk(&self, now: Duration) -> Option<DiskSpace> {
+        let mut state = self.guard.lock();
+        let state = state.as_mut()?;
+        // Only this measurement sees the pretence, so that it does not disturb takeovers and repairs.
+        if self.looks_full {
+            self.disk.show_capacity(Some(0));
+        }
+        let recorded = self.log.log.snapshot_index();
+        let space = state.reserve.measure(now, self.applier.wanted_disk_bytes(), recorded);
+        if self.looks_full {
+            self.disk.show_capacity(None);
+        }
+        state.is_log_short = space.is_log_short();
+        Some(space)
+    }
+
+    /// Gives the apply stage the answers of the other voters.
+    pub(crate) fn tell_other_disks(&mut self, answers: BTreeMap<u64, SlotAnswer>) {
+        self.inputs.push_back(Input::OtherDisks(answers));
+    }
+
+    /// What the other members are told; `None` if this one takes no part.
+    pub(crate) fn slot_report(&mut self, now: Duration) -> Option<SlotReport> {
+        self.update_slots(now);
+        self.slots.report(now)
+    }
+
+    pub(crate) fn wants_slot(&mut self, now: Duration) -> bool {
+        self.update_slots(now);
+        self.slots.is_waiting()
+    }
+
+    /// Takes the reports of the other members. Returns whether a slot begins.
+    pub(crate) fn take_slot(&mut self, now: Duration, answers: &BTreeMap<u64, SlotAnswer>) -> bool {
+        self.has_slot = self.slots.handle_answers(now, answers) == SlotStep::Begin;
+        if self.has_slot {
+            self.command(0, Command::DefragmentIfDue);
+        }
+        self.has_slot
+    }
+
+    fn update_slots(&mut self, now: Duration) {
+        let state = self.applier.defrag_state(now);
+        if self.has_slot && self.inputs.is_empty() && state.need != DefragNeed::Running {
+            self.has_slot = false;
+            self.slots.handle_finished();
+        }
+        self.slots.update(now, state, self.leadership.leader == self.id);
+    }
+}

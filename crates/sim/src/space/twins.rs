@@ -1,0 +1,280 @@
+//! Plays one story on small volumes twice: without `--auto-free-retention`, and with it. The setting must make nothing worse.
+//!
+//! Where the twin without it serves to the end, the run with it refuses no write. In any case that run keeps a quorum for reads and
+//! deletions, unless another program has taken a disk's last bytes, and it recovers when there is room.
+
+mod client;
+mod story;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+pub(crate) use self::client::Calls;
+use self::client::Heard;
+use self::story::{Deed, SEGMENT, Story, Volume};
+use super::FREED_WITHIN;
+use crate::plan::{MS, SECOND};
+use crate::process::{Process, panic_text};
+use crate::rng::Rng;
+use crate::run::{self, Options, Report};
+use crate::trace::Trace;
+use crate::world::World;
+
+/// The time from one put to the next.
+const PUT_INTERVAL: u64 = 40 * MS;
+/// The longest step. A process that has ended starts again no sooner, so it finds its disk with the right size.
+const STEP: u64 = 40 * MS;
+/// The id of a member that the cluster has never had.
+const STRANGER: u64 = 77;
+
+/// A volume, and what the other program has done to it.
+#[derive(Debug)]
+struct Disk {
+    volume: Volume,
+    taken: u64,
+    /// Whether the program has ever got less than it wanted.
+    has_refused: bool,
+    /// Whether it has left too little for a member to go on.
+    is_choked: bool,
+}
+
+struct Run<'a> {
+    world: &'a mut World,
+    disks: Vec<Disk>,
+    settings: apply::Settings,
+    attempts: usize,
+    /// When the members last looked for their slots.
+    slots_taken_at: u64,
+}
+
+/// Runs the story of a seed, and its twin.
+pub(crate) fn run(seed: u64, options: &Options) -> Report {
+    let mut rng = Rng::new(seed);
+    let story = Story::draw(&mut rng);
+    let plan = story.plan(&mut rng);
+    let world = || {
+        let mut trace = if options.tell { Trace::telling() } else { Trace::default() };
+        trace.say(0, || format!("{story:?}"));
+        World::new(plan.clone(), rng.clone(), trace)
+    };
+    let mut twin_serves = false;
+    let twin = play(world(), &story, None, |run| twin_serves = run.serves_to_the_end(&story));
+    if !twin.observer.violations.is_empty() {
+        return run::report(seed, twin, 0);
+    }
+    let mut world = play(world(), &story, Some(story.retention), |run| {
+        let refusals = run.follow(&story.deeds, twin_serves);
+        run.check_service();
+        run.recover(refusals > 0);
+    });
+    world.count_fault(if twin_serves { "the twin serves" } else { "the twin fails" });
+    world.faults.append(&mut world.observer.space_events);
+    run::report(seed, world, 0)
+}
+
+/// Starts the members on the story's volumes, and lets `act` go on from there.
+fn play(
+    mut world: World,
+    story: &Story,
+    auto_free_retention: Option<Duration>,
+    act: impl FnOnce(&mut Run<'_>),
+) -> World {
+    let settings = apply::Settings {
+        quota: story.quota,
+        auto_free_retention,
+        compaction_batch_limit: world.plan.settings.compaction_batch_limit,
+        ..apply::Settings::default()
+    };
+    let disk = |it: &Volume| Disk { volume: *it, taken: 0, has_refused: false, is_choked: false };
+    let disks = story.volumes.iter().map(disk).collect();
+    let mut run = Run { world: &mut world, disks, settings, attempts: 0, slots_taken_at: 0 };
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        run.configure();
+        run.insist("fail to start", |run| run.world.leader().is_some() && run.agree());
+        act(&mut run);
+    }));
+    if let Err(panic) = result {
+        world.observer.violation(format!("panic: {}", panic_text(&*panic)));
+    }
+    world
+}
+
+/// The bytes in use at which a member's disk would be full; 0 if it is.
+fn disk_limit(process: &Process) -> Option<u64> {
+    process.applier.defrag_state(Duration::ZERO).disk_limit
+}
+
+impl Run<'_> {
+    fn is_sound(&self) -> bool {
+        self.world.observer.violations.is_empty()
+    }
+
+    fn is_twin(&self) -> bool {
+        self.settings.auto_free_retention.is_none()
+    }
+
+    fn is_quorum(&self, members: usize) -> bool {
+        cluster::is_majority(members, self.disks.len())
+    }
+
+    fn processes(&self) -> impl Iterator<Item = &Process> {
+        self.world.sites.iter().filter_map(|site| site.process.as_deref())
+    }
+
+    /// Whether all members run, and have applied everything.
+    fn agree(&self) -> bool {
+        let committed = self.world.observer.committed_index();
+        let current = self.processes().filter(|it| it.applier.applied_index() == committed);
+        current.count() == self.disks.len()
+    }
+
+    fn configure(&mut self) {
+        for site in 0..self.disks.len() {
+            let place = &mut self.world.sites[site];
+            place.space = Some(self.settings.clone());
+            if let Some(process) = &mut place.process {
+                process.tell_space(&self.settings, false);
+            }
+            self.world.schedule(site);
+        }
+    }
+
+    fn pass(&mut self, time: u64) {
+        let end = self.world.now + time;
+        while self.is_sound() && self.world.now < end {
+            let is_twin = self.is_twin();
+            // A power failure and a repair make a disk forget its size.
+            for (place, disk) in self.world.sites.iter_mut().zip(&self.disks) {
+                let capacity = disk.volume.bytes - disk.taken;
+                let shown = if disk.volume.is_hidden { 1 << 40 } else { capacity };
+                place.disk.set_capacity(Some(capacity));
+                place.disk.show_capacity(Some(shown));
+                // Restarts would let the twin serve although it has lost its quorum for a while.
+                place.is_gone |= is_twin && place.life > 0 && place.process.is_none();
+            }
+            if self.world.now >= self.slots_taken_at + super::STEP {
+                self.slots_taken_at = self.world.now;
+                self.world.take_slots();
+            }
+            self.world.run_until(end.min(self.world.now + STEP));
+        }
+    }
+
+    /// Reports that the members do `what`, unless all is right.
+    fn require(&mut self, is_right: bool, what: &str) {
+        if is_right || !self.is_sound() {
+            return;
+        }
+        let rooms: Vec<_> = self.processes().map(|it| it.applier.room()).collect();
+        let state = self.world.describe();
+        let what = format!("the members {what}: {:?}; {rooms:?}; {state}", self.disks);
+        self.world.observer.violation(what);
+    }
+
+    /// Goes on until a condition holds. Otherwise the members do `what`.
+    fn insist(&mut self, what: &str, is_so: impl Fn(&mut Self) -> bool) {
+        let end = self.world.now + FREED_WITHIN;
+        while self.is_sound() && !is_so(self) {
+            self.require(self.world.now < end, what);
+            self.pass(super::STEP);
+        }
+    }
+
+    /// Plays the twin. A member that has kept room from the other program does not count, because its story was another one.
+    fn serves_to_the_end(&mut self, story: &Story) -> bool {
+        if self.follow(&story.deeds, false) > 0 || self.follow(&story.spare, false) > 0 {
+            return false;
+        }
+        self.pass(super::STEP);
+        let running = self.world.running().into_iter();
+        self.is_quorum(running.filter(|site| !self.disks[*site].has_refused).count())
+    }
+
+    /// Returns how many puts have failed. The twin ends at the first, and each run at one that gets no answer.
+    fn follow(&mut self, deeds: &[Deed], must_serve: bool) -> u64 {
+        let mut failures = 0;
+        for deed in deeds {
+            let next = self.world.now + PUT_INTERVAL;
+            self.world.trace.say(self.world.now, || format!("{deed:?}"));
+            let Deed::Put(key, bytes) = *deed else {
+                self.change_disk(*deed);
+                continue;
+            };
+            let heard = self.put(key, bytes);
+            if heard != Heard::Done {
+                failures += 1;
+                self.require(!must_serve, &format!("answer {heard:?} where their twins serve"));
+                if self.is_twin() || heard == Heard::Nothing {
+                    break;
+                }
+            }
+            self.pass(next.saturating_sub(self.world.now));
+        }
+        failures
+    }
+
+    fn change_disk(&mut self, deed: Deed) {
+        let (Deed::Fill(site, _) | Deed::Free(site)) = deed else { return };
+        let disk = &mut self.disks[site];
+        let free = disk.volume.bytes.saturating_sub(self.world.sites[site].disk.used());
+        if let Deed::Fill(_, wanted) = deed {
+            disk.taken = wanted.min(free);
+            disk.has_refused |= wanted > free;
+            disk.is_choked |= free - disk.taken < SEGMENT / 2;
+        } else {
+            disk.taken = 0;
+            disk.is_choked &= free < 2 * SEGMENT;
+        }
+    }
+
+    /// Checks what the members must still do on the disks that the story has left them.
+    fn check_service(&mut self) {
+        let has_ended = self.disks.len() == 1 && self.world.sites[0].life > 1;
+        self.require(!has_ended, "end although no other can serve");
+        if self.disks.iter().any(|disk| disk.is_choked) {
+            return;
+        }
+        self.insist("have no quorum that can write", |run| {
+            run.is_quorum(run.processes().filter(|it| !it.waits_for_room()).count())
+        });
+        self.insist("keep a leader with a full disk", |run| {
+            let leader = run.world.leader().and_then(|it| run.world.sites[it].process.as_deref());
+            leader.is_some_and(|leader| {
+                let ample = Some(leader.applier.room().in_use + 2 * SEGMENT);
+                disk_limit(leader) != Some(0) || run.processes().all(|it| disk_limit(it) < ample)
+            })
+        });
+        // A member of several may keep its log for another that receives a snapshot.
+        self.insist("keep an old log on a short disk", |run| {
+            let mut disks = run.processes().filter_map(|it| it.applier.room().disk);
+            run.disks.len() > 1 || disks.all(|disk| !disk.is_log_short() || disk.segments <= 2)
+        });
+        let heard = self.read();
+        self.require(heard == Heard::Done, "serve no read");
+        let heard = self.delete_all();
+        self.require(heard == Heard::Done, "serve no deletion");
+    }
+
+    /// Makes room, at first only by deletions and then by larger limits, and checks that all alarms end.
+    fn recover(&mut self, has_refused: bool) {
+        self.disks.iter_mut().for_each(|disk| disk.taken = 0);
+        if has_refused && self.delete_all() == Heard::Done {
+            self.pass(3 * SECOND);
+            if self.put(0, 0) == Heard::Done {
+                self.world.count_fault("room without an operator");
+            }
+        }
+        self.disks.iter_mut().for_each(|disk| disk.volume.bytes = 64 * SEGMENT);
+        self.settings.quota = None;
+        self.configure();
+        self.insist("refuse writes although there is room", |run| run.put(0, 0) == Heard::Done);
+        if let Some(leader) = self.world.leader() {
+            self.raise_alarm(leader, STRANGER);
+            self.pass(super::STEP);
+        }
+        self.insist("do not agree without an alarm", |run| {
+            run.agree() && run.processes().all(|it| it.applier.alarms().is_empty())
+        });
+        self.world.compare_states();
+    }
+}

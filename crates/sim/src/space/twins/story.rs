@@ -1,0 +1,108 @@
+//! What both twins go through: their volumes and their quota, a client's puts, and another program that fills and frees disks in turns.
+
+use std::time::Duration;
+
+use replica::admission::WINDOW;
+
+use crate::plan::{Plan, SECOND};
+use crate::rng::Rng;
+
+/// The size of a segment, from which all limits for the free space follow. The values are in about the proportion to it that the
+/// largest requests are in production.
+pub(super) const SEGMENT: u64 = 256 << 10;
+const VALUE_BYTES_MAX: u64 = 8000;
+/// The puts end before a lone voter would stop for other files alone, which it does after 15 seconds although its twin goes on.
+const PUTS_MAX: u64 = 280;
+/// The twin must serve so many more puts. The runs commit at other moments, so their files differ by a few pages.
+const SPARE_PUTS: u64 = 16;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Volume {
+    pub(super) bytes: u64,
+    /// Whether the system shows much more free space than there is.
+    pub(super) is_hidden: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Deed {
+    /// The client puts the key with this number, and a value of this size.
+    Put(u64, u64),
+    /// The other program wants so many bytes at this site, and takes what there is.
+    Fill(usize, u64),
+    /// It removes its files there.
+    Free(usize),
+}
+
+#[derive(Debug)]
+pub(super) struct Story {
+    pub(super) volumes: Vec<Volume>,
+    pub(super) quota: Option<u64>,
+    pub(super) retention: Duration,
+    pub(super) deeds: Vec<Deed>,
+    /// What only the twin does afterwards.
+    pub(super) spare: Vec<Deed>,
+}
+
+impl Story {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let members = *rng.pick(&[1, 3, 3]);
+        let volume = |rng: &mut Rng| Volume {
+            bytes: rng.between(5 * SEGMENT / 2, 16 * SEGMENT),
+            is_hidden: rng.chance(200_000),
+        };
+        let volumes: Vec<Volume> = match rng.chance(300_000) {
+            true => vec![volume(rng); members],
+            false => (0..members).map(|_| volume(rng)).collect(),
+        };
+        let keys = *rng.pick(&[4, 40, 1000]);
+        let put = |rng: &mut Rng| Deed::Put(rng.below(keys), rng.below(VALUE_BYTES_MAX));
+        let turns = *rng.pick(&[0, 10_000, 50_000]);
+        let mut is_filled = vec![false; members];
+        let mut deeds = Vec::new();
+        for _ in 0..rng.between(40, PUTS_MAX) {
+            let site = rng.below(members as u64) as usize;
+            // A member cannot see another program behind a hidden limit.
+            if rng.chance(turns) && !volumes[site].is_hidden {
+                is_filled[site] = !is_filled[site];
+                let fill = Deed::Fill(site, rng.below(volumes[site].bytes));
+                deeds.push(if is_filled[site] { fill } else { Deed::Free(site) });
+            }
+            deeds.push(put(rng));
+        }
+        Self {
+            volumes,
+            quota: rng.chance(400_000).then(|| rng.between(2 * SEGMENT, 8 * SEGMENT)),
+            retention: Duration::from_secs(*rng.pick(&[1, 1, 4, 3600])),
+            deeds,
+            spare: (0..SPARE_PUTS).map(|_| put(rng)).collect(),
+        }
+    }
+
+    /// A plan without faults or clients of its own.
+    pub(super) fn plan(&self, rng: &mut Rng) -> Plan {
+        let mut plan = Plan::quiet(rng);
+        plan.members = self.volumes.len();
+        plan.clients = 0;
+        plan.watchers = 0;
+        plan.drift = 0;
+        plan.window = WINDOW;
+        plan.weights.interval = 3600 * SECOND;
+        let settings = &mut plan.settings;
+        settings.tick = Duration::from_millis(100);
+        settings.election_ticks = 5;
+        settings.pre_vote = true;
+        settings.quota = None;
+        settings.segment_bytes = SEGMENT;
+        // As in production, a snapshot follows about two segments, and the database takes space only as it writes.
+        settings.snapshot_count = 120;
+        settings.alloc_bytes = 0;
+        settings.keep_files = 5;
+        settings.catchup_entries = 5000;
+        settings.cache_bytes = 4 << 20;
+        settings.log_bytes = None;
+        settings.batch_limit = 1;
+        settings.compaction_batch_limit = 8;
+        settings.deletion_step_keys = None;
+        plan
+    }
+}
