@@ -120,10 +120,10 @@ fn refused_writes_take_no_space() {
 
 #[test]
 fn a_volume_that_is_too_small_for_the_log_is_named() {
-    for mib in [50, 100] {
+    for (mib, retention) in [(50, "0"), (100, "0"), (50, "1s")] {
         let scratch = Scratch::new("auto-free-tiny");
         let Some(launch) = on_small_disk(&scratch, mib) else { return };
-        let log = launch.end().log();
+        let log = launch.flags(&["--auto-free-retention", retention]).end().log();
         assert!(log.contains("two files of 64 MB"), "{log}");
     }
 }

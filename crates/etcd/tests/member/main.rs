@@ -41,6 +41,7 @@ mod several_members;
 mod signals;
 mod slow;
 mod space;
+mod space_twins;
 mod stall;
 mod standby;
 mod tls_ports;

@@ -36,6 +36,7 @@ fn a_doubtful_rule_stops_the_start_wherever_it_is_given() {
     }
     check(with_file(&scratch, "[/t/* keys=1,000 bytes=1GiB]"), "comma in a number");
     check(with_file(&scratch, ">\n  # tenants\n  /t/* keys=1"), "may hide a rule");
+    check(with_file(&scratch, &format!("/{} keys=1", "a".repeat(1_000_000))), "at most 16384");
     let unquoted = ["--prefix-quotas", "/t/*", "keys=1"];
     check(Launch::new(&scratch.data()).flags(&unquoted), "put quotes around");
 }

@@ -1,0 +1,158 @@
+//! Plays stories on small volumes twice: without `--auto-free-retention`, and with it. The setting must make nothing worse.
+
+use std::fs::File;
+use std::io::{Seek as _, Write as _};
+
+use api::etcdserverpb as pb;
+use testkit::etcd::{Client, Cluster};
+use testkit::{Scratch, eventually};
+
+use crate::auto_free::no_space;
+use crate::space::{on_small_disk, with_small_disk};
+
+const MIB: usize = 1 << 20;
+/// More than any volume has.
+const ALL: usize = 1000;
+
+#[derive(Clone, Copy)]
+enum Deed {
+    /// The client puts so many values of a MiB through the last member.
+    Puts(usize),
+    /// Another program takes so many MiB from the first member's volume, or what there is.
+    Fill(usize),
+    /// It gives them back.
+    Free,
+}
+
+struct Story<'a> {
+    /// The MiB of each member's volume, of which two segments of the log take 122. A lone member has less than 305, since it
+    /// would otherwise stop early for other files.
+    volumes: &'a [u64],
+    quota_mib: usize,
+    keys: usize,
+    deeds: &'a [Deed],
+}
+
+struct Run {
+    cluster: Cluster,
+    client: Client,
+    /// The file of the other program.
+    other: File,
+}
+
+impl Run {
+    /// `None` if the test must be skipped.
+    fn start(story: &Story<'_>, retention: &str) -> Option<Self> {
+        on_small_disk(&Scratch::new("space-twins-mount"), 1)?;
+        let size = story.volumes.len();
+        let quota = format!("--quota-backend-bytes={}", story.quota_mib * MIB);
+        let retention = format!("--auto-free-retention={retention}");
+        let mut cluster = Cluster::start("space-twins", 0, &[]);
+        cluster.start_together(0..size, |cluster, number| {
+            let launch = cluster.launch(number, size, "new").flags(&[&quota, &retention]);
+            with_small_disk(launch, &cluster.data(number), story.volumes[number]).expect("a mount")
+        });
+        // The volume is mounted only for the member's process.
+        let pid = cluster.server(0).pid();
+        let path = format!("/proc/{pid}/root{}/other", cluster.data(0).display());
+        let other = File::create(path).expect("a file on the volume");
+        Some(Self { client: cluster.server(size - 1).client(), cluster, other })
+    }
+
+    /// Follows the story for as long as `put` returns true, and returns whether it has always done so.
+    fn follow(&mut self, story: &Story<'_>, put: impl Fn(&Client, &[u8]) -> bool) -> bool {
+        let mut keys = (0..story.keys).cycle().map(|number| format!("k{number}"));
+        for deed in story.deeds {
+            match *deed {
+                Deed::Puts(count) => {
+                    if !keys.by_ref().take(count).all(|key| put(&self.client, key.as_bytes())) {
+                        return false;
+                    }
+                }
+                Deed::Fill(mib) => {
+                    let block = vec![b'o'; MIB];
+                    let is_complete = (0..mib).all(|_| self.other.write_all(&block).is_ok());
+                    assert_eq!(is_complete, mib < ALL, "the other program wants {mib} MiB");
+                }
+                Deed::Free => self.free(),
+            }
+        }
+        true
+    }
+
+    fn free(&mut self) {
+        self.other.set_len(0).and_then(|()| self.other.rewind()).expect("an empty file");
+    }
+}
+
+/// Whether a put is taken or refused for lack of space. One that a change of the leader has ended is repeated.
+fn is_taken(client: &Client, key: &[u8]) -> bool {
+    eventually("an answer to a put", || match client.put(key, &vec![b'v'; MIB]) {
+        Ok(_) => Some(true),
+        Err(failure) => (failure == no_space()).then_some(false),
+    })
+}
+
+/// Checks that both twins take every put. Returns the one with the setting.
+fn both_serve(story: &Story<'_>) -> Option<Run> {
+    assert!(Run::start(story, "0")?.follow(story, is_taken), "the twin refuses a put");
+    let mut run = Run::start(story, "1s")?;
+    assert!(run.follow(story, is_taken), "a put is refused that the twin takes");
+    Some(run)
+}
+
+/// Checks that the twin dies, and that the run with the setting serves reads and deletions, and recovers. Returns that run.
+fn only_the_twin_dies(story: &Story<'_>) -> Option<Run> {
+    let mut twin = Run::start(story, "0")?;
+    twin.follow(story, |client, key| client.put(key, &vec![b'v'; MIB]).is_ok());
+    assert!(twin.cluster.take(0).wait().log().contains("No space left on device"));
+    drop(twin);
+
+    let mut run = Run::start(story, "1s")?;
+    run.follow(story, |client, key| {
+        is_taken(client, key);
+        true
+    });
+    assert!(eventually("a read", || run.client.get(b"k0").ok()).is_some());
+    let all = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    let delete = || run.client.call::<pb::DeleteRangeResponse>("KV/DeleteRange", &all).ok();
+    eventually("a deletion", delete);
+    run.free();
+    eventually("room", || is_taken(&run.client, b"again").then_some(()));
+    Some(run)
+}
+
+#[test]
+fn a_small_volume_or_quota_takes_all_that_its_twin_takes() {
+    both_serve(&Story { volumes: &[200], quota_mib: 2048, keys: 99, deeds: &[Deed::Puts(45)] });
+    both_serve(&Story { volumes: &[200], quota_mib: 64, keys: 2, deeds: &[Deed::Puts(44)] });
+}
+
+#[test]
+fn one_disk_without_any_room_stops_no_write() {
+    let deeds = &[Deed::Puts(2), Deed::Fill(ALL), Deed::Puts(20)];
+    let story = Story { volumes: &[150, 200, 400], quota_mib: 2048, keys: 99, deeds };
+    let Some(mut run) = both_serve(&story) else { return };
+    run.cluster.server_mut(0).wait_for_text("what other files leave of it");
+}
+
+#[test]
+fn a_disk_that_is_filled_and_freed_in_turns_takes_all_that_its_twin_takes() {
+    let deeds = [Deed::Fill(60), Deed::Puts(4), Deed::Free, Deed::Puts(4)].repeat(3);
+    both_serve(&Story { volumes: &[240], quota_mib: 2048, keys: 99, deeds: &deeds });
+}
+
+#[test]
+fn a_member_outlives_a_program_that_takes_all_room_in_turns_and_names_it() {
+    let mut deeds = [Deed::Puts(2), Deed::Fill(ALL), Deed::Puts(2), Deed::Free].repeat(3);
+    deeds.extend([Deed::Fill(ALL), Deed::Puts(20)]);
+    let story = Story { volumes: &[240], quota_mib: 2048, keys: 99, deeds: &deeds };
+    let Some(mut run) = only_the_twin_dies(&story) else { return };
+    run.cluster.server_mut(0).wait_for_text("what other files leave of it");
+}
+
+#[test]
+fn volumes_that_fill_up_together_keep_their_quorum() {
+    let deeds = &[Deed::Puts(90)];
+    only_the_twin_dies(&Story { volumes: &[150, 160, 160], quota_mib: 2048, keys: 99, deeds });
+}
