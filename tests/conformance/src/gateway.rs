@@ -76,6 +76,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         let actual = play(ours, &member, flags, cases)?;
         for (case, (want, got)) in cases.iter().zip(expected.iter().zip(&actual)) {
             let name = format!("gateway.txt:{}: {}", case.line, case.name);
+            let want = &usual_answer(want);
             if want == got {
                 outcome.case(&name, Ok(()));
             } else {
@@ -87,6 +88,15 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         }
     }
     Ok(())
+}
+
+/// etcd's gateway and its server each have a timer for a request's deadline, and the text tells which was first. This returns the
+/// answer for the gateway's timer, which ours must always give.
+fn usual_answer(of_etcd: &str) -> String {
+    of_etcd.replace(
+        r#"{"code":4,"message":"stream terminated by RST_STREAM with error code: CANCEL"}"#,
+        r#"{"code":4,"message":"context deadline exceeded"}"#,
+    )
 }
 
 fn cut(answer: &str) -> String {
