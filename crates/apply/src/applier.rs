@@ -423,6 +423,7 @@ impl Applier {
             Err(err) => panic!("compacting: {err}"),
         };
         if let CompactionProgress::Finished { revision, hash, rows } = progress {
+            self.space.removed_rows += rows;
             out.compacted.push(Compacted { revision, hash, rows });
         }
         self.commits.handle_compaction_progress(progress);

@@ -54,6 +54,8 @@ pub(crate) struct Facts {
     pub(crate) applied_index: u64,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
+    /// The rows that compactions have removed since the start.
+    pub(crate) removed_rows: u64,
     pub(crate) is_leader: bool,
     pub(crate) is_voter: bool,
     pub(crate) other_voters: Vec<u64>,
@@ -118,8 +120,8 @@ struct Defragmented {
     ended_at: Duration,
     /// The size of the new file; `None` after a failure.
     size: Option<u64>,
-    /// The compaction whose rows were gone when it began.
-    compact_revision: i64,
+    /// [`Facts::removed_rows`] when it began.
+    removed_rows: u64,
 }
 
 #[derive(Debug, Default)]
@@ -139,8 +141,8 @@ pub(crate) struct Policy {
     proposed: (i64, Duration),
     had_own_alarm: bool,
     alarm_paused_until: Duration,
-    /// The compact revision at the last check without a defragmentation under way.
-    compacted_before_defrag: i64,
+    /// [`Facts::removed_rows`] at the last check without a defragmentation under way.
+    removed_before_defrag: u64,
     /// Whether a lack of room calls for a defragmentation, and whether the disk has no room for one.
     needs_defrag: bool,
     is_copy_too_large: bool,
@@ -251,9 +253,9 @@ impl Policy {
             return;
         }
         let room = &facts.room;
-        self.compacted_before_defrag = facts.compact_revision;
-        let last = self.defragmented.and_then(|it| Some((it.size?, it.compact_revision)));
-        let has_compacted = last.is_some_and(|(_, revision)| facts.compact_revision > revision);
+        self.removed_before_defrag = facts.removed_rows;
+        let last = self.defragmented.and_then(|it| Some((it.size?, it.removed_rows)));
+        let has_compacted = last.is_some_and(|(_, rows)| facts.removed_rows > rows);
         // The free pages alone do not tell, because a compaction leaves pages half empty.
         let may_have_gaps = last.is_none_or(|(size, _)| {
             has_compacted && (room.size > size + size / 20 || facts.has_any_alarm)
@@ -299,8 +301,8 @@ impl Policy {
     /// Handles the end of any defragmentation, with the new size if it has succeeded.
     pub(crate) fn handle_defragmented(&mut self, now: Duration, size: Option<u64>) {
         self.handle_new_file(now);
-        let compact_revision = self.compacted_before_defrag;
-        self.defragmented = Some(Defragmented { ended_at: now, size, compact_revision });
+        let removed_rows = self.removed_before_defrag;
+        self.defragmented = Some(Defragmented { ended_at: now, size, removed_rows });
         self.pause_end = Some(self.paused_until(false));
     }
 

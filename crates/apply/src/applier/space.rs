@@ -25,6 +25,7 @@ pub(super) struct Space {
     pub(super) policy: Policy,
     pub(super) census: Option<mvcc::Census>,
     pub(super) disk: Option<DiskSpace>,
+    pub(super) removed_rows: u64,
     /// When the next check is due; `None` without `--auto-free-retention`.
     check_at: Option<Duration>,
     unchecked_bytes: u64,
@@ -204,6 +205,7 @@ impl Applier {
             applied_index: self.applied.index,
             revision: self.store.revision(),
             compact_revision: self.store.compact_revision(),
+            removed_rows: self.space.removed_rows,
             is_leader: self.leads.is_some(),
             is_voter: is_learner(own) == Some(false),
             other_voters: self.cluster.voters().map(|it| it.id).filter(|id| *id != own).collect(),

@@ -45,8 +45,8 @@ pub(super) struct Disks {
     pub(super) limit: Option<u64>,
     /// Until then the disk may hold a second copy of the database.
     released_at: Duration,
-    /// The free space and the size of the file when there was no such copy.
-    without_copy: (u64, u64),
+    /// The size of the file and the state of the disks when there was no such copy.
+    without_copy: (u64, DiskSpace),
     /// The most space that the log and its free space have had together, and the largest size of the database.
     log_room_max: u64,
     size_max: u64,
@@ -64,7 +64,7 @@ impl Disks {
         if facts.is_defragmenting {
             self.handle_new_file(now);
         }
-        let copy = self.copy_bytes(now, room.size, disk.free);
+        let copy = self.copy_bytes(now, room.size, &disk);
         let copy = if was_full { 0 } else { copy };
         let free = disk.free.saturating_add(copy);
         let log_free = if known_bug!("space-log-disk") { free } else { disk.log_free };
@@ -96,14 +96,18 @@ impl Disks {
     }
 
     /// Estimates the space of a second copy of the file, which comes back by itself.
-    fn copy_bytes(&mut self, now: Duration, size: u64, free: u64) -> u64 {
+    fn copy_bytes(&mut self, now: Duration, size: u64, disk: &DiskSpace) -> u64 {
         if now >= self.released_at {
-            self.without_copy = (free, size);
+            self.without_copy = (size, *disk);
         }
-        let (free_before, size_before) = self.without_copy;
-        let missing =
-            free_before.saturating_add(size_before).saturating_sub(free.saturating_add(size));
-        missing.min(size_before)
+        let (size_before, before) = self.without_copy;
+        // The log may have given its reserve to the copy.
+        let has_log = !disk.is_log_apart();
+        let without_files = |size: u64, disk: &DiskSpace| {
+            disk.free.saturating_add(size + if has_log { disk.log_bytes } else { 0 })
+        };
+        let missing = without_files(size_before, &before).saturating_sub(without_files(size, disk));
+        missing.min(size.max(size_before))
     }
 
     /// Notes since when other files take the room to which a young log is going to grow. A volume that was always small does not count,

@@ -26,6 +26,11 @@ impl DiskSpace {
         2 * self.segment_bytes
     }
 
+    /// Whether the log has a disk of its own. Two measurements of one disk differ by what was written between them.
+    pub(super) fn is_log_apart(&self) -> bool {
+        self.free.abs_diff(self.log_free) > self.segment_bytes / 4
+    }
+
     /// Whether the log should be kept small: with short segments, and with snapshots that release them.
     #[must_use]
     pub fn is_log_short(&self) -> bool {

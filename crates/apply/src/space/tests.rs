@@ -224,6 +224,29 @@ fn a_copy_of_the_file_raises_no_alarm_but_growth_beside_it_does() {
 }
 
 #[test]
+fn a_copy_raises_no_alarm_however_the_files_have_changed_since_the_first_of_a_series() {
+    const VOLUME: u64 = 4 * SEGMENT;
+    let sizes = [0, SEGMENT / 2, SEGMENT, SEGMENT * 3 / 2];
+    for (first_size, last_size) in
+        sizes.into_iter().flat_map(|first| sizes.map(|last| (first, last)))
+    {
+        for first_log in [SEGMENT, 2 * SEGMENT] {
+            let (mut policy, mut facts) = member();
+            let room = |size, copy, log_bytes| {
+                let disk = DiskSpace { log_bytes, ..disk(VOLUME - size - copy - log_bytes) };
+                Room { size, in_use: size, disk: Some(disk), ..Room::default() }
+            };
+            facts.room = room(first_size, 0, first_log);
+            policy.check(at(0), &facts);
+            facts.is_defragmenting = true;
+            facts.room = room(last_size, last_size, SEGMENT);
+            let alarm = write(&mut policy, 1, &mut facts).alarm;
+            assert_eq!(alarm, None, "{first_size} {last_size} {first_log}");
+        }
+    }
+}
+
+#[test]
 fn neither_setting_begins_a_copy_that_leaves_the_log_no_room() {
     let copy = backend::defrag_space(GIB / 4);
     // The free space, whether the copy begins, and whether the log makes room for it.
@@ -256,16 +279,18 @@ fn the_ratio_makes_a_defragmentation_due_unless_one_has_just_ended() {
 }
 
 #[test]
-fn a_file_of_current_keys_is_defragmented_again_only_after_a_compaction() {
+fn a_file_of_current_keys_is_defragmented_again_only_after_rows_are_removed() {
     let (mut policy, mut facts) = member();
     facts.room.quota = Some(GIB);
     facts.has_any_alarm = true;
     policy.check(at(0), &facts);
     assert!(is_defrag_due(&policy, 0, &facts));
     policy.handle_defragmented(at(1), Some(GIB));
+    facts.compact_revision = 1000;
+    facts.room = Room { size: 2 * GIB, in_use: 2 * GIB, disk: Some(disk(9 * GIB)), ..facts.room };
     policy.check(at(9000), &facts);
     assert!(!is_defrag_due(&policy, 9000, &facts));
-    facts.compact_revision = 1000;
+    facts.removed_rows = 1;
     policy.check(at(9001), &facts);
     assert!(is_defrag_due(&policy, 9001, &facts));
 }
@@ -289,7 +314,7 @@ fn under_its_alarm_a_member_pauses_only_after_a_failed_defragmentation() {
         let (mut policy, mut facts) = member();
         policy.handle_defragmented(at(0), size);
         facts.room = Room { quota: Some(GIB), in_use: GIB / 2, ..facts.room };
-        facts.compact_revision = 1000;
+        facts.removed_rows = 1;
         facts.has_any_alarm = has_alarm;
         facts.has_own_alarm = has_alarm;
         policy.check(at(1), &facts);

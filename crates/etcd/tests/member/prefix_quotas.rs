@@ -3,7 +3,7 @@
 use api::etcdserverpb as pb;
 use pb::request_op::Request;
 use serde_json::json;
-use testkit::etcd::{Client, Failure, Launch, Server};
+use testkit::etcd::{Client, Failure, Launch, Server, THREADS_VARIABLE};
 use testkit::{Scratch, eventually};
 
 use crate::auth::{add_users, enable, login};
@@ -85,8 +85,8 @@ fn a_refusal_tells_another_user_nothing_about_the_keys() {
 #[test]
 fn values_that_many_connections_store_again_count_also_after_a_restart() {
     let scratch = Scratch::new("prefix-quotas-written");
-    let flags = ["--prefix-quotas=/t/* written=2MB/24h", "--front-door-threads=4"];
-    let launch = Launch::new(&scratch.data()).flags(&flags);
+    let flags = ["--prefix-quotas=/t/* written=2MB/24h"];
+    let launch = Launch::new(&scratch.data()).flags(&flags).env(THREADS_VARIABLE, "4");
     let server = launch.start();
     server.client().put(b"/t/a/1", &vec![0; 500_000]).expect("a put");
     let copy = pb::PutRequest { key: "/t/a/1".into(), ignore_value: true, ..Default::default() };
