@@ -55,6 +55,7 @@ fn parse(bytes: &[u8]) -> Result<Contents, String> {
     let mut contents = Contents::default();
     let text = decode(bytes)?;
     let Some(root) = yaml::parse(&text)? else { return Ok(contents) };
+    contents.check_later_documents(&text, root.line);
     match &root.value {
         Value::Section(entries) => contents.read_root(entries),
         _ if root.is_null() => {}
@@ -106,6 +107,17 @@ impl Contents {
         }
         for (key, node) in fields {
             self.read_field(key, node);
+        }
+    }
+
+    /// Refuses quotas by prefix after the first document, which is the only one that is read.
+    fn check_later_documents(&mut self, text: &str, first_line: usize) {
+        let key = table::PREFIX_QUOTAS.name;
+        let lines = (1..).zip(text.lines()).skip(first_line);
+        let mut later = lines.skip_while(|(_, line)| !line.starts_with("---"));
+        if let Some((line, _)) = later.find(|(_, line)| fold(line).starts_with(key)) {
+            self.errors
+                .push(format!("line {line}: {key} is not read after a line ---; remove that line"));
         }
     }
 

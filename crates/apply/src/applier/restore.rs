@@ -89,8 +89,11 @@ impl Applier {
         Ok((applier, hub))
     }
 
-    /// See [`Store::save_written`].
+    /// See [`Store::save_written`]. While the member catches up there is no record, since the last one dates later writes better.
     pub fn save_written(&mut self, now: Duration, unix_time: Duration) -> Option<Vec<u8>> {
+        if self.is_catching_up {
+            return None;
+        }
         self.store.save_written(now, unix_time)
     }
 

@@ -193,7 +193,9 @@ fn the_writes_with_which_a_member_catches_up_count_only_if_they_must_be_recent()
         member.handle(Input::LeaderChanged { term, leader: 2 });
         member.put();
         assert_eq!(written(&member), expected);
+        assert_eq!(member.applier.save_written(member.now, member.now), None);
         member.wait(HOUR);
+        assert!(member.applier.save_written(member.now, member.now).is_some());
     }
     member.put();
     assert_eq!(written(&member), 1);

@@ -43,11 +43,13 @@ fn prefixes(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
         (Warning, "prefixes that have reached their quota, and get no new keys", full),
         (Info, "prefixes near their quota, or beyond one that only reports", others),
     ];
+    let omits = |metrics: &Readings| metrics.number("etcd_server_prefix_quota_omitted") > Some(0);
+    let at_least = if pages.iter().any(|(_, metrics)| omits(metrics)) { "at least " } else { "" };
     for (severity, what, found) in findings.into_iter().filter(|(.., found)| !found.is_empty()) {
         let more = (found.len() > PREFIXES_MAX).then(|| "and more".to_owned());
         sheet.find(
             severity,
-            format!("{what}: {}", found.len()),
+            format!("{what}: {at_least}{}", found.len()),
             found.into_iter().take(PREFIXES_MAX).map(describe).chain(more),
             ["# Raise --prefix-quotas, or delete keys there. Written bytes count for one period.".to_owned(), seen.command("usage")],
         );

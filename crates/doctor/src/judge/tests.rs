@@ -314,6 +314,22 @@ fn a_list_that_differs_only_once_is_a_change_in_progress() {
 }
 
 #[test]
+fn the_count_of_full_prefixes_says_when_the_metrics_omit_some() {
+    for (omitted, end) in [(0, "keys: 1"), (7, "keys: at least 1")] {
+        let lines = [
+            "rules_checksum 1",
+            &format!("omitted {omitted}"),
+            r#"used{prefix="/a/",resource="keys"} 2"#,
+            r#"limit{prefix="/a/",resource="keys"} 2"#,
+            r#"enforced{prefix="/a/"} 1"#,
+        ];
+        let lines = lines.map(|line| format!("etcd_server_prefix_quota_{line}\n")).concat();
+        let findings = report(&changed(|it| it.last.metrics = page(&lines))).findings;
+        assert!(findings.iter().any(|it| it.summary.ends_with(end)), "{findings:?}");
+    }
+}
+
+#[test]
 fn space_is_judged_by_the_quota_and_by_what_is_free() {
     for (size, in_use, expected) in [
         (1638, 1600, vec![]),

@@ -121,6 +121,7 @@ fn the_rules_of_quotas_stay_apart_and_none_is_dropped() {
         ("\n- /a/: keys=1", "without a colon"),
         ("\n  /a/: keys=1", "without a colon"),
         ("/a/ keys=1\nprefix-quotas: /b/ keys=2", "line 2: prefix-quotas is given twice"),
+        ("[]\n---\nprefix-quotas: /b/ keys=2", "line 3: prefix-quotas is not read after"),
     ] {
         let error = read(format!("prefix-quotas: {value}").as_bytes()).expect_err(value);
         assert!(error.contains(cause), "{error}");

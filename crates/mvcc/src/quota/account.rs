@@ -135,11 +135,14 @@ impl Account {
 
     pub(super) fn set_limits(&mut self, limits: Limits) {
         let before = std::mem::replace(&mut self.usage.limits, limits);
-        if before != limits {
+        self.is_logged &= before == limits;
+        // A stricter rule must give a full tenant no new room.
+        if limits.bytes > before.bytes || before.is_report_only {
             self.renew_margin();
-            self.is_logged = false;
         }
-        if before.period() != limits.period() {
+        if let Some((old, new)) = before.period().zip(limits.period()) {
+            self.expiries.change_period(old, new);
+        } else {
             self.usage.written = 0;
             self.expiries = Expiries::default();
         }

@@ -40,6 +40,10 @@ impl Expiries {
         }
     }
 
+    pub(super) fn change_period(&mut self, old: Duration, new: Duration) {
+        self.ends.iter_mut().for_each(|(end, _)| *end = (*end + new).saturating_sub(old));
+    }
+
     pub(super) fn expire(&mut self, now: Duration) {
         while let Some(&(_, bytes)) = self.ends.front().filter(|(end, _)| *end <= now) {
             self.bytes -= bytes;

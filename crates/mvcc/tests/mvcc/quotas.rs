@@ -116,6 +116,34 @@ fn written_bytes_count_for_a_period_even_if_they_are_deleted() {
 }
 
 #[test]
+fn a_changed_rule_gives_a_full_tenant_no_new_room() {
+    for (text, seconds) in [
+        ("a/ written=1000/16s", 16),
+        ("a/ written=1000/32s", 32),
+        ("a/ written=900/16s keys=9", 16),
+        ("a/ written=1000/8s", 8),
+    ] {
+        let mut member = with_rules("a/ written=1000/16s");
+        put(&mut member, "a/1", 1000);
+        member.store.tick_quotas(Duration::from_secs(1));
+        start(&mut member, &rules(text), Duration::from_secs(1));
+        for now in 1..=seconds {
+            member.store.tick_quotas(Duration::from_secs(now));
+            assert_eq!(admits(&member, ["a/2"]), [now == seconds], "{text} {now}");
+        }
+    }
+    for (text, grows) in
+        [("a/ bytes=999", false), ("a/ bytes=1000 keys=9", false), ("a/ bytes=1001", true)]
+    {
+        let mut member = with_rules("a/ bytes=1000");
+        put(&mut member, "a/1", 1000);
+        put(&mut member, "a/1", 1101);
+        set_rules(&mut member, text);
+        assert_eq!(admits(&member, ["a/1"]), [grows], "{text}");
+    }
+}
+
+#[test]
 fn written_bytes_count_equally_long_whenever_a_member_has_started() {
     for started in 0..16 {
         let mut member = with_rules("a/ written=1000/16s");

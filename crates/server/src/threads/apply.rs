@@ -179,8 +179,8 @@ impl ApplyStage {
     }
 
     fn save_written(&mut self, now: Duration) {
-        self.save_written_at = now + SAVE_INTERVAL;
         if let Some(record) = self.applier.save_written(now, self.clock.unix_time()) {
+            self.save_written_at = now + SAVE_INTERVAL;
             let _ = self.outputs.commit.send(CommitInput::Written(record));
         }
     }

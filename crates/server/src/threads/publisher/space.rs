@@ -110,7 +110,7 @@ fn log_quota(usage: &Usage) {
     let message = if usage.limits.is_report_only {
         "a prefix has reached its quota, which only reports"
     } else if usage.limits.written.is_some_and(|(limit, _)| usage.written >= limit) {
-        "a prefix has written its quota for this period; wait for the next, or raise --prefix-quotas"
+        "a prefix has written its quota in the last period; wait until its writes are older, or raise --prefix-quotas"
     } else {
         "a prefix has reached its quota, and gets no new keys; delete some, or raise --prefix-quotas"
     };
