@@ -18,6 +18,8 @@ use crate::heal::Files;
 
 /// etcd ignores this name in the log's folder.
 const NAME: &str = "reserve.tmp";
+/// The names of the log's prepared segment, which stays until the first write after the setting is turned on.
+const PREPARED_NAMES: [&str; 2] = ["0.tmp", "1.tmp"];
 const FILE_MODE: u32 = 0o600;
 /// The time in which removed files give their space back. Further refusals say nothing about the limit meanwhile.
 const RELEASE_TIME: Duration = Duration::from_secs(1);
@@ -90,7 +92,7 @@ impl<D: Disk> Reserve<D> {
         let mut space = self.look();
         let plenty = wanted + space.log_needed();
         if !self.is_stopping
-            && !self.files.disk.exists(&self.path()).unwrap_or(true)
+            && !PREPARED_NAMES.into_iter().chain([NAME]).any(|name| self.has_file(name))
             && self.is_refusal_older(now, RETRY_TIME)
             && self.shown_free(&self.files.wal_dir) >= plenty
         {
@@ -202,6 +204,10 @@ impl<D: Disk> Reserve<D> {
     fn purge(&self, recorded: u64) -> bool {
         !known_bug!("space-own-log")
             && wal::purge_oldest(&self.files.disk, &self.files.wal_dir, recorded).unwrap_or(false)
+    }
+
+    fn has_file(&self, name: &str) -> bool {
+        self.files.disk.exists(&self.files.wal_dir.join(name)).unwrap_or(true)
     }
 
     fn is_refusal_older(&self, now: Duration, age: Duration) -> bool {

@@ -131,6 +131,12 @@ impl DamageExit {
     pub(crate) fn backend_failed(&self, what: &str, err: &backend::Error) -> ! {
         match err {
             backend::Error::Bolt(bolt::Error::Damaged(_)) => self.exit(what, err),
+            // On a volume that is too small, a commit can fail while the log is still trying to reserve its second file.
+            backend::Error::Bolt(bolt::Error::Disk { source, .. })
+                if platform::is_disk_full(source) =>
+            {
+                fatal(what, &format!("{err}. The log alone reserves two files of 64 MB"))
+            }
             _ => fatal(what, err),
         }
     }

@@ -176,6 +176,7 @@ impl<D: Disk> Wal<D> {
         let tail = segments.last().expect("a log has a segment");
         let path = dir.join(tail.name.to_string());
         let len = lens.last().copied().unwrap_or(0);
+        let mut reserved = offset;
         if reading.is_torn {
             keep_broken(&disk, &path, &tail.file, len)?;
             tail.file.set_len(offset).context("truncate", &path)?;
@@ -185,7 +186,12 @@ impl<D: Disk> Wal<D> {
             // Records of a write that was never synced may follow the end. They are cut off,
             // because they would look like damage once they are partly overwritten.
             tail.file.set_len(offset).context("truncate", &path)?;
-            tail.file.preallocate(len).context("preallocate", &path)?;
+            // Another program may have taken the space meanwhile. The log can do without it.
+            match tail.file.preallocate(len) {
+                Ok(()) => reserved = len,
+                Err(error) if platform::is_disk_full(&error) => {}
+                Err(error) => return Err(error).context("preallocate", &path),
+            }
         }
         if !options.unsafe_no_fsync && !known_bug!("14143") {
             // The truncation, too, must be on disk before anything is written in its place.
@@ -201,7 +207,7 @@ impl<D: Disk> Wal<D> {
             snapshot_index: from.index,
             segments,
             offset,
-            reserved: if reading.is_torn { offset } else { len },
+            reserved,
             deferred: None,
             encoder: Encoder { crc, buf: Vec::new() },
             prepared: None,

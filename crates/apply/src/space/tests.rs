@@ -225,7 +225,7 @@ fn a_copy_of_the_file_raises_no_alarm_but_growth_beside_it_does() {
 
 #[test]
 fn a_copy_raises_no_alarm_however_the_files_have_changed_since_the_first_of_a_series() {
-    const VOLUME: u64 = 4 * SEGMENT;
+    const VOLUME: u64 = SEGMENT * 9 / 2;
     let sizes = [0, SEGMENT / 2, SEGMENT, SEGMENT * 3 / 2];
     for (first_size, last_size) in
         sizes.into_iter().flat_map(|first| sizes.map(|last| (first, last)))

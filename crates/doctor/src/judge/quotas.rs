@@ -92,7 +92,7 @@ fn disk(seen: Seen<'_>, metrics: &Readings, sheet: &mut Sheet) {
     if available < needed.saturating_add(needed / 2) {
         sheet.find(
             if available < needed { Critical } else { Warning },
-            format!("the disk of {} is nearly full", seen.name()),
+            format!("the disk of {} has little room for a defragmentation", seen.name()),
             [format!("{} are free, and a defragmentation needs {}", size(available), size(needed))],
             ["# Enlarge the disk, or delete other files or keys. Writes stop when the disks of too many voters are full."],
         );

@@ -4,6 +4,7 @@ use api::etcdserverpb as pb;
 use testkit::etcd::{Client, Cluster, Failure, Launch};
 use testkit::{Scratch, eventually};
 
+use crate::live_settings::set;
 use crate::space::{on_small_disk, with_small_disk};
 
 pub(crate) fn no_space() -> Failure {
@@ -36,10 +37,7 @@ fn the_alarm_ends_when_the_last_member_has_freed_its_database() {
     let keys = eventually("the keys", || client.all().ok());
     for number in 0..3 {
         assert_eq!(client.put(b"k", b""), Err(no_space()));
-        crate::live_settings::set(
-            cluster.server(number),
-            &serde_json::json!({"auto-free-retention": "1s"}),
-        );
+        set(cluster.server(number), &serde_json::json!({"auto-free-retention": "1s"}));
         eventually("one alarm less", || (alarms() == 2 - number).then_some(()));
     }
     assert_eq!(eventually("the keys", || client.all().ok()), keys);
@@ -116,6 +114,19 @@ fn refused_writes_take_no_space() {
     assert!(client.status().raft_index < index + 10);
     client.delete(b"0").expect("a deletion");
     assert!(server.kill().log().contains("smaller than two files of the log"));
+}
+
+#[test]
+fn a_member_on_a_full_disk_outlives_the_end_of_the_setting() {
+    let scratch = Scratch::new("auto-free-off");
+    let Some(launch) = on_small_disk(&scratch, 100) else { return };
+    let server = launch.flags(&["--auto-free-retention=1h"]).start();
+    let client = server.client();
+    assert_eq!(fill_disk(&client).1, no_space());
+    set(&server, &serde_json::json!({"auto-free-retention": "0"}));
+    for _ in 0..20 {
+        client.delete(b"0").expect("a deletion");
+    }
 }
 
 #[test]

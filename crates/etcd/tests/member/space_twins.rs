@@ -133,7 +133,7 @@ fn one_disk_without_any_room_stops_no_write() {
     let deeds = &[Deed::Puts(2), Deed::Fill(ALL), Deed::Puts(20)];
     let story = Story { volumes: &[150, 200, 400], quota_mib: 2048, keys: 99, deeds };
     let Some(mut run) = both_serve(&story) else { return };
-    run.cluster.server_mut(0).wait_for_text("what other files leave of it");
+    run.cluster.server_mut(0).wait_for_text("other files");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_member_outlives_a_program_that_takes_all_room_in_turns_and_names_it() {
     deeds.extend([Deed::Fill(ALL), Deed::Puts(20)]);
     let story = Story { volumes: &[240], quota_mib: 2048, keys: 99, deeds: &deeds };
     let Some(mut run) = only_the_twin_dies(&story) else { return };
-    run.cluster.server_mut(0).wait_for_text("what other files leave of it");
+    run.cluster.server_mut(0).wait_for_text("other files");
 }
 
 #[test]

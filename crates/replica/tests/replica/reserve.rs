@@ -135,3 +135,18 @@ fn a_write_waits_for_room_unless_the_member_is_not_needed_or_stops() {
     assert_eq!((space.is_blocked, space.log_bytes), (false, SEGMENT));
     assert_eq!(member.refuse(9, "db", Duration::ZERO), Recourse::Fail);
 }
+
+#[test]
+fn the_reserve_never_stands_beside_a_prepared_segment() {
+    let mut member = Member::new(99 * SEGMENT, 99 * SEGMENT);
+    for second in 0..2 {
+        member.log.prepare_next().expect("prepared");
+        let used = member.disk.used();
+        member.measure(second, 0);
+        assert_eq!(member.disk.used(), used);
+        member.log.defer_next(false).expect("deferred");
+        member.measure(second, 0);
+        assert_eq!(member.disk.used(), used);
+        assert!(member.reserve.release());
+    }
+}

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// After so many failures the log says that a write waits.
 const LOGGED_FAILURES: u32 = 5;
 
-/// What apply, the disk thread and the commit thread share about the disks. It does nothing until it is turned on.
+/// What apply, the disk thread and the commit thread share about the disks. It does nothing until the setting is turned on.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskGuard(Arc<Inner>);
 
@@ -47,13 +47,15 @@ impl DiskGuard {
         }))
     }
 
-    /// Follows the setting. Without it, the log needs the space of the reserve for its prepared segment.
+    /// Follows the setting. After its end the guard stays on, because the disk may have no room for a prepared segment. No write
+    /// waits beyond the request timeout then, since no alarm would follow.
     pub(crate) fn configure(&self, settings: &apply::Settings) {
-        let is_on = settings.auto_free_retention.is_some();
-        if !is_on && self.is_on() {
-            self.0.reserve.lock().release();
+        if settings.auto_free_retention.is_some() {
+            self.0.is_on.store(true, Ordering::Relaxed);
+        } else if self.is_on() {
+            self.0.is_log_short.store(false, Ordering::Relaxed);
+            self.set_dispensable(true);
         }
-        self.0.is_on.store(is_on, Ordering::Relaxed);
     }
 
     pub(crate) fn is_on(&self) -> bool {

@@ -22,7 +22,7 @@ const LOAN_BYTES: u64 = 4096;
 
 pub(super) type GuardedDisk = Layered<MemDisk, Guard>;
 
-/// Stands for the server's `DiskGuard`. It is empty without the setting.
+/// Stands for the server's `DiskGuard`. It is empty until the setting is turned on.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Guard(Arc<Mutex<Option<State>>>);
 
@@ -90,8 +90,9 @@ impl Process {
         self.looks_full = looks_full;
         let mut state = self.guard.lock();
         if settings.auto_free_retention.is_none() {
-            if let Some(state) = state.take() {
-                state.reserve.release();
+            if let Some(state) = state.as_mut() {
+                state.is_log_short = false;
+                state.reserve.set_dispensable(true);
             }
         } else if state.is_none() {
             let files = files_on(self.disk.clone());

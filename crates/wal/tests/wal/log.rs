@@ -327,6 +327,24 @@ fn segments_of_two_members() {
 }
 
 #[test]
+fn a_log_opens_on_a_disk_that_no_longer_has_the_room_of_its_last_segment() {
+    const SEGMENT: u64 = 16_000;
+    let disk = disk();
+    let mut wal = create(&disk, SEGMENT);
+    fill(&mut wal, 1, 1..=5, 50);
+    wal.close().expect("closed");
+    disk.set_capacity(Some(SEGMENT / 2));
+    for last in [5, 6] {
+        let from = SnapshotRecord::default();
+        let (mut wal, replay) =
+            Wal::open(disk.clone(), dir(), &from, options(SEGMENT)).expect("opened");
+        assert_eq!(replay.entries.len() as u64, last);
+        fill(&mut wal, 1, last + 1..=last + 1, 50);
+        wal.close().expect("closed");
+    }
+}
+
+#[test]
 fn a_log_that_defers_its_segments_lives_on_any_disk_that_holds_the_first() {
     const SEGMENT: u64 = 16_000;
     for (capacity, is_short) in [(17_000, true), (17_000, false), (33_000, false)] {

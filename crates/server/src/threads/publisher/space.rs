@@ -129,7 +129,7 @@ fn log_event(event: &SpaceEvent, room: Room) {
         ),
         SpaceEvent::Disk(DiskLevel::Roomy) => info!("auto-free: the disk has room again"),
         SpaceEvent::Disk(DiskLevel::Short) => log_disk(
-            "the disk is short of space, so this member keeps its log small, and lets a voter with more room lead",
+            "the disk is short of space, so this member keeps its log small, and leads only if no voter has more room",
             room,
         ),
         SpaceEvent::Disk(DiskLevel::Full) => {
@@ -156,12 +156,14 @@ fn log_disk(what: &str, room: Room) {
     let disk = room.disk.unwrap_or_default();
     let advice = if disk.has_hidden_limit {
         "the volume has a limit that the system does not show, such as a quota; raise it, or delete keys"
-    } else if disk.log_free.saturating_add(disk.log_bytes) < disk.log_needed() {
-        "the volume, or what other files leave of it, is smaller than two files of the log, which have 64 MB each; enlarge it"
     } else if disk.log_free.saturating_add(disk.segment_bytes) < disk.free {
-        "the disk of --wal-dir fills up; enlarge it, or delete other files from it"
+        "the disk of --wal-dir has too little room for two files of the log, which have 64 MB each; enlarge it, or delete other files from it"
+    } else if disk.log_free.saturating_add(disk.log_bytes + room.size) < disk.log_needed() {
+        "the volume, or what other files leave of it, is smaller than two files of the log, which have 64 MB each; enlarge it"
+    } else if room.size >= disk.segment_bytes {
+        "the database fills the disk, unless other files do; delete keys or such files, or enlarge the disk"
     } else {
-        "other files or the database fill the disk; enlarge it, or delete other files or keys"
+        "other files fill the disk, or it is too small; delete such files, or enlarge it"
     };
     warn!(
         "data-dir-available" = human_size(disk.free),
