@@ -137,7 +137,7 @@ impl Account {
         let before = std::mem::replace(&mut self.usage.limits, limits);
         self.is_logged &= before == limits;
         // A stricter rule must give a full tenant no new room.
-        if limits.bytes > before.bytes || before.is_report_only {
+        if limits.bytes.is_none() || limits.bytes > before.bytes || before.is_report_only {
             self.renew_margin();
         }
         if let Some((old, new)) = before.period().zip(limits.period()) {

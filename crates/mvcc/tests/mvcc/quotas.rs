@@ -132,9 +132,12 @@ fn a_changed_rule_gives_a_full_tenant_no_new_room() {
             assert_eq!(admits(&member, ["a/2"]), [now == seconds], "{text} {now}");
         }
     }
-    for (text, grows) in
-        [("a/ bytes=999", false), ("a/ bytes=1000 keys=9", false), ("a/ bytes=1001", true)]
-    {
+    for (text, grows) in [
+        ("a/ bytes=999", false),
+        ("a/ bytes=1000 keys=9", false),
+        ("a/ bytes=1001", true),
+        ("a/ keys=1", true),
+    ] {
         let mut member = with_rules("a/ bytes=1000");
         put(&mut member, "a/1", 1000);
         put(&mut member, "a/1", 1101);
