@@ -127,7 +127,9 @@ impl<D: Disk> Reserve<D> {
         if self.is_copy(path, call) {
             return Recourse::Fail;
         }
-        let mut has_freed = self.release();
+        // A new segment would take the whole reserve, and the log can do without a reservation.
+        let is_reservation = matches!(call, Call::Preallocate(_));
+        let mut has_freed = !is_reservation && self.release();
         while self.purge(recorded) {
             has_freed = true;
         }
@@ -135,8 +137,7 @@ impl<D: Disk> Reserve<D> {
             return Recourse::Repeat;
         }
         let is_in_vain = self.is_dispensable && waited >= self.request_timeout;
-        // The log does without a reservation.
-        if self.is_stopping || is_in_vain || matches!(call, Call::Preallocate(_)) {
+        if self.is_stopping || is_in_vain || is_reservation {
             return Recourse::Fail;
         }
         if waited >= WAIT_TIME {
