@@ -57,6 +57,10 @@ pub struct Wal<D: Disk> {
     last_index: u64,
     /// The newest snapshot that a restart would find in the log.
     snapshot_index: u64,
+    /// A newer snapshot that is recorded, but which a restart would pass over, because the commit index on disk is below it.
+    uncommitted_snapshot: Option<u64>,
+    /// The argument of a [`Wal::release`] that waits for that snapshot.
+    waiting_release: Option<u64>,
     /// The locked segments, oldest first. Invariant: there is at least one, and the last one is written to.
     segments: Vec<Segment<D::File>>,
     /// End of the bytes written to the last segment.
@@ -130,6 +134,8 @@ impl<D: Disk> Wal<D> {
             state: HardState::default(),
             last_index: 0,
             snapshot_index: 0,
+            uncommitted_snapshot: None,
+            waiting_release: None,
             segments: vec![Segment { name, file }],
             offset: head.len() as u64,
             reserved: options.segment_bytes,
@@ -205,6 +211,8 @@ impl<D: Disk> Wal<D> {
             state: reading.replay.hard_state,
             last_index: reading.last_index,
             snapshot_index: from.index,
+            uncommitted_snapshot: None,
+            waiting_release: None,
             segments,
             offset,
             reserved,
@@ -244,7 +252,7 @@ impl<D: Disk> Wal<D> {
             }
             let is_full = wal.offset + wal.encoder.buf.len() as u64 >= wal.tail_bytes_max();
             if is_full {
-                return wal.roll();
+                return wal.roll().map(|()| wal.handle_synced());
             }
             if must_sync {
                 return wal.flush_and_sync();
@@ -264,9 +272,8 @@ impl<D: Disk> Wal<D> {
         self.guarded(|wal| {
             wal.encoder.snapshot(snapshot);
             wal.last_index = wal.last_index.max(snapshot.index);
-            wal.flush_and_sync()?;
-            wal.snapshot_index = wal.snapshot_index.max(snapshot.index);
-            Ok(())
+            wal.uncommitted_snapshot = wal.uncommitted_snapshot.max(Some(snapshot.index));
+            wal.flush_and_sync()
         })
     }
 
@@ -317,7 +324,12 @@ impl<D: Disk> Wal<D> {
 
     /// Releases the locks of the segments that are not needed to open the log at `index`, so that
     /// [`purge`] may remove them. The last segment that begins before `index` stays locked.
+    /// While a restart would pass over the last recorded snapshot, this waits for the sync that ends that.
     pub fn release(&mut self, index: u64) {
+        if self.uncommitted_snapshot.is_some() {
+            self.waiting_release = Some(index);
+            return;
+        }
         let newer = self.segments.iter().position(|segment| segment.name.index >= index);
         let kept = newer.unwrap_or(self.segments.len()).saturating_sub(1);
         let kept = if known_bug!("11308") { self.segments.len() - 1 } else { kept };
@@ -336,7 +348,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Index of the newest snapshot that is recorded here: the one that the log was opened at, or a later one.
+    /// Index of the newest snapshot that a restart would use: the one that the log was opened at, or a later one that the commit index
+    /// on disk has reached.
     pub fn snapshot_index(&self) -> u64 {
         self.snapshot_index
     }
@@ -381,10 +394,25 @@ impl<D: Disk> Wal<D> {
 
     fn flush_and_sync(&mut self) -> Result<(), Error> {
         if self.options.unsafe_no_fsync {
-            return self.flush();
+            self.flush()?;
+        } else {
+            self.flush_with(File::append_for_sync)?;
+            self.sync_data()?;
         }
-        self.flush_with(File::append_for_sync)?;
-        self.sync_data()
+        self.handle_synced();
+        Ok(())
+    }
+
+    /// Lets a recorded snapshot count once a hard state on disk has committed it.
+    fn handle_synced(&mut self) {
+        let commit = self.state.commit;
+        let Some(index) = self.uncommitted_snapshot.take_if(|index| *index <= commit) else {
+            return;
+        };
+        self.snapshot_index = self.snapshot_index.max(index);
+        if let Some(index) = self.waiting_release.take() {
+            self.release(index);
+        }
     }
 
     fn flush_with(

@@ -345,6 +345,28 @@ fn a_log_opens_on_a_disk_that_no_longer_has_the_room_of_its_last_segment() {
 }
 
 #[test]
+fn no_purge_takes_what_a_start_needs_while_the_commit_index_lags_behind_a_snapshot() {
+    const SEGMENT: u64 = 1000;
+    for must_sync in [false, true] {
+        let disk = disk();
+        let mut wal = create(&disk, SEGMENT);
+        for index in 1..=60 {
+            wal.save(&state(1, 1, index - 1), &[entry(1, index, vec![1; 50])], true)
+                .expect("saved");
+        }
+        wal.save_snapshot(&snapshot(1, 60)).expect("recorded");
+        wal.release(60);
+        wal.save(&state(1, 1, 60), &[], must_sync).expect("saved");
+        let is_purged = wal::purge_oldest(&disk, dir(), wal.snapshot_index()).expect("no fault");
+        let purged = wal::purge(&disk, dir(), 1).expect("no fault");
+        assert_eq!((is_purged, !purged.is_empty()), (must_sync, must_sync));
+        let from = wal::valid_snapshots(&disk, dir()).expect("read").pop().unwrap_or_default();
+        assert_eq!(from.index, wal.snapshot_index());
+        wal::open_for_read(&disk, dir(), &from).expect("a start");
+    }
+}
+
+#[test]
 fn a_log_that_defers_its_segments_lives_on_any_disk_that_holds_the_first() {
     const SEGMENT: u64 = 16_000;
     for (capacity, is_short) in [(17_000, true), (17_000, false), (33_000, false)] {
