@@ -47,6 +47,9 @@ pub(super) struct Disks {
     released_at: Duration,
     /// The size of the file and the state of the disks when there was no such copy.
     without_copy: (u64, DiskSpace),
+    /// The size of the file at the last check, and the last estimate of its copy unless a new file has followed.
+    size: u64,
+    copy: Option<u64>,
     /// The most space that the log and its free space have had together, and the largest size of the database.
     log_room_max: u64,
     size_max: u64,
@@ -107,7 +110,10 @@ impl Disks {
             disk.free.saturating_add(size + if has_log { disk.log_bytes } else { 0 })
         };
         let missing = without_files(size_before, &before).saturating_sub(without_files(size, disk));
-        missing.min(size.max(size_before))
+        // A replaced file only shrinks, so what is taken later belongs to other files.
+        let most = self.copy.unwrap_or(size.max(self.size));
+        self.size = size;
+        *self.copy.insert(missing.min(most))
     }
 
     /// Notes since when other files take the room to which a young log is going to grow. A volume that was always small does not count,
@@ -126,6 +132,7 @@ impl Disks {
     /// Handles that a defragmentation or a snapshot writes a new file, or has written it.
     pub(super) fn handle_new_file(&mut self, now: Duration) {
         self.released_at = now + RELEASE_TIME;
+        self.copy = None;
     }
 
     /// Takes a round of answers. A member that runs etcd or lacks the setting is taken to have room for as long as it is up.

@@ -247,6 +247,16 @@ fn a_copy_raises_no_alarm_however_the_files_have_changed_since_the_first_of_a_se
 }
 
 #[test]
+fn other_files_do_not_pass_for_a_replaced_file_that_is_gone() {
+    let (mut policy, mut facts) = member();
+    policy.check(at(0), &facts);
+    policy.handle_defragmented(at(1), Some(GIB));
+    assert_eq!(write(&mut policy, 2, &mut facts).alarm, None);
+    facts.room.disk = Some(disk(MIB));
+    assert_eq!(write(&mut policy, 3, &mut facts).alarm, Some(AlarmChange::RaiseForDisk));
+}
+
+#[test]
 fn neither_setting_begins_a_copy_that_leaves_the_log_no_room() {
     let copy = backend::defrag_space(GIB / 4);
     // The free space, whether the copy begins, and whether the log makes room for it.
