@@ -27,6 +27,7 @@ use self::rules::Scope;
 pub use self::rules::{Limits, Rules, RulesError};
 pub use self::written::PERIOD_STEPS;
 use self::written::step_start;
+use crate::index::Found;
 use crate::live_keys::LiveKeys;
 use crate::{Reader, Rev, Store};
 
@@ -73,9 +74,20 @@ impl SharedLedger {
         self.has_rules.load(Ordering::Relaxed)
     }
 
+    /// Books a put that `index` enters. Both happen under one lock, so that admission finds the size of each current row.
     #[inline(never)]
-    pub(crate) fn on_put(&self, key: &[u8], value: &[u8], rev: Rev, replaced: Option<Rev>) {
-        self.change(|ledger| ledger.put(key, size(key, value), rev, replaced));
+    pub(crate) fn on_put(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        rev: Rev,
+        index: impl FnOnce() -> Option<Found>,
+    ) -> Option<Found> {
+        self.change(|ledger| {
+            let found = index();
+            ledger.put(key, size(key, value), rev, found.map(|found| found.modified));
+            found
+        })
     }
 
     #[inline(never)]

@@ -108,11 +108,10 @@ impl<'a> WriteTxn<'a> {
         prev_kv: bool,
     ) -> Result<Put, Error> {
         let rev = self.next_rev();
-        let found = self.reader.shared.index.write().put(key, rev, lease != 0);
+        let index = || self.reader.shared.index.write().put(key, rev, lease != 0);
         let quotas = &self.reader.shared.quotas;
-        if quotas.has_rules() {
-            quotas.on_put(key, value, rev, found.map(|found| found.modified));
-        }
+        let found =
+            if quotas.has_rules() { quotas.on_put(key, value, rev, index) } else { index() };
         let prev = match &found {
             Some(found) if prev_kv || self.want_prev || found.leased => {
                 Some(self.view().row(found.modified)?)

@@ -152,6 +152,7 @@ impl Account {
         self.ceiling = None;
     }
 
+    #[inline]
     pub(super) fn add(&mut self, rev: Rev, size: u32) {
         self.sizes.insert(rev.into(), size);
         self.usage.bytes += u64::from(size);
@@ -180,6 +181,7 @@ impl Account {
     }
 
     /// Returns whether the row was counted here.
+    #[inline]
     pub(super) fn remove(&mut self, rev: Rev) -> bool {
         let Some(size) = self.sizes.remove(&rev.into()) else { return false };
         self.usage.bytes -= u64::from(size);

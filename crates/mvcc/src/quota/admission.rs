@@ -95,6 +95,13 @@ impl Reader {
             let fits = puts.iter().all(|put| self.admits(put.key, put.value));
             return if fits { Ok(Verdict::Go(None)) } else { Err(error) };
         }
+        // A long transaction that is refused must not keep the ledger from all others.
+        if puts.len() > 1
+            && self.has_full_prefix()
+            && let Some(put) = puts.iter().find(|put| !self.admits(put.key, put.value))
+        {
+            return Err(self.shared.quotas.ledger.write().refuse(put.key));
+        }
         let mut ledger = self.shared.quotas.ledger.write();
         if let [put] = puts
             && !put.ignore_value
@@ -122,7 +129,7 @@ impl Reader {
         sharing: Sharing,
     ) -> Result<Verdict, Error> {
         // No other write is judged before this one has its next place.
-        let number = place.map(|place| place.number());
+        let number = place.map(Place::into_number);
         let demands = match demands(ledger, puts, |key| self.current_row(key)) {
             Ok(demands) => demands,
             Err(key) => return Err(ledger.refuse(key)),
@@ -137,7 +144,7 @@ impl Reader {
             }
             let line = Arc::clone(&account.line);
             let claimed = line.load();
-            let is_next = line.is_next(number.unwrap_or(u64::MAX));
+            let is_next = number.map_or(!line.has_places(), |number| line.is_next(number));
             // The write that crosses a limit succeeds, but it has only one value that its client has not sent.
             let copies = claimed.copies + demand.load.copies.saturating_sub(1);
             let fits = claimed.puts == 0

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use known_bugs::known_bug;
@@ -27,8 +27,10 @@ pub(super) struct Line {
     bytes: AtomicU64,
     puts: AtomicU64,
     copies: AtomicU64,
-    places: Mutex<BTreeSet<u64>>,
-    has_places: AtomicBool,
+    places: AtomicU64,
+    /// The numbers of the places that have an obstacle.
+    blocked: Mutex<BTreeSet<u64>>,
+    moves: AtomicU64,
 }
 
 impl Line {
@@ -43,12 +45,12 @@ impl Line {
 
     #[inline]
     pub(super) fn has_places(&self) -> bool {
-        self.has_places.load(Relaxed)
+        self.places.load(Relaxed) > 0
     }
 
-    /// Whether no write waits that is older than the one with this number.
+    /// Whether no write that is older than the one with this number waits for room.
     pub(super) fn is_next(&self, number: u64) -> bool {
-        self.places.lock().first().is_none_or(|first| *first >= number)
+        self.blocked.lock().first().is_none_or(|first| *first >= number)
     }
 
     #[inline]
@@ -135,7 +137,7 @@ impl Drop for Claim {
     }
 }
 
-/// The place of a write that waits until earlier writes to its prefix have ended. Later writes do not overtake it.
+/// The place of a write that waits until earlier writes to its prefix have ended. While it lacks room, later writes do not overtake it.
 #[derive(Debug)]
 pub struct Place {
     line: Arc<Line>,
@@ -146,10 +148,10 @@ pub struct Place {
 
 impl Place {
     pub(super) fn new(line: Arc<Line>, number: u64, obstacle: Option<Load>) -> Self {
-        let mut places = line.places.lock();
-        places.insert(number);
-        line.has_places.store(true, Relaxed);
-        drop(places);
+        line.places.fetch_add(1, Relaxed);
+        if obstacle.is_some() {
+            line.blocked.lock().insert(number);
+        }
         Self { line, number, obstacle }
     }
 
@@ -159,7 +161,19 @@ impl Place {
         &self.line.prefix
     }
 
-    /// Orders the places of a prefix. Only the one with the lowest number can be due.
+    /// Gives the place up for another judgement.
+    pub(super) fn into_number(self) -> u64 {
+        self.line.moves.fetch_add(1, Relaxed);
+        self.number
+    }
+
+    /// How often writes that have waited for the prefix were judged again.
+    #[must_use]
+    pub fn moves(&self) -> u64 {
+        self.line.moves.load(Relaxed)
+    }
+
+    /// Orders the places of a prefix. An owner of several judges them in this order.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.number
@@ -174,9 +188,8 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut places = self.line.places.lock();
-        places.remove(&self.number);
-        self.line.has_places.store(!places.is_empty(), Relaxed);
+        self.line.blocked.lock().remove(&self.number);
+        self.line.places.fetch_sub(1, Relaxed);
     }
 }
 

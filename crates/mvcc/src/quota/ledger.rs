@@ -71,6 +71,7 @@ impl Ledger {
         }
     }
 
+    #[inline]
     pub(super) fn put(&mut self, key: &[u8], size: u32, rev: Rev, replaced: Option<Rev>) {
         let lag = self.lag.filter(|_| rev.main > self.counted_revision);
         self.book(key, replaced, |account| {

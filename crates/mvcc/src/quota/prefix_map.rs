@@ -16,8 +16,14 @@ pub(super) struct PrefixMap {
 }
 
 /// The eight bytes after `common`, filled up with zeros. Their order agrees with that of the keys.
+#[inline]
 fn head(key: &[u8], common: usize) -> u64 {
     let rest = key.get(common..).unwrap_or_default();
+    if rest.len() < 8
+        && let Some(last) = key.last_chunk()
+    {
+        return u64::from_be_bytes(*last).checked_shl(8 * (8 - rest.len() as u32)).unwrap_or(0);
+    }
     u64::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(|| {
         let mut bytes = [0; 8];
         bytes[..rest.len()].copy_from_slice(rest);
@@ -50,6 +56,7 @@ impl PrefixMap {
         (first + before).checked_sub(1).filter(is_match)
     }
 
+    #[inline]
     pub(super) fn get(&self, key: &[u8]) -> Option<&Account> {
         self.position(key).map(|at| &*self.accounts[at])
     }

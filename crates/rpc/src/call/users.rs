@@ -257,6 +257,7 @@ impl Users {
     }
 
     /// Refuses a call whose user may not write this key. For a call that is proposed, apply decides that.
+    #[inline]
     pub(crate) fn check_write(&mut self, id: CredentialsId, key: &[u8]) -> Result<(), Error> {
         if !self.is_enabled() {
             return Ok(());

@@ -401,7 +401,7 @@ impl CallOwner for InternalCalls {
         reactor: &mut ReactorState,
     ) {
         let Some(call) = self.calls.get_mut(&key) else { return };
-        if call.pauses.is_some() {
+        if call.pauses.is_some() && !read.is_change() {
             let (read, request) = read.detach(arena);
             call.paused = Some(Paused::Read(Box::new(read), request));
             return call.report(Pause::ReadReady);

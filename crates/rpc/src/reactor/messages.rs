@@ -101,9 +101,11 @@ impl EventLoop {
     pub(super) fn resume_held_writes(&mut self) {
         let now = self.reactor.now;
         for prefix in self.reactor.pending.held.due_prefixes() {
-            while let Some((call, request)) = self.reactor.pending.held.resume(&prefix, now) {
+            while let Some((call, request)) = self.reactor.pending.held.resume(&prefix) {
                 if call.is_late(now) {
                     self.complete(call.key, Err(Error::ContextDeadlineExceeded.into()), None);
+                } else if self.reactor.is_draining && !self.reactor.link.state.has_leader() {
+                    self.complete(call.key, Err(Error::Stopped.into()), None);
                 } else if self.is_open(call.key) {
                     let result = service::handle(&mut self.reactor, &call, &request);
                     self.complete(call.key, result, None);

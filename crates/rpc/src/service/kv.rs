@@ -224,6 +224,7 @@ pub(crate) fn check_range(range: &RangeRequestRef<'_>) -> Result<()> {
 }
 
 /// Checks a put for errors that do not depend on the state.
+#[inline]
 pub(crate) fn check_put(put: &PutRequestRef<'_>) -> Result<()> {
     if put.key.is_empty() {
         return Err(Error::EmptyKey.into());

@@ -181,3 +181,20 @@ async fn a_write_that_a_prefix_refuses_raises_no_alarm() {
         client.call("/etcdserverpb.Maintenance/Alarm", &list).await.ok();
     assert!(response.alarms.is_empty(), "{response:?}");
 }
+
+#[tokio::test]
+async fn a_stop_without_a_leader_ends_the_writes_that_wait_for_their_prefix() {
+    let member = Member::with_limits(Limits::default());
+    let client = Client::connect(member.address).await;
+    member.machine.set_prefix_quota("t/* keys=1");
+    member.state.leader.store(0, Ordering::Relaxed);
+    let mut calls = Vec::new();
+    for number in 0..3 {
+        calls.push(begin(&client, PUT, frame(&put_of(format!("t/a/{number}")))).await);
+        assert_eq!(count_keys(&client).await, 0);
+    }
+    member.begin_shutdown();
+    for call in calls {
+        assert_eq!(call.answer().await.error(), "14 etcdserver: server stopped");
+    }
+}

@@ -62,6 +62,38 @@ fn writes_wait_in_order_for_those_that_may_fill_their_prefix() {
 }
 
 #[test]
+fn only_a_write_without_room_holds_up_those_of_other_threads() {
+    let member = with_rules("a/ keys=9");
+    let claims: Vec<_> = (0..9).map(|_| goes(judge(&member, &[empty("a/1")]))).collect();
+    let mut places: Vec<_> = (0..9).map(|_| waits(judge(&member, &[empty("a/1")]))).collect();
+    drop(claims);
+    let again =
+        |place| member.store.reader().admit(&[empty("a/1")], Some(place), ALONE, |_| Ok(()));
+    assert!(!places[1..].iter().any(Place::is_due));
+    goes(again(places.remove(0)));
+    for moves in 1..9 {
+        let last = places.pop().expect("a place");
+        assert_eq!((last.is_due(), last.moves()), (true, moves));
+        goes(again(last));
+    }
+}
+
+#[test]
+fn an_update_that_does_not_grow_is_admitted_while_another_is_applied() {
+    let mut member = with_rules("a/ bytes=100");
+    put(&mut member, "a/1", 100);
+    put(&mut member, "a/1", 200);
+    let reader = member.store.reader();
+    assert!(!reader.admits(b"a/1", &[0; 198]));
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| (0..20_000).for_each(|_| put(&mut member, "a/1", 200)));
+        while !writer.is_finished() {
+            assert!(reader.admits(b"a/1", &[0; 197]));
+        }
+    });
+}
+
+#[test]
 fn each_member_claims_only_its_share() {
     let reader = with_rules("a/ keys=30").store.reader();
     let three = Sharing { members: 3, ..ALONE };

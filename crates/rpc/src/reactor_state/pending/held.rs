@@ -17,8 +17,12 @@ use crate::observe::Observer;
 
 /// About the memory of a call besides its request.
 const CALL_BYTES: usize = 1 << 10;
-/// A prefix whose writes take more than this fraction of the memory for proposals leaves half of it to the others.
-const HEAVY_DIVISOR: usize = 256;
+
+/// How full the memory for proposals may be when a prefix that has so many bytes waiting adds a write. A heavy prefix leaves half of
+/// it to the others.
+fn memory_max(all: usize, waiting: usize) -> usize {
+    all - waiting.saturating_mul(8).min(all / 2)
+}
 
 #[derive(Debug)]
 struct HeldWrite {
@@ -34,7 +38,8 @@ struct HeldWrite {
 struct Queue {
     writes: VecDeque<HeldWrite>,
     bytes: usize,
-    /// When its first write was last judged. No write times out while the queue moves.
+    /// The last [`Place::moves`], and when it changed. No write times out while the line of its prefix moves, on any reactor.
+    moves: u64,
     moved_at: Instant,
 }
 
@@ -59,11 +64,11 @@ impl Held {
         let queue = self.queues.entry(Arc::clone(place.prefix())).or_insert_with(|| Queue {
             writes: VecDeque::new(),
             bytes: 0,
+            moves: place.moves(),
             moved_at: now,
         });
         let at = queue.writes.partition_point(|write| write.place.number() < place.number());
-        let all = link.limits.proposal_bytes_max;
-        let max = if at > 0 && queue.bytes > all / HEAVY_DIVISOR { all / 2 } else { all };
+        let max = memory_max(link.limits.proposal_bytes_max, if at > 0 { queue.bytes } else { 0 });
         let memory = link.state.proposals_memory.reserve(CALL_BYTES + request.len(), max);
         let memory = memory.ok_or(Error::TooManyRequests)?;
         queue.bytes += CALL_BYTES + request.len();
@@ -87,7 +92,7 @@ impl Held {
     }
 
     /// Removes the first write of a prefix if it is due. Returns its call and its request, and sets [`Held::resumed`].
-    pub(crate) fn resume(&mut self, prefix: &[u8], now: Instant) -> Option<(CallInfo, Box<[u8]>)> {
+    pub(crate) fn resume(&mut self, prefix: &[u8]) -> Option<(CallInfo, Box<[u8]>)> {
         // The write before may not have taken its place, which would hold up this one.
         self.resumed = None;
         let queue = self.queues.get_mut(prefix)?;
@@ -96,7 +101,6 @@ impl Held {
         }
         let HeldWrite { call, request, place, .. } = queue.writes.pop_front()?;
         queue.bytes -= CALL_BYTES + request.len();
-        queue.moved_at = now;
         self.resumed = Some(place);
         Some((call, request))
     }
@@ -110,7 +114,11 @@ impl Held {
         failures: &mut Vec<Failure>,
     ) {
         let timeout = link.limits.request_timeout();
-        for Queue { writes, bytes, moved_at } in self.queues.values_mut() {
+        for Queue { writes, bytes, moves, moved_at } in self.queues.values_mut() {
+            let seen = writes.front().map_or(*moves, |write| write.place.moves());
+            if std::mem::replace(moves, seen) != seen {
+                *moved_at = now;
+            }
             writes.retain(|write| {
                 let error = if write.call.is_late(now) {
                     Error::ContextDeadlineExceeded
@@ -123,6 +131,23 @@ impl Held {
                 failures.push(Failure::new(write.call.key, error, None));
                 false
             });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_that_takes_all_that_it_can_leaves_another_a_twentieth() {
+        for all in [16 << 20, 256 << 20] {
+            let take = |others: usize| {
+                let mut own = (0..all).step_by(CALL_BYTES);
+                own.find(|own| others + own + CALL_BYTES > memory_max(all, *own)).expect("a limit")
+            };
+            let first = take(0);
+            assert!(first <= all / 2 && take(first) >= all / 20, "{first} of {all}");
         }
     }
 }

@@ -74,6 +74,11 @@ pub(crate) struct PendingRead {
 }
 
 impl PendingRead {
+    /// Whether it only precedes a write. That must not wait for its client to read, because other writes wait for its claim.
+    pub(crate) fn is_change(&self) -> bool {
+        matches!(self.op, ReadOp::Prepare(..))
+    }
+
     /// The request in the batch's arena, if the call is a `Range`.
     #[inline]
     pub(crate) fn range_request<'a>(&self, arena: &'a [u8]) -> Option<&'a [u8]> {

@@ -106,6 +106,7 @@ impl CallOwner for Http2 {
             Room::All => {}
             // A call can queue only one request. A stream of requests is held back by its window instead.
             Room::Nothing if read.call.rpc.method().kind == Kind::Bidi => {}
+            Room::Nothing if read.is_change() => {}
             Room::Small => begin_congested(&mut self.engine, &mut read.call),
             Room::Nothing => {
                 self.replace_place(stream, request.unwrap_or_default(), reactor);
