@@ -61,6 +61,8 @@ pub(crate) struct Facts {
     pub(crate) other_voters: Vec<u64>,
     pub(crate) is_compacting: bool,
     pub(crate) is_defragmenting: bool,
+    /// Whether a reader, such as a download of a snapshot, would keep the file after a defragmentation has replaced it.
+    pub(crate) is_file_held: bool,
     /// Whether NOSPACE is raised for any member, for this one, and for a learner.
     pub(crate) has_any_alarm: bool,
     pub(crate) has_own_alarm: bool,
@@ -270,7 +272,8 @@ impl Policy {
         // The copy leaves room for two short segments. On a full disk it is the way out, and gets that room, too.
         let spared = if self.disks.level == DiskLevel::Full { 0 } else { disk.segment_bytes / 4 };
         let needed = room.copy_bytes() + spared;
-        self.is_copy_too_large = needed > disk.free && !known_bug!("space-copy-fills-disk");
+        let lacks_room = needed > disk.free || (facts.is_file_held && room.is_disk_tight());
+        self.is_copy_too_large = lacks_room && !known_bug!("space-copy-fills-disk");
         let could_fit =
             needed <= disk.free.saturating_add(disk.log_bytes.saturating_sub(disk.segment_bytes));
         let is_planned = could_fit && self.wants_defrag(now, room.size, room.in_use);

@@ -538,7 +538,24 @@ fn keep_broken<D: Disk>(disk: &D, path: &Path, file: &D::File, len: u64) -> Resu
     let mut broken = path.as_os_str().to_owned();
     broken.push(".broken");
     let broken = PathBuf::from(broken);
-    let copy = disk.open(&broken, Open::Truncate(FILE_MODE)).context("create", &broken)?;
+    match copy_file(disk, path, file, len, &broken) {
+        // The torn write was never acknowledged, so its copy must not keep the member from starting.
+        Err(err) if err.is_disk_full() => {
+            let _ = disk.remove(&broken);
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+fn copy_file<D: Disk>(
+    disk: &D,
+    path: &Path,
+    file: &D::File,
+    len: u64,
+    to: &Path,
+) -> Result<(), Error> {
+    let copy = disk.open(to, Open::Truncate(FILE_MODE)).context("create", to)?;
     let mut buf = vec![0; 1 << 20];
     let mut offset = 0;
     while offset < len {
@@ -546,10 +563,10 @@ fn keep_broken<D: Disk>(disk: &D, path: &Path, file: &D::File, len: u64) -> Resu
         if read == 0 {
             break;
         }
-        copy.write_all_at(&buf[..read], offset).context("write", &broken)?;
+        copy.write_all_at(&buf[..read], offset).context("write", to)?;
         offset += read as u64;
     }
-    copy.sync_data().context("sync", &broken)
+    copy.sync_data().context("sync", to)
 }
 
 /// Removes the oldest segments until `keep` are left, or one is still locked by its [`Wal`].

@@ -156,7 +156,9 @@ impl Applier {
             out.space_events.push(SpaceEvent::Waiting(alarmed.clone()));
         }
         out.successors = remedies.successors;
+        // A database of etcd 3.4 lacks the term, which a snapshot needs, until the next entry.
         if remedies.is_snapshot_due
+            && self.applied.term > 0
             && self.applied.index > self.snapshot_index
             && !self.commits.has_snapshot()
         {
@@ -211,6 +213,7 @@ impl Applier {
             other_voters: self.cluster.voters().map(|it| it.id).filter(|id| *id != own).collect(),
             is_compacting: self.is_busy(),
             is_defragmenting: self.commits.has_defragment(),
+            is_file_held: self.backend.open_read_txs() > 1,
             has_any_alarm: !alarmed.is_empty(),
             has_own_alarm: alarmed.contains(&own),
             has_learner_alarm: alarmed.iter().any(|id| is_learner(*id) == Some(true)),

@@ -79,9 +79,9 @@ impl Disks {
         let kept = segment * 3 / 4;
         let is_crowded_out = facts.other_voters.is_empty()
             && self.crowded_since.is_some_and(|since| now >= since + CROWDED_TIME);
-        // Free pages take new rows, but neither the log nor a value that is longer than their runs.
+        // Free pages take new rows, but not the log.
         let is_full = free.saturating_add(room.unused()) < kept + margin + room.unwritten
-            || least < segment / 4
+            || log_free.saturating_add(copy) < segment / 4
             || disk.is_blocked
             || is_crowded_out;
         let roomy = if self.level == DiskLevel::Roomy { 2 * segment } else { 3 * segment };
@@ -94,7 +94,10 @@ impl Disks {
             DiskLevel::Roomy
         };
         let own = room.size + disk.log_bytes.saturating_sub(segment);
-        self.limit = Some(if is_full { 0 } else { least.saturating_add(own).saturating_sub(kept) });
+        // A log with room on a disk of its own does not limit the database.
+        let usable = if level == DiskLevel::Roomy { free } else { least };
+        self.limit =
+            Some(if is_full { 0 } else { usable.saturating_add(own).saturating_sub(kept) });
         (std::mem::replace(&mut self.level, level) != level).then_some(level)
     }
 

@@ -122,6 +122,7 @@ fn a_disk_is_full_only_where_a_member_without_the_setting_has_ended() {
         (disk(SEGMENT / 8), SEGMENT, true),
         (separate(SEGMENT / 2), 0, false),
         (separate(SEGMENT / 8), 0, true),
+        (DiskSpace { free: SEGMENT / 8, ..disk(3 * GIB) }, SEGMENT, false),
         (DiskSpace { is_blocked: true, ..disk(3 * GIB) }, 0, true),
         (disk(u64::MAX), 0, false),
     ];
@@ -254,6 +255,29 @@ fn other_files_do_not_pass_for_a_replaced_file_that_is_gone() {
     assert_eq!(write(&mut policy, 2, &mut facts).alarm, None);
     facts.room.disk = Some(disk(MIB));
     assert_eq!(write(&mut policy, 3, &mut facts).alarm, Some(AlarmChange::RaiseForDisk));
+}
+
+#[test]
+fn a_roomy_disk_of_the_log_does_not_limit_the_database() {
+    let limit = |log_free| {
+        let (mut policy, mut facts) = member();
+        facts.room.disk = Some(DiskSpace { log_free, ..disk(9 * GIB) });
+        policy.check(at(0), &facts);
+        policy.disk_state().1
+    };
+    assert_eq!(limit(GIB), limit(9 * GIB));
+    assert!(limit(SEGMENT) < limit(GIB));
+}
+
+#[test]
+fn no_copy_begins_on_a_tight_disk_while_a_reader_would_keep_the_old_file() {
+    for (free, is_file_held, begins) in [(2, false, true), (2, true, false), (9, true, true)] {
+        let (mut policy, mut facts) = member();
+        facts.room = Room { quota: Some(GIB), disk: Some(disk(free * GIB)), ..facts.room };
+        facts.is_file_held = is_file_held;
+        policy.check(at(0), &facts);
+        assert_eq!(is_defrag_due(&policy, 0, &facts), begins, "{free} {is_file_held}");
+    }
 }
 
 #[test]

@@ -119,8 +119,8 @@ impl Replica {
         });
     }
 
-    /// The receiver of a snapshot needs all entries that were appended during the transfer. They are kept until twice as
-    /// many have followed, or a long transfer would only lead to the next one.
+    /// The receiver of a snapshot needs all entries that were appended during the transfer. They are kept until it has them, or
+    /// until twice as many have followed. Otherwise a long transfer would only lead to the next one.
     pub(super) fn handle_snapshot_sent(&mut self, to: u64, status: SnapshotStatus) {
         if status == SnapshotStatus::Finish && self.snapshots_in_flight > 0 {
             let last = self.node.storage().last_index();
@@ -135,6 +135,13 @@ impl Replica {
     /// behind. Does nothing if a newer snapshot from the leader has replaced this one.
     pub(super) fn cut_log(&mut self, snapshot: Snapshot, out: &mut Vec<Effect>) {
         let index = snapshot.metadata.index;
+        // On a full disk, the entries that would end the wait for a receiver may never come.
+        let mut is_awaited = false;
+        self.node
+            .with_progress(|id, it| is_awaited |= id != self.options.id && it.match_index < index);
+        if !is_awaited || self.leadership.leader != Some(self.options.id) {
+            self.keep_log_until = 0;
+        }
         let log = self.node.storage_mut();
         if !log.set_snapshot(&snapshot) {
             return;

@@ -484,6 +484,28 @@ fn a_leader_keeps_its_log_while_the_receiver_of_a_snapshot_catches_up() {
     assert!(write_ten(&mut replica).contains("log 38..=42"));
 }
 
+#[test]
+fn a_leader_keeps_no_log_for_a_receiver_that_has_caught_up() {
+    let mut replica = leader(7);
+    let ten = || Event::ProposeAsLeader { term: 2, data: vec![Bytes::from_static(b"x"); 10] };
+    let stored = |id, index| Event::Peer(Message { index, ..from(id, MessageType::AppResp, 2) });
+    for event in [
+        ten(),
+        stored(2, 12),
+        snapshot_at(12),
+        Event::Peer(from(3, MessageType::HeartbeatResp, 2)),
+        ten(),
+        stored(2, 22),
+        Event::SnapshotSent { to: 3, status: raft::SnapshotStatus::Finish },
+        stored(3, 22),
+        snapshot_at(22),
+    ] {
+        let effects = step(&mut replica, event);
+        settle(&mut replica, effects);
+    }
+    assert!(replica.describe().contains("log 18..=22"), "{}", replica.describe());
+}
+
 /// The report that everything up to `index` is applied and in the database's file.
 fn snapshot_at(index: u64) -> Event {
     let conf_state = ConfState::from_voters(vec![1, 2, 3]);

@@ -211,6 +211,18 @@ fn the_file_is_cut_at_every_byte() {
     assert!(repaired > 500, "{repaired}");
 }
 
+#[test]
+fn a_torn_write_is_repaired_on_a_disk_without_room_for_a_copy() {
+    let save = |index| Save { state: state(1, 1, 0), entries: vec![entry(1, index, vec![7; 300])] };
+    let (mut files, after) = before_and_after(&[save(1)], &save(2));
+    files[0].1 = after[..end_of(&after) - 100].to_vec();
+    let disk = disk_with(&files);
+    disk.set_capacity(Some(disk.used() + 100));
+    let (_, replay) = open(&disk, 64 << 10).expect("opened");
+    assert_eq!((replay.is_repaired, replay.entries.len()), (true, 1));
+    assert!(disk.used() < files[0].1.len() as u64, "a part of the copy has stayed");
+}
+
 /// The head of a segment is synced before the segment has its name, so a cut there is damage.
 #[test]
 fn a_cut_head_is_refused() {
