@@ -204,6 +204,7 @@ impl Account {
         }
     }
 
+    #[inline]
     fn reaches_limit(&self, adjust: impl Fn(u64) -> u64) -> bool {
         let Usage { limits, bytes, keys, written, .. } = &self.usage;
         limits.bytes.is_some_and(|limit| adjust(*bytes) >= limit)

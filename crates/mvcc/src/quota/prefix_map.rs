@@ -1,7 +1,12 @@
 //! Finds the account whose prefix a key has. Each put does so, and a search that compares whole prefixes would be most of its cost.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use super::account::Account;
 use crate::index::shared_len;
+
+/// The least number of hints for each account.
+const HINTS: usize = 16;
 
 /// Accounts of which no prefix begins with another.
 #[derive(Debug, Default)]
@@ -13,6 +18,8 @@ pub(super) struct PrefixMap {
     common: usize,
     /// The next eight bytes of each prefix.
     heads: Vec<u64>,
+    /// The position that was last found, by a hash of the key's head. Apply looks for the keys that admission has just looked for.
+    hints: Vec<AtomicU32>,
 }
 
 /// The eight bytes after `common`, filled up with zeros. Their order agrees with that of the keys.
@@ -41,9 +48,22 @@ impl PrefixMap {
     }
 
     /// The position of the account whose prefix `key` begins with.
+    #[inline]
     pub(super) fn position(&self, key: &[u8]) -> Option<usize> {
-        let is_match = |at: &usize| key.starts_with(self.accounts[*at].prefix());
         let wanted = head(key, self.common);
+        let hash = wanted.swap_bytes().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
+        let hint = self.hints.get(hash as usize & self.hints.len().wrapping_sub(1))?;
+        let at = hint.load(Ordering::Relaxed) as usize;
+        // A hint may be outdated, but only one account can match.
+        if self.accounts.get(at).is_some_and(|account| key.starts_with(account.prefix())) {
+            return Some(at);
+        }
+        self.search(key, wanted).inspect(|at| hint.store(*at as u32, Ordering::Relaxed))
+    }
+
+    #[inline(never)]
+    fn search(&self, key: &[u8], wanted: u64) -> Option<usize> {
+        let is_match = |at: &usize| key.starts_with(self.accounts[*at].prefix());
         let last = self.heads.partition_point(|head| *head <= wanted).checked_sub(1)?;
         if is_match(&last) {
             return Some(last);
@@ -74,6 +94,8 @@ impl PrefixMap {
         let at = self.accounts.partition_point(|it| it.prefix() < account.prefix());
         self.heads.insert(at, head(account.prefix(), self.common));
         self.accounts.insert(at, Box::new(account));
+        self.hints
+            .resize_with((HINTS * self.accounts.len()).next_power_of_two(), AtomicU32::default);
         let last = self.accounts.len() - 1;
         let common = shared_len(self.accounts[0].prefix(), self.accounts[last].prefix());
         if common != self.common {
