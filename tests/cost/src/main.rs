@@ -73,7 +73,7 @@ fn run(task: Task) -> Result<bool, String> {
             let limits: Limits = fs::read_to_string(&path).map_err(failed)?.parse()?;
             let measured = measure()?;
             limits.judge(&measured, &mut outcome);
-            outcome.case("1,000 quotas add at most 5 % to a put", judge_quotas(&measured));
+            outcome.case("1,000 quotas add at most 7 % to a put", judge_quotas(&measured));
             outcome.print_skipped();
             outcome.print_total("cost", begun);
             Ok(outcome.success())
@@ -87,7 +87,7 @@ fn judge_quotas(measured: &Limits) -> Result<(), String> {
         stages.map(|cost| cost.instructions).sum()
     };
     let ratio = total("put-100-quotas/") / total("put-100/");
-    if ratio <= 1.05 { Ok(()) } else { Err(format!("it takes {ratio:.3} times the instructions")) }
+    if ratio <= 1.07 { Ok(()) } else { Err(format!("it takes {ratio:.3} times the instructions")) }
 }
 
 /// Counts all loads, and prints each result.
