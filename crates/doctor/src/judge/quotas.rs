@@ -83,13 +83,17 @@ fn retentions(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
     );
 }
 
-fn disk(seen: Seen<'_>, metrics: &Readings, sheet: &mut Sheet) {
-    let available = metrics.number("etcd_server_auto_free_disk_available_bytes");
-    let needed = metrics.number("etcd_server_auto_free_disk_needed_bytes");
+/// The free and the needed space of a member's disk, if that is tight.
+pub(super) fn tight_disk(metrics: &Readings) -> Option<(i64, i64)> {
+    let available = metrics.number("etcd_server_auto_free_disk_available_bytes")?;
+    let needed = metrics.number("etcd_server_auto_free_disk_needed_bytes")?;
     // A defragmentation takes that space for a while.
     let is_copying = metrics.number("etcd_disk_defrag_inflight") == Some(1);
-    let Some((available, needed)) = available.zip(needed).filter(|_| !is_copying) else { return };
-    if available < needed.saturating_add(needed / 2) {
+    (!is_copying && available < needed.saturating_add(needed / 2)).then_some((available, needed))
+}
+
+fn disk(seen: Seen<'_>, metrics: &Readings, sheet: &mut Sheet) {
+    if let Some((available, needed)) = tight_disk(metrics) {
         sheet.find(
             if available < needed { Critical } else { Warning },
             format!("the disk of {} has little room for a defragmentation", seen.name()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::quotas::retention;
+use super::quotas::{retention, tight_disk};
 use super::{Cluster, Seen, Sheet};
 use crate::Severity::{Critical, Info, Warning};
 use crate::text::{DAY, MINUTE, size, span};
@@ -29,13 +29,16 @@ const COMPACTION_AGE_MAX: i64 = 7 * DAY;
 const KEPT_REVISIONS: i64 = 1000;
 const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
 
+const QUOTA: &str = "etcd_server_quota_backend_bytes";
+
+const QUOTA_ADVICE: &str = "# Delete the keys that are not needed, or raise --quota-backend-bytes. This drops all history:";
 const DEFRAG_ADVICE: &str = "# One member at a time: etcd serves no requests while it defragments.";
 
 /// `None` if the member has no quota, or it is not known.
 fn quota_of(seen: Seen<'_>, sheet: &mut Sheet) -> Option<i64> {
     // The status has it from 3.6 on, and in some releases only if it was set.
     let quota = match seen.last.status.db_size_quota {
-        0 => seen.number("etcd_server_quota_backend_bytes", sheet)?,
+        0 => seen.number(QUOTA, sheet)?,
         quota => quota,
     };
     (quota > 0).then_some(quota)
@@ -55,11 +58,11 @@ fn defrag(seen: Seen<'_>) -> String {
     seen.command("--command-timeout=10m defrag")
 }
 
-/// The steps that make all databases as small as they can be.
-fn make_room(cluster: &Cluster<'_>) -> Vec<String> {
+/// The steps that make all databases as small as they can be, after a line of advice.
+fn make_room(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
     let revision = cluster.newest().map_or(0, |seen| seen.last.revision());
     let mut steps = vec![
-        "# Delete the keys that are not needed, or raise --quota-backend-bytes. This drops all history:".to_owned(),
+        advice.to_owned(),
         cluster.command(&format!("--command-timeout=10m compaction --physical {revision}")),
         DEFRAG_ADVICE.to_owned(),
     ];
@@ -69,18 +72,40 @@ fn make_room(cluster: &Cluster<'_>) -> Vec<String> {
     steps
 }
 
+/// Advises a member that has NOSPACE because of its disk. It would have cleared an alarm that its quota has caused.
+fn disk_advice(seen: &Seen<'_>) -> Option<String> {
+    let metrics = seen.last.metrics.as_ref().ok()?;
+    let (free, _) = tight_disk(metrics)?;
+    let quota = metrics.number(QUOTA).filter(|quota| *quota > 0).unwrap_or(i64::MAX);
+    let is_below_quota = seen.last.status.db_size.saturating_mul(100) / quota < QUOTA_CRITICAL;
+    is_below_quota.then(|| {
+        format!(
+            "# The disk of {} has only {} free. Enlarge it, or delete other files from it; a higher quota does not help.",
+            seen.name(),
+            size(free)
+        )
+    })
+}
+
 /// The steps before NOSPACE of these members can be cleared. Members that free space have none left to gain for one that is down.
 pub(super) fn end_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
+    let alarmed = cluster.seen.iter().filter(|seen| ids.contains(&seen.member.entry.id));
+    let mut steps: Vec<String> = alarmed.filter_map(disk_advice).collect();
+    if !steps.is_empty() {
+        let advice = "# If the database fills the disk, delete the keys that are not needed. This drops all history:";
+        steps.extend(make_room(cluster, advice));
+        return steps;
+    }
     let frees_space =
         |seen: &Seen<'_>| seen.last.metrics.as_ref().is_ok_and(|it| retention(it).is_some());
     if !cluster.seen.iter().all(frees_space) {
-        return make_room(cluster);
+        return make_room(cluster, QUOTA_ADVICE);
     }
     if !cluster.seen.iter().any(|seen| ids.contains(&seen.member.entry.id)) {
         return vec!["# Only members that do not answer have it. Start them with --auto-free-retention, or remove them. To write until then:".to_owned()];
     }
     let wait = "# The members free space by themselves, and their logs say what is in the way. If that takes too long:";
-    [wait.to_owned()].into_iter().chain(make_room(cluster)).collect()
+    [wait.to_owned()].into_iter().chain(make_room(cluster, QUOTA_ADVICE)).collect()
 }
 
 pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
@@ -93,7 +118,7 @@ pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             if highest >= QUOTA_CRITICAL { Critical } else { Warning },
             format!("a database takes {highest}% of its quota"),
             quotas.iter().map(|(seen, quota)| format!("{}; quota {}", sizes(*seen), size(*quota))),
-            make_room(cluster),
+            make_room(cluster, QUOTA_ADVICE),
         );
     }
     let largest = quotas.iter().map(|(_, quota)| *quota).max().unwrap_or_default();

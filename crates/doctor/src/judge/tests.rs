@@ -172,6 +172,29 @@ fn no_history_is_dropped_for_the_alarm_of_a_member_that_is_down() {
 }
 
 #[test]
+fn the_advice_for_an_alarm_begins_with_the_disk_that_has_caused_it() {
+    for (alarmed, free, db_size, is_disk) in [
+        (3, 10, 10 * MIB, true),
+        (3, 10, 2048 * MIB, false),
+        (3, 150, 10 * MIB, false),
+        (1, 10, 10 * MIB, false),
+    ] {
+        let facts = changed(|it| {
+            it.last.metrics = page(&format!(
+                "etcd_server_auto_free_disk_needed_bytes 100\netcd_server_auto_free_disk_available_bytes {free}"
+            ));
+            it.last.status.db_size = db_size;
+            it.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
+        });
+        let found = report(&facts).findings.into_iter().find(|it| it.check == "alarms");
+        let remedy = found.expect("an alarm").remedy;
+        let first = remedy.lines().next().expect("a line");
+        assert_eq!(first.contains("The disk of m3"), is_disk, "{remedy}");
+        assert_eq!(remedy.contains("--quota-backend-bytes"), !is_disk, "{remedy}");
+    }
+}
+
+#[test]
 fn no_check_passes_without_the_facts_that_it_needs() {
     let mut facts = healthy();
     member(&mut facts, 2).observation = Err(Failure::new("refused"));
