@@ -98,8 +98,8 @@ impl Applier {
     }
 
     /// See [`Store::resume_written`]. Call it before the first input.
-    pub fn resume_written(&mut self, record: &[u8], now: Duration, unix_time: Duration) {
-        self.store.resume_written(record, now, unix_time);
+    pub fn resume_written(&mut self, record: &[u8], now: Duration, unix_time: Duration) -> bool {
+        self.store.resume_written(record, now, unix_time)
     }
 
     /// Takes over the installed database of a snapshot, then handles the inputs that have waited

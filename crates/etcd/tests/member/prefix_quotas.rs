@@ -103,6 +103,11 @@ fn values_that_many_connections_store_again_count_also_after_a_restart() {
     let server = launch.start();
     assert_eq!(server.client().put(b"/t/a/1", b""), Err(no_space()));
     server.client().put(b"/t/b/1", b"").expect("another tenant");
+    server.terminate();
+    std::fs::write(scratch.data().join("member/prefix-quotas"), "damaged").expect("a file");
+    let mut server = launch.start();
+    server.wait_for_text("written= begins at zero");
+    server.client().put(b"/t/a/1", b"").expect("the count has begun anew");
 }
 
 fn grant(client: &Client) -> Result<pb::LeaseGrantResponse, Failure> {

@@ -139,21 +139,21 @@ impl Store {
     }
 
     /// Continues from the record of the member's last run, once the quotas are set. The writes since then count as if they had
-    /// been made when the record was saved. A damaged record is ignored.
-    pub fn resume_written(&mut self, record: &[u8], now: Duration, unix_time: Duration) {
+    /// been made when the record was saved. Returns false if the record is needed, but damaged.
+    pub fn resume_written(&mut self, record: &[u8], now: Duration, unix_time: Duration) -> bool {
         let quotas = &self.reader.shared.quotas;
         if !self.limits_writes() || known_bug!("space-written-restart") {
-            return;
+            return true;
         }
         let loaded = quotas.change(|ledger| load(ledger, record, now, unix_time));
-        let Some((revision, lag)) = loaded else { return };
+        let Some((revision, lag)) = loaded else { return false };
         let is_recent = quotas.change(|ledger| {
             ledger.lag = Some(lag);
             ledger.counted_revision = revision;
             ledger.rules.iter().any(|(_, limits)| limits.period() > Some(lag))
         });
         if !is_recent {
-            return;
+            return true;
         }
         // After a crash the database may have newer rows than the record. Reads and the scrub report damage.
         let from = Rev::first_of(revision.saturating_add(1)).to_key();
@@ -166,5 +166,6 @@ impl Store {
             }
             ControlFlow::Continue(())
         });
+        true
     }
 }

@@ -183,7 +183,8 @@ fn written_bytes_count_once_after_a_restart_whatever_the_file_has() {
             let mut member = before.restart();
             set_rules(&mut member, text);
             let record = &record[usize::from(is_damaged)..];
-            member.store.resume_written(record, START, (100 + pause) * MINUTE);
+            let is_sound = member.store.resume_written(record, START, (100 + pause) * MINUTE);
+            assert_eq!(is_sound, !is_damaged);
             (committed..3).for_each(|_| put(&mut member, "t/a/1", 100));
             member.store.count_writes(true);
             for (minutes, expected) in [(5, expected), (6, 0)] {

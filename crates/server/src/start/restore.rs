@@ -74,10 +74,9 @@ pub(crate) fn restore<D: Disk>(
         clock.monotonic(),
     )
     .map_err(|err| LaunchError::database(&db, &err))?;
-    if applier.reader().has_quotas()
-        && let Some(record) = WrittenFile::new(config).read()
-    {
-        applier.resume_written(&record, clock.monotonic(), clock.unix_time());
+    if applier.reader().has_quotas() {
+        WrittenFile::new(config)
+            .load(|record| applier.resume_written(record, clock.monotonic(), clock.unix_time()));
     }
     if let Some(record) = &shared.self_heal {
         record.history.lock().start_at(applier.applied(), applier.reader().current_revision());

@@ -3,12 +3,12 @@
 //! The file is not synced, and no error stops the member: without the record, a tenant only gets one period's bytes anew.
 
 use std::fs;
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use platform::CreateMode as _;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::Config;
 
@@ -22,8 +22,19 @@ impl WrittenFile {
         Self(config.data_dir().join("member/prefix-quotas"))
     }
 
-    pub(crate) fn read(&self) -> Option<Vec<u8>> {
-        fs::read(&self.0).ok()
+    /// Gives the last record, if there is one, to `resume`, which returns false for a damaged one.
+    pub(crate) fn load(&self, resume: impl FnOnce(&[u8]) -> bool) {
+        let error = match fs::read(&self.0).map(|record| resume(&record)) {
+            Ok(true) => return,
+            Ok(false) => "the file is damaged".to_owned(),
+            Err(error) if error.kind() == ErrorKind::NotFound => return,
+            Err(error) => error.to_string(),
+        };
+        warn!(
+            path = %self.0.display(),
+            %error,
+            "failed to read the written bytes of the quotas by prefix, so written= begins at zero on this member"
+        );
     }
 
     pub(crate) fn replace(&self, record: &[u8]) {
