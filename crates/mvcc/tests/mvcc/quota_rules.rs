@@ -49,7 +49,8 @@ const MEANINGS: &[(&str, &[&str])] = &[
 
 /// Prefixes that look a little like mistakes, and are not.
 const PREFIXES: &str = "user: app:user: /app:user: app:/a/ s3://b/ /a:b/ /ip/::1 env=prod/ /env=prod/* tenant=* \
-    /keys=1/ /YQ== {user}:a /a[0]/ /a$b/ /a%20b/ /a// /a/_ /a/. /a-* ./a/ _/ @a/ prefix/ keys";
+    /keys=1/ /YQ== {user}:a /a[0]/ /a$b/ /a%20b/ /a// /a/_ /a/. /a-* ./a/ _/ @a/ prefix/ keys \
+    :app /a/:8080/ /a/:b:c/ /a/%2F/ /a/%C3%A9/";
 
 /// Causes, and the texts that are refused for them.
 const REFUSALS: &[(&str, &[&str])] = &[
@@ -176,7 +177,16 @@ const REFUSALS: &[(&str, &[&str])] = &[
     ),
     (
         "placeholder",
-        &["/t/{name}/ keys=1", "/t/<name>/* keys=1", "/t/$NAME/ keys=1", "/t-${name}/ keys=1"],
+        &[
+            "/t/{name}/ keys=1",
+            "/t/<name>/* keys=1",
+            "/t/$NAME/ keys=1",
+            "/t-${name}/ keys=1",
+            "/t/:id/ keys=1",
+            "t/:user_id* keys=1",
+            "/t/%i/ keys=1",
+            "/t/%s keys=1",
+        ],
     ),
     (
         "stands before the prefix",
@@ -242,7 +252,17 @@ fn each_refusal_names_the_cause_and_shows_a_rule() {
 
 #[test]
 fn the_escape_that_a_refusal_advises_is_accepted() {
-    for prefix in ["/a/:", "prefix=/a/", "/a/\u{200b}", "/t/{name}/", "/a/keys=1", "//a/", "`a"] {
+    for prefix in [
+        "/a/:",
+        "prefix=/a/",
+        "/a/\u{200b}",
+        "/t/{name}/",
+        "/t/:id/",
+        "/t/%i/",
+        "/a/keys=1",
+        "//a/",
+        "`a",
+    ] {
         let error = read(&format!("{prefix} bytes=1")).expect_err(prefix);
         let RulesError::Mark { mark, .. } = &error else { panic!("{error}") };
         let escaped = escape(mark.to_string().as_bytes());

@@ -88,14 +88,21 @@ fn joined_limit(word: &str) -> Option<Mark> {
     })
 }
 
-/// Finds `/t/{name}/`, `/t/<name>/`, and variables that no shell or template has replaced.
+/// Finds `/t/{name}/`, `/t/<name>/`, `/t/:name/`, `/t/%i/`, and variables that no shell or template has replaced.
+/// Keys like `/t/:8080/` and `/t/%2F/` pass.
 fn placeholder(word: &str) -> Option<Mark> {
     let why = "begins a placeholder or a variable; write its value, or end the prefix with * for each child";
-    word.trim_end_matches('*').split('/').find_map(|name| match name.as_bytes() {
+    let is_name = |text: &[u8]| text.iter().all(|c| c.is_ascii_alphanumeric() || *c == b'_');
+    let mut names = word.trim_end_matches('*').split('/').enumerate();
+    names.find_map(|(depth, name)| match name.as_bytes() {
         _ if name.contains("${") || name.contains("$(") => Some(('$', why)),
         [b'$', b'A'..=b'Z', ..] => Some(('$', why)),
         [b'{', .., b'}'] => Some(('{', why)),
         [b'<', .., b'>'] => Some(('<', why)),
+        [b':', b'a'..=b'z' | b'A'..=b'Z', rest @ ..] if depth > 0 && is_name(rest) => {
+            Some((':', why))
+        }
+        [b'%', b'a'..=b'z' | b'A'..=b'Z'] if depth > 0 => Some(('%', why)),
         _ => None,
     })
 }
