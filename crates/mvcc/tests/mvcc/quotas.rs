@@ -103,6 +103,22 @@ fn a_quota_below_what_is_stored_leaves_the_margin_and_can_be_lifted() {
 }
 
 #[test]
+fn each_restart_gives_a_full_prefix_one_more_tenth_but_no_new_key() {
+    let text = "a/ bytes=1000";
+    let mut member = with_rules(text);
+    put(&mut member, "a/1", 1000);
+    for ceiling in [1101, 1212, 1334] {
+        for (size, grows) in [(ceiling - 1, true), (ceiling, false)] {
+            put(&mut member, "a/1", size);
+            assert_eq!(admits(&member, ["a/1", "a/new"]), [grows, false], "{size}");
+        }
+        member.commit();
+        member = member.restart();
+        set_rules(&mut member, text);
+    }
+}
+
+#[test]
 fn written_bytes_count_for_a_period_even_if_they_are_deleted() {
     let mut member = with_rules("t/* written=1000/1m\nu/ written=1000/1h");
     put(&mut member, "t/a/1", 1000);
