@@ -1,16 +1,18 @@
 //! An applier that is ticked only at the times that it names leaves nothing undone, and names no time without work.
 
+use std::path::Path;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode;
 use apply::{Applier, AutoCompaction, Input, Options, Output, Settings};
-use backend::Committer;
+use backend::{Backend, Committer};
 use bytes::Bytes;
+use cluster::Cluster;
 use platform::MemDisk;
 use prost::Message;
-use raft::Entry;
+use raft::{ConfState, Entry};
 
 use crate::member::empty;
 
@@ -157,6 +159,29 @@ fn fast_writes_bring_a_check_forward_and_a_short_log_gets_its_snapshot() {
         member.wait(Duration::ZERO);
         assert_eq!(member.snapshot_index == member.applier.applied_index(), is_cut);
     }
+}
+
+/// A database of etcd 3.4 has the index of its last entry, but not the term.
+#[test]
+fn a_short_log_gets_no_snapshot_until_the_term_is_known() {
+    let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
+    let (mut backend, committer) = opened.expect("a backend");
+    backend.set_consistent_index(5, 0);
+    let settings = Settings { auto_free_retention: Some(HOUR), ..Settings::default() };
+    let options = Options { settings, ..Options::default() };
+    let cluster = Cluster::from_members(1, []);
+    let voters = ConfState::from_voters(vec![1]);
+    let now = Duration::ZERO;
+    let (applier, _) =
+        Applier::restore(backend, options, cluster, voters, 0, now).expect("a state");
+    let mut member = Driver { applier, committer, now, commits: Vec::new(), snapshot_index: 0 };
+    let disk = apply::DiskSpace { free: 1 << 30, log_free: 100, ..Default::default() };
+    member.handle(Input::Disk(apply::DiskSpace { segments: 2, segment_bytes: 64, ..disk }));
+    member.wait(HOUR / 60);
+    assert_eq!(member.snapshot_index, 0);
+    member.put();
+    member.wait(HOUR / 60);
+    assert_eq!(member.snapshot_index, 6);
 }
 
 /// A follower with a full backlog gets no further input.

@@ -271,3 +271,52 @@ fn is_full(ledger: &Ledger, from: &[u8], end: &[u8]) -> bool {
     }
     true
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::thread;
+    use std::time::Duration;
+
+    use backend::Backend;
+    use platform::MemDisk;
+
+    use super::{PutRequestRef, Sharing};
+    use crate::Store;
+    use crate::quota::Rules;
+
+    #[test]
+    fn a_transaction_gives_the_ledger_up_before_it_reaches_the_put_that_is_refused() {
+        let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
+        let (mut backend, _committer) = opened.expect("a backend");
+        let (mut store, _) = Store::restore(&mut backend).expect("a store");
+        store.set_quotas(&Rules::parse(&["a/ keys=1"]).expect("a rule"), Duration::ZERO);
+        let mut txn = store.begin(&mut backend, false);
+        txn.put(b"a/old", b"", 0, false).expect("a put");
+        drop(txn.finish());
+
+        let reader = store.reader();
+        let put = |key: &'static [u8]| PutRequestRef { key, ..PutRequestRef::default() };
+        let puts = [put(b"a/old"), put(b"a/new")];
+        let sharing = Sharing { members: 1, request_bytes_max: 1000 };
+        let is_admitted = || reader.admit(&puts, None, sharing, |_| Ok(())).is_ok();
+        assert!(!is_admitted());
+
+        let ledger = &reader.shared.quotas.ledger;
+        thread::scope(|scope| {
+            // The transaction stops at its first put, where it needs the index.
+            let index = reader.shared.index.write();
+            let transaction = scope.spawn(is_admitted);
+            while !ledger.is_locked() && !transaction.is_finished() {
+                thread::yield_now();
+            }
+            // A writer counts as holding the lock as soon as it waits only for readers.
+            let writer = scope.spawn(|| ledger.write().set_rules(&Rules::default()));
+            while !ledger.is_locked_exclusive() && !writer.is_finished() {
+                thread::yield_now();
+            }
+            drop(index);
+            assert!(transaction.join().expect("no panic"), "the rule has ended between the puts");
+        });
+    }
+}

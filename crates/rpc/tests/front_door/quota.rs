@@ -7,7 +7,7 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use rpc::Limits;
 
-use crate::client::{Call, Client, PUT, RANGE, TXN, frame};
+use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get};
 use crate::deadlines::{settle, sum};
 use crate::member::Member;
 
@@ -160,6 +160,42 @@ async fn a_write_that_has_timed_out_keeps_its_room() {
     member.machine.resume();
     second.answer().await;
     assert_eq!(count_keys(&client).await, 1);
+}
+
+#[tokio::test]
+async fn a_prepared_write_ends_its_claim_although_its_client_does_not_read() {
+    let member = Member::with_limits(Limits {
+        unwritten_bytes_max: 256 << 10,
+        stall_timeout: NEVER,
+        drain_timeout: Duration::ZERO,
+        ..Limits::default()
+    });
+    let deaf = Client::connect(member.address).await;
+    let other = Client::connect(member.address).await;
+    let large = pb::PutRequest { value: vec![0; 1 << 20].into(), ..put_of("k".to_owned()) };
+    assert_eq!(other.call(PUT, &large).await.code, 0);
+    member.machine.set_prefix_quota("t/* keys=1");
+    member.machine.pause();
+
+    // This cluster has no version, so a nested transaction is prepared. It waits for a read index with its claim.
+    let around = |request| pb::TxnRequest {
+        success: vec![pb::RequestOp { request: Some(request) }],
+        ..Default::default()
+    };
+    let inner = around(pb::request_op::Request::RequestPut(put_of("t/a/1".to_owned())));
+    let nested = around(pb::request_op::Request::RequestTxn(inner));
+    let _prepared = begin(&deaf, TXN, frame(&nested)).await;
+    assert_eq!(count_keys(&deaf).await, 0);
+    // This response leaves the connection no room for another.
+    let range = pb::RangeRequest { serializable: true, ..get() };
+    let mut unread = begin(&deaf, RANGE, frame(&range)).await;
+    unread.head().await;
+
+    let held = begin(&other, PUT, frame(&put_of("t/a/2".to_owned()))).await;
+    assert_eq!(count_keys(&other).await, 0);
+    member.machine.resume();
+    assert_eq!(held.answer().await.error(), FULL);
+    assert_ne!(member.machine.asked().1, 0, "the transaction was prepared");
 }
 
 #[tokio::test]

@@ -152,19 +152,24 @@ fn log_event(event: &SpaceEvent, room: Room) {
     }
 }
 
-fn log_disk(what: &str, room: Room) {
-    let disk = room.disk.unwrap_or_default();
-    let advice = if disk.has_hidden_limit {
+/// Names the likely cause of a disk that is short of space, and what to do.
+fn disk_advice(disk: &DiskSpace, db_size: u64) -> &'static str {
+    if disk.has_hidden_limit {
         "the volume has a limit that the system does not show, such as a quota; raise it, or delete keys"
     } else if disk.log_free.saturating_add(disk.segment_bytes) < disk.free {
         "the disk of --wal-dir has too little room for two files of the log, which have 64 MB each; enlarge it, or delete other files from it"
-    } else if disk.log_free.saturating_add(disk.log_bytes + room.size) < disk.log_needed() {
+    } else if disk.log_free.saturating_add(disk.log_bytes + db_size) < disk.log_needed() {
         "the volume, or what other files leave of it, is smaller than two files of the log, which have 64 MB each; enlarge it"
-    } else if room.size >= disk.segment_bytes {
+    } else if db_size >= disk.segment_bytes {
         "the database fills the disk, unless other files do; delete keys or such files, or enlarge the disk"
     } else {
         "other files fill the disk, or it is too small; delete such files, or enlarge it"
-    };
+    }
+}
+
+fn log_disk(what: &str, room: Room) {
+    let disk = room.disk.unwrap_or_default();
+    let advice = disk_advice(&disk, room.size);
     warn!(
         "data-dir-available" = human_size(disk.free),
         "wal-dir-available" = human_size(disk.log_free),
@@ -196,4 +201,30 @@ fn log_census(prefixes: &[PrefixSize], room: Room) {
         prefixes = grown.join(", "),
         "{message}"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DiskSpace, disk_advice};
+
+    #[test]
+    fn the_advice_names_what_fills_the_disk() {
+        let full = DiskSpace {
+            free: 10,
+            log_free: 10,
+            log_bytes: 64,
+            segment_bytes: 64,
+            ..DiskSpace::default()
+        };
+        for (disk, db_size, cause) in [
+            (full, 200, "the database fills the disk"),
+            (full, 10, "smaller than two files of the log"),
+            (DiskSpace { log_bytes: 128, ..full }, 10, "other files fill the disk"),
+            (DiskSpace { free: 1000, ..full }, 10, "--wal-dir"),
+            (DiskSpace { has_hidden_limit: true, ..full }, 200, "does not show"),
+        ] {
+            let advice = disk_advice(&disk, db_size);
+            assert!(advice.contains(cause), "{disk:?} {db_size}: {advice}");
+        }
+    }
 }
