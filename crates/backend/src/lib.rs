@@ -27,8 +27,6 @@ mod overlay;
 mod reader;
 mod scrubber;
 
-use std::io::ErrorKind;
-
 pub use backend::{
     AUTH_ENABLED_KEY, AUTH_REVISION_KEY, BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY,
     ConsistentIndex, Options, REWRITTEN_BYTES_MAX, TERM_KEY, Writer,
@@ -77,9 +75,7 @@ fn advice(error: &bolt::Error) -> &'static str {
         bolt::Error::Damaged(_) => {
             "; no member starts on this file. `etcdctl doctor` says how to repair a running member, and `etcdutl verify` a stopped one"
         }
-        bolt::Error::Disk { source, .. }
-            if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
-        {
+        bolt::Error::Disk { source, .. } if platform::is_disk_full(source) => {
             "; the file keeps its last commit. Make room on this disk, and try again"
         }
         _ => "",

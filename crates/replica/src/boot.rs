@@ -24,14 +24,11 @@ use wal::{Metadata, Wal};
 pub use self::first_start::Beginning;
 pub use self::force::{ForceError, Forced, check_force};
 pub use self::restart::State;
-use crate::Boot;
 use crate::heal::{self, Files, Start};
+use crate::{Boot, DIR_MODE, FILE_MODE};
 
 /// The size of a database without a commit, on a system with the largest pages.
 const UNUSED_BYTES_MAX: u64 = 4 << 16;
-/// The permissions of the folders and files that etcd makes.
-const DIR_MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
 
 /// The settings on which a start depends.
 #[derive(Clone, Debug)]

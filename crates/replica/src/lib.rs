@@ -45,3 +45,7 @@ pub use replica::{
 };
 pub use reserve::{Recourse, Reserve};
 pub use time_limits::TimeLimits;
+
+/// The permissions of the folders and files that etcd makes.
+const DIR_MODE: u32 = 0o700;
+const FILE_MODE: u32 = 0o600;

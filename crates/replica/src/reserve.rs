@@ -14,13 +14,11 @@ use apply::DiskSpace;
 use known_bugs::known_bug;
 use platform::{Call, Disk, File, Open};
 
+use crate::FILE_MODE;
 use crate::heal::Files;
 
 /// etcd ignores this name in the log's folder.
 const NAME: &str = "reserve.tmp";
-/// The names of the log's prepared segment, which stays until the first write after the setting is turned on.
-const PREPARED_NAMES: [&str; 2] = ["0.tmp", "1.tmp"];
-const FILE_MODE: u32 = 0o600;
 /// The time in which removed files give their space back. Further refusals say nothing about the limit meanwhile.
 const RELEASE_TIME: Duration = Duration::from_secs(1);
 /// The time from a refusal to the next reservation.
@@ -91,8 +89,9 @@ impl<D: Disk> Reserve<D> {
     pub fn measure(&mut self, now: Duration, wanted: u64, recorded: u64) -> DiskSpace {
         let mut space = self.look();
         let plenty = wanted + space.log_needed();
+        // The log's prepared segment stays until the first write after the setting is turned on.
         if !self.is_stopping
-            && !PREPARED_NAMES.into_iter().chain([NAME]).any(|name| self.has_file(name))
+            && !wal::PREPARED_NAMES.into_iter().chain([NAME]).any(|name| self.has_file(name))
             && self.is_refusal_older(now, RETRY_TIME)
             && self.shown_free(&self.files.wal_dir) >= plenty
         {

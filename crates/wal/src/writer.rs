@@ -15,6 +15,8 @@ use crate::{Error, Metadata, Replay, SnapshotRecord};
 
 /// Space reserved for a segment. When a segment reaches this size, the log continues in the next one.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
+/// The temporary names that segments have in turn, until their heads are on disk.
+pub const PREPARED_NAMES: [&str; 2] = ["0.tmp", "1.tmp"];
 /// A short segment has this part of the usual size.
 const SHORT_PARTS: u64 = 8;
 /// How many encoded bytes may wait in memory for the next sync.
@@ -313,7 +315,7 @@ impl<D: Disk> Wal<D> {
         self.guarded(|wal| {
             wal.prepared = None;
             // A crash may have left a file of either name.
-            for path in [0, 1].map(|count| wal.dir.join(prepared_name(count))) {
+            for path in PREPARED_NAMES.map(|name| wal.dir.join(name)) {
                 if wal.disk.exists(&path).context("stat", &path)? {
                     wal.disk.remove(&path).context("remove", &path)?;
                 }
@@ -519,8 +521,8 @@ fn sync_parent<D: Disk>(disk: &D, dir: &Path) -> Result<(), Error> {
 
 /// Returns the temporary name that a segment has until its head is on disk. `count` is the number of segments
 /// prepared before it.
-fn prepared_name(count: u64) -> String {
-    format!("{}.tmp", count % 2)
+fn prepared_name(count: u64) -> &'static str {
+    PREPARED_NAMES[(count % 2) as usize]
 }
 
 /// Creates a locked, empty file and reserves `bytes` bytes for it.

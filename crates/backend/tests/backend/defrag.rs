@@ -348,3 +348,17 @@ fn a_commit_can_pause_among_many_removals_but_not_among_puts() {
     assert_eq!(pauses(|backend, key| backend.put(Bucket::Key, key, Bytes::from_static(b"v"))), 0);
     assert_eq!(pauses(|backend, key| backend.delete(Bucket::Key, key)), 15);
 }
+
+#[test]
+fn only_the_error_of_a_full_disk_advises_making_room() {
+    for (kind, is_full) in [
+        (ErrorKind::StorageFull, true),
+        (ErrorKind::QuotaExceeded, true),
+        (ErrorKind::Other, false),
+    ] {
+        let cause =
+            bolt::Error::Disk { operation: "write", path: PATH.into(), source: kind.into() };
+        let text = backend::Error::from(cause).to_string();
+        assert_eq!(text.contains("Make room"), is_full, "{text}");
+    }
+}

@@ -8,14 +8,13 @@ use platform::{Disk, File, Open};
 use super::History;
 use super::holdings::{add_missing_stamp, applied_in};
 use super::journal::{Journal, Stage};
+use crate::{DIR_MODE, FILE_MODE};
 
 /// The name of a folder with damaged files.
 const ASIDE: &str = "damaged";
 const JOURNAL: &str = "self-heal";
 /// How much of a journal is read. A longer one is damaged.
 const JOURNAL_BYTES_MAX: u64 = 1 << 20;
-const DIR_MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
 
 /// Why a member stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

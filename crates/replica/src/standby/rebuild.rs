@@ -8,10 +8,9 @@ use raft::HardState;
 use wal::Wal;
 
 use super::Error;
-use crate::founding;
 use crate::heal::Files;
+use crate::{FILE_MODE, founding};
 
-const FILE_MODE: u32 = 0o600;
 const PART_BYTES: u64 = 1 << 20;
 
 const _: () = assert!(REVISION_MAX <= mvcc::BUMPED_REVISION_MAX);

@@ -7,6 +7,7 @@ use platform::{Disk, File, Open};
 
 use super::{Error, StandbyFiles};
 use crate::heal::Files;
+use crate::{DIR_MODE, FILE_MODE};
 
 /// The room for a new log and its next segment. Both are reserved at their full size.
 const LOG_BYTES: u64 = 2 * wal::SEGMENT_BYTES;
@@ -15,8 +16,6 @@ const GROWTH_BYTES: u64 = 32 << 20;
 /// The file that stands for the old ones, and the folder to which it is moved. etcd ignores these names if a crash leaves them.
 const PROBE: &str = "tmp-probe.tmp";
 const PROBE_ASIDE: &str = "probe.tmp";
-const DIR_MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
 
 impl<D: Disk> StandbyFiles<D> {
     /// Checks that the files of the running member can be moved aside, and that the new ones fit beside them. This writes and removes a

@@ -44,15 +44,7 @@ pub(crate) enum SaveError {
 
 impl From<wal::Error> for SaveError {
     fn from(err: wal::Error) -> Self {
-        use io::ErrorKind::{QuotaExceeded, StorageFull};
-        match &err {
-            wal::Error::Io { source, .. }
-                if matches!(source.kind(), StorageFull | QuotaExceeded) =>
-            {
-                Self::DiskFull(err)
-            }
-            _ => Self::Disk(err),
-        }
+        if err.is_disk_full() { Self::DiskFull(err) } else { Self::Disk(err) }
     }
 }
 
