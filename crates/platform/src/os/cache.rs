@@ -16,25 +16,41 @@ pub(super) fn fits(bytes: u64) -> bool {
     if bytes <= SMALL_BYTES {
         return true;
     }
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    if may_be_killed_for_asking(std::env::var_os("INVOCATION_ID").is_some(), &status) {
+    if may_be_killed_for_asking() {
         return true;
     }
     let host = available_bytes(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default());
     [host, crate::Resources::read().memory_bytes].into_iter().flatten().all(|it| bytes <= it / 2)
 }
 
-/// Whether systemd filters the calls of this process, by the text of `/proc/self/status`. Its usual list, `@system-service`, lacks
-/// `mincore`, and it ends a process that makes another call. Container runtimes only refuse one.
-fn may_be_killed_for_asking(is_unit: bool, status: &str) -> bool {
-    let mode = status.lines().find_map(|line| line.strip_prefix("Seccomp:"));
-    is_unit && mode.is_none_or(|mode| mode.trim() != "0")
+/// Whether a filter of system calls may end this process for `mincore`.
+fn may_be_killed_for_asking() -> bool {
+    let [own, first] = ["/proc/self/status", "/proc/1/status"]
+        .map(|path| std::fs::read_to_string(path).unwrap_or_default());
+    !is_harmless(&own, &first, std::env::var_os("INVOCATION_ID").is_some())
+}
+
+/// Whether a process has no filter, or only that of a container, by its text in `/proc/PID/status` and that of process 1.
+///
+/// A process cannot read what its filter does. The usual list of systemd, `@system-service`, lacks `mincore`, and ends a process
+/// that makes another call. Container runtimes only refuse one, and their filter is the one that process 1 has, too. `is_unit`
+/// only adds to the doubt, because a filter outlasts the environment.
+fn is_harmless(own: &str, first: &str, is_unit: bool) -> bool {
+    let Some(mode) = field(own, "Seccomp:") else { return false };
+    // Linux counts filters only since 5.9. Before that, a unit in a container looks like the container's systemd.
+    let is_under_systemd = is_unit || field(first, "Name:") == Some("systemd");
+    let is_shared = |name: &str| field(own, name) == field(first, name);
+    mode == "0" || (!is_under_systemd && is_shared("Seccomp:") && is_shared("Seccomp_filters:"))
+}
+
+/// The value in the line that begins with `name`.
+fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
 }
 
 /// The memory that is free or a cache, by the text of `/proc/meminfo`.
 fn available_bytes(text: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    line.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+    field(text, "MemAvailable:")?.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
 /// See [`Map::uncached`](crate::Map::uncached). The range must lie inside the map. If the call is refused, or the process may
@@ -85,18 +101,32 @@ mod tests {
     fn a_file_larger_than_the_memory_does_not_fit() {
         let text = "MemFree:  10 kB\nMemAvailable:   2048 kB\nBuffers: 3 kB\n";
         assert_eq!((available_bytes(text), available_bytes("")), (Some(2 << 20), None));
-        let status = std::fs::read_to_string("/proc/self/status").expect("the status");
-        let is_unit = std::env::var_os("INVOCATION_ID").is_some();
-        assert_eq!(fits(1 << 60), may_be_killed_for_asking(is_unit, &status));
+        assert_eq!(fits(1 << 60), may_be_killed_for_asking());
         assert!(fits(SMALL_BYTES));
     }
 
     #[test]
-    fn a_unit_with_a_filter_does_not_ask() {
-        let [plain, filtered] =
-            [0, 2].map(|mode| format!("Seccomp:\t{mode}\nSeccomp_filters:\t0\n"));
-        assert!(may_be_killed_for_asking(true, &filtered) && may_be_killed_for_asking(true, ""));
-        assert!(!may_be_killed_for_asking(true, &plain));
-        assert!(!may_be_killed_for_asking(false, &filtered));
+    fn only_the_filter_of_a_container_is_harmless() {
+        let status = |name: &str, filters: u8| {
+            let mode = if filters == 0 { 0 } else { 2 };
+            format!("Name:\t{name}\nSeccomp:\t{mode}\nSeccomp_filters:\t{filters}\n")
+        };
+        let uncounted = |name: &str| format!("Name:\t{name}\nSeccomp:\t2\n");
+        for (case, own, first, is_unit, expected) in [
+            ("a unit without a filter", status("etcd", 0), status("systemd", 0), true, true),
+            ("a container", status("etcd", 1), status("etcd", 1), false, true),
+            ("a container with an init", status("etcd", 1), status("tini", 1), false, true),
+            ("a container on an old kernel", uncounted("etcd"), uncounted("etcd"), false, true),
+            ("a unit", status("etcd", 1), status("systemd", 0), true, false),
+            ("a unit through env -i", status("etcd", 1), status("systemd", 0), false, false),
+            ("a unit that is process 1", status("etcd", 1), status("etcd", 1), true, false),
+            ("a unit that sees no others", status("etcd", 1), String::new(), false, false),
+            ("a unit in an old container", uncounted("etcd"), uncounted("systemd"), false, false),
+            ("another sandbox", status("etcd", 1), status("init", 0), false, false),
+            ("a sandbox in a container", status("etcd", 2), status("tini", 1), false, false),
+            ("no /proc", String::new(), String::new(), false, false),
+        ] {
+            assert_eq!(is_harmless(&own, &first, is_unit), expected, "{case}");
+        }
     }
 }

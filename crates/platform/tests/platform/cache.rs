@@ -1,10 +1,12 @@
 //! Linux's cache gives up the pages that it is told to, and readers that use it see the appends that bypass it.
 #![cfg(target_os = "linux")]
-#![expect(unsafe_code, reason = "the maps themselves are read, not copies")]
+#![expect(unsafe_code, reason = "the maps themselves are read, and a filter is installed")]
 
 use std::io::Write;
 use std::ops::Range;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 
 use platform::{CachedRead, Disk, File, Map, Open, OsDisk, OsFile, WriteBehind};
 
@@ -108,4 +110,40 @@ fn appends_leave_the_bytes_and_the_length_that_writes_leave() {
         reader.read_exact_at(&mut found, 0).expect("a read");
         assert!(found == expected, "after {len} bytes in turn {turn}");
     }
+}
+
+/// Gives this thread a filter of system calls that allows all of them. From inside, it looks like one that kills.
+fn install_filter() -> std::io::Result<()> {
+    let code = libc::BPF_RET as u16;
+    let mut allow = libc::sock_filter { code, jt: 0, jf: 0, k: libc::SECCOMP_RET_ALLOW };
+    let program = libc::sock_fprog { len: 1, filter: &raw mut allow };
+    let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
+    let on: libc::c_ulong = 1;
+    let unused: libc::c_ulong = 0;
+    // SAFETY: the calls only read the program, which outlives them.
+    let is_installed = unsafe {
+        libc::prctl(libc::PR_SET_NO_NEW_PRIVS, on, unused, unused, unused) == 0
+            && libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) == 0
+    };
+    if is_installed { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+}
+
+#[test]
+fn a_filter_is_noticed_without_the_variables_of_systemd() {
+    const NAME: &str = "cache::a_filter_is_noticed_without_the_variables_of_systemd";
+    const IS_CHILD: &str = "IS_FILTERED_CHILD";
+    let program = std::env::current_exe().expect("this program");
+    if std::env::var_os(IS_CHILD).is_some() {
+        let file = OsDisk.open(&program, Open::Read).expect("a file");
+        // A reader asks for the cached pages only of a file that does not fit.
+        assert!(file.map(4096).expect("a map").fits_in_cache(1 << 60));
+        return;
+    }
+    let mut child = Command::new(program);
+    child.args(["--exact", NAME]).env(IS_CHILD, "1").env_remove("INVOCATION_ID");
+    // SAFETY: the function makes two system calls, and neither allocates nor locks.
+    unsafe { child.pre_exec(install_filter) };
+    let output = child.output().expect("a process with a filter");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
 }
