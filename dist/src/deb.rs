@@ -37,16 +37,21 @@ const TRANSITIONAL_FILES: [(&str, &str); 5] = [
 const EPOCH: &str = "1:";
 
 pub(crate) fn path(release: &Release, binaries: &Binaries) -> PathBuf {
-    release.out.join(format!("{NAME}_{}_{}.deb", version(), binaries.arch.name))
+    release.out.join(file_name(NAME, VERSION, binaries.arch.name))
 }
 
 pub(crate) fn transitional_path(release: &Release) -> PathBuf {
-    release.out.join(format!("{TRANSITIONAL}_{}_all.deb", version()))
+    release.out.join(file_name(TRANSITIONAL, VERSION, "all"))
+}
+
+/// The name has our spelling of the version. GitHub renames a file with `~`, and the checksums would then not name it.
+fn file_name(package: &str, version: &str, arch: &str) -> String {
+    format!("{package}_{version}_{arch}.deb")
 }
 
 /// Debian sorts `1.0.0~rc.1` before `1.0.0`, but `1.0.0-rc.1` after it.
-fn version() -> String {
-    VERSION.replace('-', "~")
+fn debian_version(version: &str) -> String {
+    version.replace('-', "~")
 }
 
 pub(crate) fn build(
@@ -72,7 +77,7 @@ pub(crate) fn build_transitional(release: &Release) -> Result {
     for (from, to) in TRANSITIONAL_FILES {
         files::copy_source(&format!("dist/debian/{from}"), &tree.join(to))?;
     }
-    let version = format!("{EPOCH}{}", version());
+    let version = format!("{EPOCH}{}", debian_version(VERSION));
     let folder = tree.join("usr/share/doc").join(TRANSITIONAL);
     add_changelog(release, &folder, TRANSITIONAL, &version)?;
     let fields = format!(
@@ -119,7 +124,7 @@ fn add_documents(release: &Release, sbom: &Sbom, folder: &Path) -> Result {
     files::write(&folder.join("sbom.cdx.json"), &sbom.json)?;
     write_compressed(folder, "THIRD-PARTY-LICENSES", &sbom.licenses)?;
     write_compressed(folder, "NEWS", &files::read(&harness::root().join("CHANGELOG.md"))?)?;
-    add_changelog(release, folder, NAME, &version())
+    add_changelog(release, folder, NAME, &debian_version(VERSION))
 }
 
 fn add_changelog(release: &Release, folder: &Path, package: &str, version: &str) -> Result {
@@ -153,7 +158,7 @@ fn add_control_files(release: &Release, tree: &Path, fields: &str) -> Result {
 }
 
 fn control(binaries: &Binaries) -> String {
-    let version = version();
+    let version = debian_version(VERSION);
     let arch = binaries.arch.name;
     let libraries = binaries.glibc_minor.map(|minor| format!(", libc6 (>= 2.{minor}), libgcc-s1"));
     let libraries = libraries.unwrap_or_default();
@@ -173,4 +178,15 @@ Description: replicated key-value store that takes etcd's place
  configuration of etcd-server.
 "
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_candidate_has_a_tilde_in_its_version_and_none_in_its_file_name() {
+        assert_eq!(debian_version("1.0.0-rc.1"), "1.0.0~rc.1");
+        assert_eq!(file_name(NAME, "1.0.0-rc.1", "amd64"), "quorate_1.0.0-rc.1_amd64.deb");
+    }
 }

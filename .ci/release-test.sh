@@ -1,0 +1,53 @@
+#!/usr/bin/env bash
+# Tests the scripts and workflows of releases in a temporary folder, with stand-ins for the programs that build or use the network.
+set -euo pipefail
+source=$(realpath "$(dirname "$0")/..")
+folder=$(mktemp -d)
+trap 'rm -rf "$folder"' EXIT
+cd "$folder"
+mkdir -p .ci bin charts/quorate
+cp "$source/.ci/release" .ci
+unset CARGO_TARGET_DIR
+PATH=$folder/bin:$PATH
+failed=0
+
+# stand_in PROGRAM: makes a program of the script on standard input.
+stand_in() {
+    { echo '#!/usr/bin/env bash'; cat; } >"bin/$1"
+    chmod +x "bin/$1"
+}
+
+# expect NAME CODE PATTERN COMMAND...: the command exits with the code, and its whole output matches the pattern.
+expect() {
+    local output code=0
+    output=$("${@:4}" 2>&1) || code=$?
+    # shellcheck disable=SC2053 # The right side is a pattern.
+    if [[ "$code $output" != "$2 "$3 ]]; then
+        failed=$((failed + 1))
+        printf 'FAIL %s: exit code %d\n%s\n' "$1" "$code" "$output"
+    fi
+}
+
+# The files of a release.
+
+set_version() {
+    echo "version = \"$1\"" >Cargo.toml
+    printf '%s\n' "version: $1" "appVersion: $1" >charts/quorate/Chart.yaml
+    release=(bash .ci/release "v$1")
+}
+
+touch charts/quorate/values.yaml
+for program in buildah git helm; do stand_in "$program" </dev/null; done
+stand_in cargo <<'SCRIPT'
+mkdir -p target/dist/{image,linux-amd64}
+cd target/dist
+touch a.tar.gz a.cdx.json "${PACKAGE:-a.deb}"
+printf '%s\n' "$(cut -d '"' -f 2 ../../Cargo.toml)" v3.7.5 >image/tags
+SCRIPT
+
+set_version 1.0.0-rc.1
+PACKAGE=a_1.0.0-rc.1_all.deb expect 'a name that GitHub keeps' 0 '*  a_1.0.0-rc.1_all.deb*' "${release[@]}"
+PACKAGE=a_1.0.0~rc.1_all.deb expect 'a name that GitHub changes' 1 'GitHub may rename a_1.0.0~rc.1_all.deb*' "${release[@]}"
+
+echo "release-test: $failed failed"
+((failed == 0))
