@@ -48,6 +48,30 @@ SCRIPT
 set_version 1.0.0-rc.1
 PACKAGE=a_1.0.0-rc.1_all.deb expect 'a name that GitHub keeps' 0 '*  a_1.0.0-rc.1_all.deb*' "${release[@]}"
 PACKAGE=a_1.0.0~rc.1_all.deb expect 'a name that GitHub changes' 1 'GitHub may rename a_1.0.0~rc.1_all.deb*' "${release[@]}"
+expect "the image's tags are among the files" 0 '*  quorate-1.0.0-rc.1-image.tags*' "${release[@]}"
+expect 'a candidate has only its own tag' 0 '1.0.0-rc.1' cat target/release-files/quorate-1.0.0-rc.1-image.tags
+set_version 1.0.0
+expect 'a final release is built' 0 '*' "${release[@]}"
+expect 'it has all tags' 0 '1.0.0?v3.7.5' cat target/release-files/quorate-1.0.0-image.tags
+
+# The image.
+
+workflows=$source/.github/workflows
+expect 'one workflow can log in to the registry' 0 "$workflows/image.yml" grep --recursive --files-with-matches IMAGE_CREDENTIALS "$workflows"
+expect 'a tag or a draft does not start it' 0 'on:?  release:?    types: \[published\]' sed -n '/^on:/,/^$/p' "$workflows/image.yml"
+
+stand_in gh <<'SCRIPT'
+if [[ $1 == release ]]; then printf '%s\n' 1.0.0 v3.7.5 >"${*: -1}"; else [[ $3 != "${REPLACED:-}" ]]; fi
+SCRIPT
+stand_in skopeo <<'SCRIPT'
+if [[ $1 == copy ]]; then echo "${*: -1}"; fi
+SCRIPT
+sed '1,/^ *run: |$/d' "$workflows/image.yml" >push.sh
+push=(env GITHUB_REF_NAME=v1.0.0 GITHUB_REPOSITORY=a/b IMAGE_REPOSITORY=registry/etcd CREDENTIALS=a:b bash -e push.sh)
+
+expect 'each tag is pushed' 0 'docker://registry/etcd:1.0.0?docker://registry/etcd:v3.7.5' "${push[@]}"
+REPLACED=quorate-1.0.0-image.tar expect 'an image without provenance is not pushed' 1 '' "${push[@]}"
+REPLACED=quorate-1.0.0-image.tags expect 'tags without provenance are not pushed' 1 '' "${push[@]}"
 
 echo "release-test: $failed failed"
 ((failed == 0))

@@ -1,7 +1,5 @@
-# Calls .ci/release for a tag, and attaches its files to a draft of the release.
-#
-# To publish the image, too, set the variable IMAGE_REPOSITORY, such as registry.example.com/quorate/etcd, and the secret
-# IMAGE_CREDENTIALS as USER:PASSWORD.
+# Calls .ci/release for a tag, signs the provenance of its files, and attaches them to a draft of the release. image.yml pushes the
+# image once that draft is published.
 name: Release
 
 on:
@@ -41,35 +39,46 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: release
-          path: |
-            target/release-files
-            target/dist/image/tags
+          path: target/release-files
           if-no-files-found: error
 
-  # Only this job may write, and it runs no code of the repository or of its dependencies.
+  # Only this job may write and sign, and it runs no code of the repository or of its dependencies.
   publish:
     needs: build
     runs-on: ubuntu-latest
     timeout-minutes: 30
     permissions:
       contents: write
+      id-token: write
+      attestations: write
     steps:
       - uses: actions/download-artifact@v5
         with:
           name: release
+          path: release-files
+      - name: Check the files, and read the image's digest
+        id: image
+        # Unlike the default shell, this one notices a failure in a pipe.
+        shell: bash
+        working-directory: release-files
+        run: |
+          sha256sum --check SHA256SUMS
+          digest=$(skopeo inspect --raw "oci-archive:quorate-${GITHUB_REF_NAME#v}-image.tar" | sha256sum)
+          echo "digest=sha256:${digest%% *}" >>"$GITHUB_OUTPUT"
+      - name: Sign the provenance of the files
+        uses: actions/attest@v4
+        with:
+          subject-path: release-files/*
+      # A registry knows the image by the digest of its index, and not by that of the archive.
+      - name: Sign the provenance of the image
+        uses: actions/attest@v4
+        with:
+          subject-name: ${{ env.IMAGE_REPOSITORY || 'quorate' }}
+          subject-digest: ${{ steps.image.outputs.digest }}
       - name: Attach the files
         env:
           GH_TOKEN: ${{ github.token }}
         working-directory: release-files
         run: |
-          sha256sum --check SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --draft --verify-tag --notes "See CHANGELOG.md." -- *
-      - name: Push the image
-        if: env.IMAGE_REPOSITORY != ''
-        env:
-          CREDENTIALS: ${{ secrets.IMAGE_CREDENTIALS }}
-        run: |
-          skopeo login --username "${CREDENTIALS%%:*}" --password-stdin "${IMAGE_REPOSITORY%%/*}" <<<"${CREDENTIALS#*:}"
-          while read -r tag; do
-            skopeo copy --all "oci-archive:release-files/quorate-${GITHUB_REF_NAME#v}-image.tar" "docker://$IMAGE_REPOSITORY:$tag"
-          done <dist/image/tags
+          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --draft --prerelease=${{ contains(github.ref_name, '-') }} \
+            --verify-tag --notes "See CHANGELOG.md." -- *
