@@ -43,6 +43,7 @@ mkdir -p target/dist/{image,linux-amd64}
 cd target/dist
 touch a.tar.gz a.cdx.json "${PACKAGE:-a.deb}"
 printf '%s\n' "$(cut -d '"' -f 2 ../../Cargo.toml)" v3.7.5 >image/tags
+if [[ $* == *--pgo* ]]; then touch a.profdata; fi
 SCRIPT
 
 set_version 1.0.0-rc.1
@@ -53,6 +54,10 @@ expect 'a candidate has only its own tag' 0 '1.0.0-rc.1' cat target/release-file
 set_version 1.0.0
 expect 'a final release is built' 0 '*' "${release[@]}"
 expect 'it has all tags' 0 '1.0.0?v3.7.5' cat target/release-files/quorate-1.0.0-image.tags
+expect 'the profile is among the files' 0 '*  a.profdata*' "${release[@]}"
+expect 'a profile that would be deleted is refused' 1 '*Move it*' "${release[@]}" --pgo-profile target/release-files/a.profdata
+expect 'and it is still there' 0 '' test -f target/release-files/a.profdata
+expect 'given programs have no profile' 0 '*  a.deb?+([0-9a-f])  a.tar.gz*' "${release[@]}" --binaries folder
 
 # The image.
 

@@ -94,7 +94,7 @@ pub(crate) fn prepare(options: &Options, release: &Release) -> Result<Vec<Binari
         pgo::profdata()?;
     }
     let build = |arch: Arch| match options.pgo && arch.is_native() {
-        true => compile_with_profile(release, arch),
+        true => compile_with_profile(release, arch, options.pgo_profile.as_deref()),
         false => compile(arch, &PROGRAMS),
     };
     arches.into_iter().map(|arch| strip(release, &build(arch)?)).collect()
@@ -126,10 +126,10 @@ fn compile(arch: Arch, programs: &[&str]) -> Result<PathBuf> {
 }
 
 /// Builds the server with a profile and the tools without, and returns a folder with all of them.
-fn compile_with_profile(release: &Release, arch: Arch) -> Result<PathBuf> {
+fn compile_with_profile(release: &Release, arch: Arch, kept: Option<&Path>) -> Result<PathBuf> {
     let [server, tools @ ..] = PROGRAMS;
     let folder = release.scratch("pgo-programs")?;
-    files::copy(&pgo::build(release, arch)?, &folder.join(server))?;
+    files::copy(&pgo::build(release, arch, kept)?, &folder.join(server))?;
     let built = compile(arch, &tools)?;
     tools.iter().try_for_each(|name| files::copy(&built.join(name), &folder.join(name)))?;
     Ok(folder)

@@ -31,6 +31,13 @@ pub(crate) fn copy(from: &Path, to: &Path) -> Result {
     fs::copy(from, to).map(drop).map_err(at(from))
 }
 
+/// Copies the content of a file, also onto itself. The copy has the current time, by which Cargo sees that it is new.
+pub(crate) fn copy_content(from: &Path, to: &Path) -> Result {
+    let content = fs::read(from).map_err(at(from))?;
+    create_parent(to)?;
+    fs::write(to, content).map_err(at(to))
+}
+
 /// Copies a file of the repository.
 pub(crate) fn copy_source(from: &str, to: &Path) -> Result {
     copy(&harness::root().join(from), to)

@@ -21,6 +21,7 @@ Options:
   --arch amd64|arm64  build static binaries for this architecture, not for both
   --binaries DIR      package the etcd, etcdctl and etcdutl in DIR instead of building them
   --pgo               train the server of this machine's architecture, and optimise it for that profile
+  --pgo-profile FILE  like --pgo, but take the profile that a release has kept instead of training
   --suite NAME        the Debian release in which the package is checked (default: trixie)
   --repository URL    the project's address in packages (default: git's origin)
   --maintainer TEXT   'NAME <EMAIL>' in the Debian package (default: the author of the last commit)";
@@ -54,6 +55,7 @@ pub(crate) struct Options {
     parts: Vec<Part>,
     pub(crate) check: bool,
     pub(crate) pgo: bool,
+    pub(crate) pgo_profile: Option<PathBuf>,
     pub(crate) arch: Option<Arch>,
     pub(crate) binaries: Option<PathBuf>,
     pub(crate) suite: String,
@@ -68,6 +70,10 @@ impl Options {
             match arg {
                 Long("check") => options.check = true,
                 Long("pgo") => options.pgo = true,
+                Long("pgo-profile") => {
+                    options.pgo = true;
+                    options.pgo_profile = Some(parser.value()?.into());
+                }
                 Long("arch") => options.arch = Some(parser.value()?.parse_with(Arch::parse)?),
                 Long("binaries") => options.binaries = Some(parser.value()?.into()),
                 Long("suite") => options.suite = parser.value()?.string()?,
@@ -84,8 +90,7 @@ impl Options {
             && (options.binaries.is_some() || options.arch.is_some_and(|arch| !arch.is_native()))
         {
             return Err(
-                "--pgo builds and runs a server for this machine: leave out --binaries and --arch"
-                    .into(),
+                "a profile is for a server of this machine: leave out --binaries and --arch".into(),
             );
         }
         if !options.check
@@ -114,5 +119,14 @@ mod tests {
             let is_native = Arch::parse(name).expect("known").is_native();
             assert_eq!(parse(&["--pgo", "--arch", name]).is_ok(), is_native, "{name}");
         }
+    }
+
+    #[test]
+    fn a_kept_profile_is_used_or_refused_and_never_ignored() {
+        let parse = |args: &[&str]| Options::parse(lexopt::Parser::from_args(args));
+        let options = parse(&["--pgo-profile", "kept"]).expect("valid");
+        assert!(options.pgo);
+        assert_eq!(options.pgo_profile, Some(PathBuf::from("kept")));
+        assert!(parse(&["--pgo-profile", "kept", "--binaries", "folder"]).is_err());
     }
 }

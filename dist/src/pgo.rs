@@ -3,6 +3,8 @@
 //! A first build counts which branches it takes under a training load, and a second one is optimised for these counts. Code
 //! that the training does not reach is optimised for size. So the load of Kubernetes, which is most of the training, is followed
 //! by frequent requests that it lacks.
+//!
+//! The counts depend on timing. So a release keeps them, and `--pgo-profile` repeats the second build alone.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +14,7 @@ use harness::server::{Member, Server, http_post};
 
 use crate::binaries::{self, Arch};
 use crate::command::{output, run};
-use crate::release::Release;
+use crate::release::{NAME, Release, VERSION};
 use crate::{Result, files};
 
 /// The arguments of `bench` for three members with mutual TLS. They must keep up although they count, also on a small machine.
@@ -38,8 +40,24 @@ const NO_VALUE_PROFILE: &str = "-Cllvm-args=-disable-vp";
 const COUNTS_VARIABLE: &str = "LLVM_PROFILE_FILE";
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// Builds the server for this machine's architecture, and returns its path.
-pub(crate) fn build(release: &Release, arch: Arch) -> Result<PathBuf> {
+/// Builds the server for this machine's architecture, and returns its path. Without a `kept` profile, it trains first.
+pub(crate) fn build(release: &Release, arch: Arch, kept: Option<&Path>) -> Result<PathBuf> {
+    let source = match kept {
+        Some(kept) => kept.to_owned(),
+        None => train(release, arch)?,
+    };
+    // A file that is no profile must end the build, whatever the compiler would make of it.
+    output(profdata()?.arg("show").arg(&source))?;
+    // The path is among the compiler's flags, so it must be the same in a rebuild.
+    let profile = release.out.join(format!("{NAME}-{VERSION}-{}.profdata", arch.name));
+    files::copy_content(&source, &profile)?;
+    eprintln!("dist: building the server with the profile");
+    let flag = format!("-Cprofile-use={}", profile.display());
+    compile(arch, &release.work.join("pgo-optimised"), &[&flag, NO_VALUE_PROFILE])
+}
+
+/// Builds a server that counts, runs the loads on it, and returns the path of the profile.
+fn train(release: &Release, arch: Arch) -> Result<PathBuf> {
     let mut merge = profdata()?;
     let bench = harness::cargo_build(&["--release"], "release", "bench")?;
     let benchmark = harness::cargo_build(&["--release"], "release", "benchmark")?;
@@ -57,10 +75,7 @@ pub(crate) fn build(release: &Release, arch: Arch) -> Result<PathBuf> {
     files::remove_folder(&data)?;
     let profile = release.work.join("etcd.profdata");
     run(merge.arg("merge").arg("--output").args([&profile, &counts]))?;
-
-    eprintln!("dist: building the server with the profile");
-    let flag = format!("-Cprofile-use={}", profile.display());
-    compile(arch, &release.work.join("pgo-optimised"), &[&flag, NO_VALUE_PROFILE])
+    Ok(profile)
 }
 
 /// Rust's own `llvm-profdata`. That of another LLVM release could not read the counts.
