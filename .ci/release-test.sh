@@ -5,8 +5,8 @@ source=$(realpath "$(dirname "$0")/..")
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 cd "$folder"
-mkdir -p .ci bin charts/quorate
-cp "$source/.ci/release" .ci
+mkdir -p .ci bin charts/quorate crates/cluster/src
+cp "$source"/.ci/{release,etcd-releases.sh} .ci
 unset CARGO_TARGET_DIR
 PATH=$folder/bin:$PATH
 failed=0
@@ -77,6 +77,32 @@ push=(env GITHUB_REF_NAME=v1.0.0 GITHUB_REPOSITORY=a/b IMAGE_REPOSITORY=registry
 expect 'each tag is pushed' 0 'docker://registry/etcd:1.0.0?docker://registry/etcd:v3.7.5' "${push[@]}"
 REPLACED=quorate-1.0.0-image.tar expect 'an image without provenance is not pushed' 1 '' "${push[@]}"
 REPLACED=quorate-1.0.0-image.tags expect 'tags without provenance are not pushed' 1 '' "${push[@]}"
+
+# The releases of etcd.
+
+stand_in go <<'SCRIPT'
+echo "go.etcd.io/etcd/server/v3 $LISTED"
+exit "${CODE:-0}"
+SCRIPT
+cat >crates/cluster/src/releases.rs <<'RUST'
+const BEFORE: Version = Version::new(3, 8, 0);
+pub const NEWEST_KNOWN: [Version; 3] =
+    [Version::new(3, 5, 37), Version::new(3, 6, 18), Version::new(3, 7, 5)];
+const AFTER: Version = Version::new(3, 7, 10);
+RUST
+known='v3.4.45 v3.5.0-alpha.0 v3.5.9 v3.5.37 v3.6.18 v3.7.0 v3.7.5'
+compare=(bash .ci/etcd-releases.sh)
+
+LISTED=$known expect 'known releases' 0 '*knows the newest*' "${compare[@]}"
+LISTED="$known v3.7.6-rc.0 v3.8.0-alpha.0" expect 'pre-releases' 0 '*knows the newest*' "${compare[@]}"
+for new in v3.5.38 v3.6.100 v3.7.10 v3.8.0 v3.10.0 'v3.6.19 v3.7.6'; do
+    LISTED="$known $new" expect "the new $new" 1 "*does not know $new. *" "${compare[@]}"
+done
+LISTED='' expect 'an empty listing' 1 'The listing lacks*' "${compare[@]}"
+LISTED="${known% *} v3.7.5-rc.0" expect 'an outdated listing' 1 'The listing lacks v3.7.5,*' "${compare[@]}"
+LISTED=$known CODE=1 expect 'a failed listing' 1 '*cannot be listed*' "${compare[@]}"
+sed -i s/NEWEST_KNOWN/RENAMED/ crates/cluster/src/releases.rs
+LISTED=$known expect 'a renamed constant' 1 '*has no NEWEST_KNOWN*' "${compare[@]}"
 
 echo "release-test: $failed failed"
 ((failed == 0))
