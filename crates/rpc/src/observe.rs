@@ -3,7 +3,7 @@
 //! ```text
 //!  owner of a call: begins, keeps the request, ends  -+              +-> call counters, versions, durations
 //!                                                     +-> Observer --+-> traces
-//!  handler: the request begins, the request ends     -+              +-> slow requests
+//!  handler: the request begins, the request ends     -+              +-> slow requests, their steps
 //!                                                                    +-> hot spots, access log (`activity`)
 //! ```
 //!
@@ -17,6 +17,7 @@ mod kept;
 mod refusals;
 mod requests;
 mod slow_requests;
+mod slow_steps;
 pub(crate) mod trace;
 mod versions;
 
@@ -37,6 +38,7 @@ use durations::Durations;
 pub(crate) use kept::{Kept, RequestPlace, WaitingRequests};
 pub(crate) use requests::{ProposalFailure, ReadEnd, Reply};
 use slow_requests::SlowRequests;
+use slow_steps::{LONG_STEP, SlowSteps};
 use trace::Traces;
 pub(crate) use trace::operation;
 use versions::Versions;
@@ -56,7 +58,10 @@ pub(crate) struct Observer {
     versions: Versions,
     durations: Durations,
     traces: Traces,
+    /// A request that takes no longer is of no interest to `slow_requests` and `slow_steps`, except at the debug level.
+    quick: Duration,
     slow_requests: SlowRequests,
+    slow_steps: SlowSteps,
     activity: Recorder,
     warned_at: refusals::WarnedAt,
     /// Where the latest request that waits for consensus is, with its call.
@@ -76,7 +81,9 @@ impl Observer {
             versions: Versions::new(&link.metrics),
             durations: Durations::new(&link.metrics),
             traces: Traces::new(link.tracer.clone()),
+            quick: quick(&link.limits),
             slow_requests: SlowRequests::new(&link.state, &link.metrics),
+            slow_steps: SlowSteps::default(),
             activity: Recorder::new(&link.activity, &link.state, u64::from(reactor)),
             warned_at: refusals::WarnedAt::new(),
             last_place: None,
@@ -90,6 +97,7 @@ impl Observer {
 
     /// Follows a change of the settings.
     pub(crate) fn set_limits(&mut self, limits: Arc<Limits>) {
+        self.quick = quick(&limits);
         self.limits = limits;
     }
 
@@ -125,6 +133,7 @@ impl Observer {
     /// Must be called about once a second.
     pub(crate) fn tick(&mut self) {
         self.activity.tick(self.now);
+        self.slow_steps.tick();
         if let Some(logger) = &mut self.activity.logger {
             logger.tick(self.now, self.limits.request_timeout());
         }
@@ -142,6 +151,17 @@ impl Observer {
     fn age(&self, call: &CallInfo) -> Duration {
         self.now.saturating_duration_since(call.begun)
     }
+
+    /// Whether a request that took so long may get a line in the log.
+    #[inline]
+    fn is_notable(&self, took: Duration) -> bool {
+        took > self.quick || tracing::enabled!(tracing::Level::DEBUG)
+    }
+}
+
+/// The least of the times above which something is kept or logged about a request.
+fn quick(limits: &Limits) -> Duration {
+    LONG_STEP.min(limits.warning_apply_duration).min(limits.warning_unary_request_duration)
 }
 
 /// The user on whose behalf a call is made, if there is one.

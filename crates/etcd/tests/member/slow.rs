@@ -1,9 +1,13 @@
 //! Tests that slow requests are logged with etcd's messages and fields.
 
+use std::thread;
+
 use api::etcdserverpb as pb;
 use serde_json::{Value, json};
-use testkit::Scratch;
-use testkit::etcd::{Failure, Launch};
+use testkit::etcd::{Cluster, Failure, Launch};
+use testkit::{Scratch, eventually};
+
+use crate::ONE_LEADER;
 
 fn range(key: &'static str, revision: i64, serializable: bool) -> pb::RangeRequest {
     pb::RangeRequest { key: key.into(), revision, serializable, ..Default::default() }
@@ -86,4 +90,48 @@ fn slow_requests_are_logged_with_their_contents() {
     }
     assert_eq!(reads.len(), 4);
     assert!(slow >= 4.0, "{slow}");
+}
+
+#[test]
+fn requests_that_wait_for_a_quorum_are_logged_with_that_step() {
+    let mut cluster = Cluster::start("slow-steps", 3, &[ONE_LEADER]);
+    let leader = cluster.leader();
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    for number in others {
+        drop(cluster.take(number).kill());
+    }
+    let mut server = cluster.take(leader);
+    let revision = thread::scope(|scope| {
+        let writer = server.client();
+        let put = scope.spawn(move || writer.put(b"written", b"secret").expect("put"));
+        let is_proposed = || server.metrics()["etcd_server_proposals_pending"] > 0.0;
+        eventually("the proposal", || is_proposed().then_some(()));
+        let reader = server.client();
+        scope.spawn(move || reader.get(b"read").expect("get"));
+        // After this line, both requests are slow.
+        server.wait_for("waiting for ReadIndex response took too long, retrying");
+        cluster.restart(others[0]);
+        put.join().expect("the writer")
+    });
+    let traces = lines(&server.kill().lines, "trace");
+
+    let put = format!("{{key:written; req_size:17; response_revision:{revision}; }}");
+    for (operation, detail, step) in [
+        ("put", put.as_str(), "'process raft request'  (duration: "),
+        (
+            "range",
+            "{range_begin:read; range_end:; response_count:0; response_revision:",
+            "'agreement among raft nodes before linearized reading'  (duration: ",
+        ),
+    ] {
+        let begins =
+            |text: &Value, start: &str| text.as_str().is_some_and(|it| it.starts_with(start));
+        let trace = traces.iter().find(|trace| begins(&trace["detail"], detail));
+        let trace = trace.unwrap_or_else(|| panic!("no {detail} in {traces:?}"));
+        assert_eq!(trace["operation"], operation);
+        assert!(begins(&trace["steps"][0], step), "{trace}");
+        assert_eq!(trace["step_count"], trace["steps"].as_array().expect("a list").len());
+        assert!(trace["trace_id"].is_u64() && trace["duration"].is_string(), "{trace}");
+        assert!(!trace.to_string().contains("secret"), "{trace}");
+    }
 }

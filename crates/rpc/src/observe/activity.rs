@@ -22,7 +22,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 pub use access_log::{AccessLog, Lines, Requester};
-pub(super) use fields::is_recorded_on_stream;
+pub(super) use fields::{is_recorded_on_stream, revision as response_revision};
 pub(super) use line::Applied;
 pub(crate) use recorder::KeptMessage;
 pub(super) use recorder::{KeptRequest, Recorder};

@@ -192,6 +192,7 @@ impl Observer {
         {
             logger.on_call_ended(info.key);
         }
+        self.slow_steps.forget(info.key);
         self.traces.end_call(info.key, status);
         if source == Source::Server {
             return;

@@ -11,7 +11,7 @@ use apply::{Outcome, SideEffect, TxnOutcome};
 use super::activity::Applied;
 use super::durations::RequestType;
 use super::operation::Operation;
-use super::{Observer, RequestPlace, user_name};
+use super::{LONG_STEP, Observer, RequestPlace, user_name};
 use crate::call::users::Users;
 use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
@@ -97,6 +97,18 @@ impl Observer {
         }
     }
 
+    /// Whether a read whose read index has just come has waited so long that [`Observer::on_late_read_index`] should be told.
+    #[inline]
+    pub(crate) fn has_waited_long(&self, call: &CallInfo) -> bool {
+        self.age(call) > LONG_STEP
+    }
+
+    /// Notes that the read index of a range or a read-only transaction has come. The call must not have ended.
+    pub(crate) fn on_late_read_index(&mut self, call: &CallInfo) {
+        let waited = self.age(call);
+        self.slow_steps.on_agreement(call.key, waited);
+    }
+
     /// Ends a `Range`.
     #[inline]
     pub(crate) fn end_range(
@@ -107,7 +119,10 @@ impl Observer {
         result: Result<&Frame, &Status>,
     ) {
         let took = self.age(call) + end.in_turn();
-        self.slow_requests.on_range(call.key, request, took, result, &self.limits);
+        if self.is_notable(took) {
+            self.slow_requests.on_range(call.key, request, took, result, &self.limits);
+            self.slow_steps.on_range(call.key, request, took, end, result.ok());
+        }
         match end {
             ReadEnd::InTurn(in_store) => {
                 self.durations.record_range(result.is_ok(), in_store);
@@ -131,9 +146,12 @@ impl Observer {
         result: Result<(&Frame, TxnOutcome), &Status>,
     ) {
         let took = self.age(call) + end.in_turn();
-        let borrowed = result.as_ref().map(|(response, outcome)| (*response, outcome));
-        let borrowed = borrowed.map_err(|status| *status);
-        self.slow_requests.on_txn(call.key, request, took, borrowed, &self.limits);
+        if self.is_notable(took) {
+            let borrowed = result.as_ref().map(|(response, outcome)| (*response, outcome));
+            let borrowed = borrowed.map_err(|status| *status);
+            self.slow_requests.on_txn(call.key, request, took, borrowed, &self.limits);
+            self.slow_steps.on_txn(call.key, took, end, borrowed.ok().map(|(_, outcome)| outcome));
+        }
         if !matches!(end, ReadEnd::Expired) {
             self.durations.record_request(RequestType::ReadonlyTxn, result.is_ok(), took);
         }
@@ -146,19 +164,26 @@ impl Observer {
     }
 
     /// Ends a proposal that was applied. `entry` is the data of its log entry, and `response` what the handler has written.
+    /// `in_apply` is how long it took to apply, if that was long.
     #[inline]
     pub(crate) fn end_proposal(
         &mut self,
         call: &CallInfo,
         entry: &[u8],
         reply: Reply,
+        in_apply: Duration,
         response: &Frame,
     ) {
         let took = self.age(call);
         self.traces.add_event(call.key, "Receive raft result");
         self.durations.record_applied(call.rpc, took);
-        let applied = reply.outcome.as_ref().map(|outcome| (response, outcome));
-        self.slow_requests.on_write(call.key, entry, took, applied, &self.limits);
+        if self.is_notable(took) {
+            let applied = reply.outcome.as_ref().map(|outcome| (response, outcome));
+            self.slow_requests.on_write(call.key, entry, took, applied, &self.limits);
+            if let Some(outcome) = &reply.outcome {
+                self.slow_steps.on_write(entry, took, in_apply, outcome);
+            }
+        }
         self.note_reply(call.key, reply);
     }
 

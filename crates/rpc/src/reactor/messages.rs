@@ -10,7 +10,7 @@ use super::connection::Connection;
 use crate::call::CallKey;
 use crate::message::Frame;
 use crate::observe::{KeptMessage, ProposalFailure, Reply};
-use crate::reactor_state::{PendingCommand, PendingProposal, ReadBatch};
+use crate::reactor_state::{PendingCommand, PendingProposal, ReadBatch, ReadOp};
 use crate::service::{self, Next};
 use crate::task::internal_client::is_internal;
 use crate::task::{TaskMessage, WorkerResult};
@@ -78,7 +78,8 @@ impl EventLoop {
             };
             let is_over_quota = matches!(side_effect.as_deref(), Some(SideEffect::OverQuota(_)));
             let reply = Reply { outcome: result.ok(), side_effect, is_answered: next.is_ok() };
-            self.reactor.observer.end_proposal(&call, &proposal.data, reply, &self.reactor.frame);
+            let reactor = &mut self.reactor;
+            reactor.observer.end_proposal(&call, &proposal.data, reply, took, &reactor.frame);
             let request = Some(KeptMessage::Entry(proposal.data));
             if is_over_quota {
                 // Apply has proposed the alarm.
@@ -176,6 +177,10 @@ impl EventLoop {
         if let Err(error) = result {
             return self.reactor.pending.refuse_reads(batch, error, &mut self.reactor.observer);
         }
+        // The first read of a batch has waited longest.
+        if batch.waiters.first().is_some_and(|it| self.reactor.observer.has_waited_long(&it.call)) {
+            self.report_late_read_index(&batch);
+        }
         let ReadBatch { arena, waiters, pages, .. } = &mut batch;
         for page in pages.drain(..) {
             let _ = page.send(Ok(()));
@@ -184,6 +189,16 @@ impl EventLoop {
             self.continue_call(read.call.key, CallEvent::ReadReady(read, arena));
         }
         self.reactor.pending.reads.recycle(batch);
+    }
+
+    /// Tells the observer that the wait for the read index is over, since a read may then wait for other things.
+    #[cold]
+    fn report_late_read_index(&mut self, batch: &ReadBatch) {
+        for read in &batch.waiters {
+            if matches!(read.op, ReadOp::Range(_) | ReadOp::Txn(_)) && self.is_open(read.call.key) {
+                self.reactor.observer.on_late_read_index(&read.call);
+            }
+        }
     }
 
     /// The call that waits for this answer. If users or roles have changed since the

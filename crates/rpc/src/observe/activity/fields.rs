@@ -99,7 +99,7 @@ pub(super) const fn of_response(rpc: Rpc) -> &'static [Recorded] {
 
 /// The revision in the header of a response, which the server has written once.
 #[inline]
-pub(super) fn revision(response: &[u8]) -> u64 {
+pub(crate) fn revision(response: &[u8]) -> u64 {
     messages(response, 1).next().map_or(0, |header| number(header, &[3]))
 }
 

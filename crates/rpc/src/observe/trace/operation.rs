@@ -33,7 +33,7 @@ impl Operation {
 }
 
 /// The beginning of the bytes as UTF-8, without which a collector would refuse the whole batch.
-pub(super) fn shortened(bytes: &[u8]) -> String {
+pub(crate) fn shortened(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes.get(..TEXT_BYTES_MAX).unwrap_or(bytes)).into_owned()
 }
 
