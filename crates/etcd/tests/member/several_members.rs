@@ -419,3 +419,21 @@ fn a_client_sees_one_cluster() {
         }
     }
 }
+
+#[test]
+fn a_first_join_that_fails_creates_no_database_and_removes_none() {
+    let mut cluster = Cluster::start("failed-join", 1, &[]);
+    let joining = cluster.launch(1, 2, "existing");
+    let database = cluster.data(1).join("member/snap/db");
+    let text = refused(&joining.end());
+    assert!(text.contains("error validating peerURLs"), "{text}");
+    assert!(!database.exists());
+
+    drop(cluster.take(0).kill());
+    assert!(refused(&joining.end()).contains("cannot fetch cluster info"));
+    assert!(!database.exists());
+
+    std::fs::write(&database, b"").expect("the file of an interrupted start");
+    assert!(refused(&joining.end()).contains("cannot fetch cluster info"));
+    assert!(database.exists());
+}

@@ -36,6 +36,15 @@ pub(crate) fn load<D: Disk>(
     let db = files.database_path();
     let failed = |err| launch_error(err, &db);
     boot::prepare(&files, start).map_err(failed)?;
+    let find_beginning = || match Beginning::admitted(start) {
+        Some(beginning) => Ok(beginning),
+        None => first_start::by_flags(config, is_standby, tls),
+    };
+    // DIFF(etcd): etcd creates the database before it asks the other members, and leaves it if they refuse or do not answer. k0s takes
+    // that file for proof that the member has joined, and next starts it without the flags for joining.
+    let has_database = disk.exists(&db).map_err(|err| LaunchError::data_dir("open", &db, err))?;
+    let is_new = !has_database && !wal::exists(disk, &files.wal_dir)?;
+    let found = if is_new { Some(find_beginning()?) } else { None };
     let mut opened = open_database(&files, backend_disk, config)?;
     let state = opened.read_log().map_err(failed)?;
     if opened.is_repaired {
@@ -44,10 +53,7 @@ pub(crate) fn load<D: Disk>(
     if let Some(state) = state {
         return restart::resume(opened, state, start, &db);
     }
-    let beginning = match Beginning::admitted(start) {
-        Some(beginning) => beginning,
-        None => first_start::by_flags(config, is_standby, tls)?,
-    };
+    let beginning = found.map_or_else(find_beginning, Ok)?;
     let is_repeated = opened.logged_ids.is_some();
     let loaded = opened.begin(beginning, start).map_err(failed)?;
     if is_repeated {
