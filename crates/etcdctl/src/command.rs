@@ -11,6 +11,7 @@ pub(crate) mod concurrency;
 pub(crate) mod doctor;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;
+mod job;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod migrate;

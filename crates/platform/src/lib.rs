@@ -56,7 +56,7 @@ pub use heap::trim_heap;
 pub use layered::{Call, Layer, Layered, LayeredFile};
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};
-pub use process::{ProcessStart, end_with_parent, process_scope, process_state};
+pub use process::{ProcessStart, children_of, end_with_parent, process_scope, process_state};
 #[cfg(unix)]
 pub use process::{host_name, raise_descriptor_limit};
 #[cfg(unix)]

@@ -109,3 +109,17 @@ pub fn process_state(process: u32) -> Option<(bool, u64)> {
     let is_running = !matches!(fields.next()?, "T" | "Z" | "X");
     Some((is_running, fields.nth(18)?.parse().ok()?))
 }
+
+/// The processes whose parent is one of these. Only Linux tells.
+#[must_use]
+pub fn children_of(parents: &[u32]) -> Vec<u32> {
+    let parent_of = |process: u32| -> Option<u32> {
+        // The name of the program, in parentheses, may be any bytes.
+        let stat = fs::read(format!("/proc/{process}/stat")).ok()?;
+        let stat = String::from_utf8_lossy(&stat);
+        stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
+    };
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let processes = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    processes.filter(|id| parent_of(*id).is_some_and(|parent| parents.contains(&parent))).collect()
+}

@@ -7,6 +7,7 @@ use client::concurrency::{Election, Mutex};
 use client::{Client, GetResponse, ResponseHeader};
 use stdio::words::os_str;
 
+use super::job;
 use crate::answer::Answer;
 use crate::exit::{ERROR, Exit};
 use crate::session::Session;
@@ -74,8 +75,7 @@ pub(crate) fn lock(session: &mut Session) -> Result<(), Exit> {
         let Some(locked) = locked else { return canceled(held).await };
         locked?;
         if !command.is_empty() {
-            let revision = mutex.header().revision;
-            let failed = run_holding(command, mutex.key().to_vec(), revision).await;
+            let failed = run_holding(&command, &mutex, &held).await?;
             let unlocked = mutex.unlock().await;
             return match failed {
                 Some((code, why)) => Err(Exit::new(code, why)),
@@ -107,19 +107,53 @@ async fn canceled(held: client::concurrency::Session) -> Result<(), Exit> {
 }
 
 /// Runs the user's command while the lock is held. Returns the exit code and the error text if it fails.
-async fn run_holding(command: Vec<Vec<u8>>, key: Vec<u8>, revision: i64) -> Option<(u8, String)> {
-    let run = move || {
-        let (program, arguments) = command.split_first()?;
-        let status = Process::new(os_str(program))
-            .args(arguments.iter().map(|argument| os_str(argument)))
-            .env("ETCD_LOCK_KEY", os_str(&key))
-            .env("ETCD_LOCK_REV", revision.to_string())
-            .stdin(Stdio::null())
-            .status();
-        failure(program, status)
+///
+/// # Errors
+/// If the lease is lost before the command's end is seen. The command is ended then.
+// DIFF(etcd): etcd lets the command run on beside that of the next holder, and does not report the loss.
+async fn run_holding(
+    command: &[Vec<u8>],
+    mutex: &Mutex,
+    held: &client::concurrency::Session,
+) -> Result<Option<(u8, String)>, Exit> {
+    let lost = |what: &str| {
+        Exit::new(
+            ERROR,
+            format!("session expired: the lock's lease was revoked or not renewed in time, {what}"),
+        )
     };
-    // It runs on another thread, because the lease must be kept alive at the same time.
-    tokio::task::spawn_blocking(run).await.unwrap_or_else(|error| Some((ERROR, error.to_string())))
+    let Some((program, arguments)) = command.split_first() else { return Ok(None) };
+    if held.is_done() {
+        return Err(lost("so the command was not started"));
+    }
+    let child = Process::new(os_str(program))
+        .args(arguments.iter().map(|argument| os_str(argument)))
+        .env("ETCD_LOCK_KEY", os_str(mutex.key()))
+        .env("ETCD_LOCK_REV", mutex.header().revision.to_string())
+        .stdin(Stdio::null())
+        .spawn();
+    let mut child = match child {
+        Ok(child) => child,
+        Err(error) => return Ok(failure(program, Err(error))),
+    };
+    let id = child.id();
+    // Another thread waits, because the lease must be kept alive at the same time.
+    let mut waiting = tokio::task::spawn_blocking(move || child.wait());
+    let ended = tokio::select! {
+        biased;
+        ended = &mut waiting => Some(ended),
+        () = held.done() => None,
+    };
+    match ended {
+        None => {
+            job::end(id);
+            let _ = waiting.await;
+            Err(lost("so the command was ended"))
+        }
+        // This program may have stood still while the command ran.
+        Some(_) if held.is_done() => Err(lost("so the command may have run without the lock")),
+        Some(ended) => Ok(failure(program, ended.unwrap_or_else(|error| Err(error.into())))),
+    }
 }
 
 pub(crate) fn elect(session: &mut Session) -> Result<(), Exit> {

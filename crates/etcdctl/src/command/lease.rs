@@ -56,18 +56,21 @@ pub(crate) fn keep_alive(session: &mut Session) -> Result<(), Exit> {
             .map_err(|error| Exit::new(BAD_CONNECTION, error))?;
         return session.print(&Answer::KeepAlive(&answer));
     }
-    session.wait(async {
+    let why = session.wait(async {
         let mut renewals = client.lease_keep_alive(id);
         // Whatever ends the renewals, the lease is not kept alive any more.
-        while let Some(Ok(answer)) = renewals.next().await {
-            output::stdout(&session.printer.print(&Answer::KeepAlive(&answer))?);
+        loop {
+            match renewals.next().await.unwrap_or(Err(client::Error::KeepAliveHalted)) {
+                Ok(answer) => output::stdout(&session.printer.print(&Answer::KeepAlive(&answer))?),
+                Err(why) => return Ok::<_, Exit>(why),
+            }
         }
-        Ok::<_, Exit>(())
     })?;
     if session.is_simple() {
         output::line(&format!("lease {id:016x} expired or revoked."));
     }
-    Ok(())
+    // DIFF(etcd): etcd exits with 0, so neither a script nor systemd learns of the loss.
+    Err(Exit::new(ERROR, format!("lease {id:016x} is no longer kept alive ({why})")))
 }
 
 fn id(text: &str) -> Result<i64, Exit> {

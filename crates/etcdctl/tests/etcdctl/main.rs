@@ -1,8 +1,9 @@
-//! Tests of the `etcdctl` binary without a member. Servers with prepared responses stand in for a member's HTTP pages.
+//! Tests of the `etcdctl` binary, most of them without a member. Servers with prepared responses stand in for a member's HTTP pages.
 
 mod commands;
 mod completion;
 mod discovery;
+mod lost_leases;
 mod mock;
 mod self_heal;
 mod settings;
