@@ -133,7 +133,8 @@ pub enum Command {
         /// The id of the watcher.
         watch_id: i64,
     },
-    /// Asks for one progress response for the stream, sent when all its watchers are up to date.
+    /// Asks for one progress response for the stream, sent when all its watchers are up to date. Requests that are made
+    /// while one of them is behind share a response.
     Progress {
         /// The stream to report on.
         stream: StreamId,

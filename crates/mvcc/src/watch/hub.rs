@@ -232,6 +232,7 @@ impl Hub {
         };
         if let Some(&watcher) = self.streams[stream].watchers.get(&watch_id) {
             self.end_watcher(watcher, Kind::Canceled, out);
+            self.answer_progress(out);
         }
     }
 
@@ -240,6 +241,7 @@ impl Hub {
         let Watcher { stream, watch_id, .. } = self.watchers[key];
         self.streams[stream].watchers.remove(&watch_id);
         self.remove_watcher(key);
+        self.recall_progress(stream);
         let current = self.reader.current_revision();
         self.respond(stream, watch_id, current, why, out);
     }

@@ -23,7 +23,8 @@ const WAIT_MIN: Duration = Duration::from_millis(5);
 /// The streams that wait for progress responses.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// Streams with unanswered progress requests.
+    /// Streams with unanswered progress requests. Each event looks at all of them, so a stream with a watcher that is behind
+    /// stays out until [`Hub::recall_progress`].
     asking: BTreeSet<StreamKey>,
     /// When the next progress notices are due, for each stream whose watchers get some.
     deadlines: BTreeSet<(Duration, StreamKey)>,
@@ -135,15 +136,25 @@ impl Hub {
         let Some(stream) = self.stream_keys.get(&stream).copied() else {
             return;
         };
-        // If a watcher of the stream is behind, the request is not answered, as in etcd. If all are synced but the hub's
-        // revision is older than the store's, the answer waits until the hub has caught up; etcd has no such state.
-        if self.streams[stream].is_synced() || known_bug!("15695") {
-            let current = self.reader.current_revision();
-            let asking = &mut self.streams[stream];
+        let current = self.reader.current_revision();
+        let asking = &mut self.streams[stream];
+        // DIFF(etcd): etcd drops a request while a watcher of the stream is behind, and the client waits until it asks again.
+        // Here, such requests share one answer, which follows when all watchers have caught up.
+        if asking.is_synced() || asking.progress_requests == 0 {
             asking.progress_requests = asking.progress_requests.saturating_add(1);
-            asking.progress_revision = asking.progress_revision.max(current);
-            self.progress.asking.insert(stream);
-            self.answer_progress(out);
+        }
+        // If the hub's revision is older than the store's, the answer waits until the hub has caught up, too.
+        asking.progress_revision = asking.progress_revision.max(current);
+        self.progress.asking.insert(stream);
+        self.answer_progress(out);
+    }
+
+    /// Takes up the requests of a stream again if none of its watchers is behind any more. Call it whenever a watcher becomes
+    /// synced or ends. Waiting for the next event instead would not do, since a watcher can catch up without any.
+    pub(super) fn recall_progress(&mut self, key: StreamKey) {
+        let stream = &self.streams[key];
+        if stream.progress_requests > 0 && stream.is_synced() {
+            self.progress.asking.insert(key);
         }
     }
 
@@ -163,10 +174,14 @@ impl Hub {
             return;
         }
         for stream in std::mem::take(&mut self.progress.asking) {
+            #[cfg(test)]
+            {
+                self.steps.streams += 1;
+            }
             if self.answer_stream_progress(stream, out) {
                 self.streams[stream].progress_requests = 0;
             } else {
-                self.progress.asking.insert(stream);
+                self.recall_progress(stream);
             }
         }
     }
@@ -175,10 +190,11 @@ impl Hub {
     /// no watchers or if one of them starts at a later revision.
     fn answer_stream_progress(&mut self, stream: StreamKey, out: &mut Vec<Response>) -> bool {
         let asking = &self.streams[stream];
-        let asked_for = asking.progress_revision;
+        // The revision that the answer will have at least.
+        let revision = asking.progress_revision.max(self.revision);
         // The watchers are inspected only if one was created with a revision that is still to come.
-        let starts_later = asking.start_revision_max > asked_for
-            && self.active_watchers(stream).any(|watcher| watcher.start_revision > asked_for);
+        let starts_later = asking.start_revision_max > revision
+            && self.active_watchers(stream).any(|watcher| watcher.start_revision > revision);
         if asking.compacted == asking.watchers.len() || starts_later {
             return true;
         }
@@ -187,7 +203,7 @@ impl Hub {
                 || self
                     .active_watchers(stream)
                     .all(|watcher| watcher.is_up_to_date(self.revision)));
-        if !(is_up_to_date || known_bug!("15695")) || self.revision < asked_for {
+        if !(is_up_to_date || known_bug!("15695")) || self.revision < revision {
             return false;
         }
         while self.streams[stream].progress_requests > 0 {

@@ -67,7 +67,9 @@ impl Hub {
         let watcher = &mut self.watchers[key];
         assert!(watcher.min_revision > self.revision, "a synced watcher is not behind");
         watcher.state = SyncState::Synced(self.synced.add(&watcher.keys, key));
-        self.streams[watcher.stream].synced += 1;
+        let stream = watcher.stream;
+        self.streams[stream].synced += 1;
+        self.recall_progress(stream);
     }
 
     /// Takes a watcher from where its state says that it is. The caller must give it a new state, or remove it.
@@ -156,6 +158,7 @@ impl Hub {
         let watch_id = watcher.watch_id;
         self.streams[stream].compacted += 1;
         self.end_notices(key);
+        self.recall_progress(stream);
         self.respond(stream, watch_id, 0, Kind::Compacted { compact_revision }, out);
     }
 }

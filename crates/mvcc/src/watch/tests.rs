@@ -19,6 +19,8 @@ use crate::Store;
 pub(super) struct Steps {
     /// The rows that it has read.
     pub(super) rows: usize,
+    /// How often it has tried to answer the progress requests of a stream.
+    pub(super) streams: usize,
     /// How often it has moved or inspected a watcher.
     watchers: Cell<usize>,
 }
@@ -251,6 +253,29 @@ fn a_progress_request_does_not_inspect_the_watchers() {
         assert!(matches!(world.out[..], [Response { revision: 2, kind: Kind::Progress, .. }]));
         assert_eq!(world.hub.steps.watchers.get(), 0);
     }
+}
+
+#[test]
+fn progress_requests_that_wait_for_watchers_cost_events_nothing_and_share_an_answer() {
+    const STREAMS: u64 = 1000;
+    let mut world = World::with_other_rows(1);
+    (0..STREAMS).for_each(|stream| world.watch(stream, 1, "quiet", 2));
+    world.read();
+    for stream in (0..STREAMS).cycle().take(10 * STREAMS as usize) {
+        world.command(Command::Progress { stream });
+    }
+    world.hub.steps.streams = 0;
+    world.put_others(100);
+    assert_eq!(world.hub.steps.streams, 0);
+    assert!(world.out.is_empty());
+    while world.hub.has_work() {
+        world.sync();
+    }
+    let is_answer =
+        |it: &Response| matches!(it, Response { revision: 102, kind: Kind::Progress, .. });
+    assert!(world.out.iter().all(is_answer));
+    world.out.sort_by_key(|response| response.stream);
+    assert!(world.out.iter().map(|response| response.stream).eq(0..STREAMS));
 }
 
 #[derive(Clone, Debug)]

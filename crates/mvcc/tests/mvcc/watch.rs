@@ -1,6 +1,6 @@
 //! Random watchers with random histories: whether streams are slow, batches get lost or revisions
 //! are compacted, each watcher gets each of its events once and in order, or is told that it
-//! cannot.
+//! cannot. Each progress request is answered, and never too early.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -104,6 +104,8 @@ struct World {
     outstanding: BTreeMap<u64, VecDeque<(usize, usize)>>,
     /// The number of watchers that were created, by stream.
     created: BTreeMap<u64, usize>,
+    /// The streams that must still get an answer to a progress request, with the revision at their last request.
+    asked: BTreeMap<u64, i64>,
     out: Vec<Response>,
     now: Duration,
     events_heard: usize,
@@ -122,6 +124,7 @@ impl World {
             options,
             outstanding: BTreeMap::new(),
             created: BTreeMap::new(),
+            asked: BTreeMap::new(),
             out: Vec::new(),
             now: Duration::ZERO,
             events_heard: 0,
@@ -153,6 +156,7 @@ impl World {
                 self.created.remove(stream);
             }
             Step::Progress(stream) => {
+                self.asked.insert(*stream, self.model.current);
                 self.hub.command(Command::Progress { stream: *stream }, &mut self.out);
             }
             Step::Ack(stream, responses) => self.ack(*stream, *responses),
@@ -270,6 +274,12 @@ impl World {
     /// Checks and consumes the responses of the hub.
     fn hear(&mut self) {
         self.hear_all();
+        // A request may be dropped if its stream has no watcher, or one that starts later.
+        self.asked.retain(|stream, revision| {
+            let all = self.watchers.iter().filter(|((of, _), it)| of == stream && !it.compacted);
+            let starts = all.map(|(_, it)| if it.watch.back.is_some() { it.start } else { 0 });
+            starts.max().is_some_and(|start| start <= *revision)
+        });
         let pending = self.outstanding.values().flatten().map(|(events, _)| events).sum::<usize>();
         assert_eq!(self.hub.stats().pending_events, pending);
     }
@@ -338,6 +348,8 @@ impl World {
                 self.events_heard += events.len();
             }
             Kind::Progress if response.watch_id == -1 => {
+                let asked = self.asked.remove(&response.stream);
+                assert!(asked.is_none_or(|revision| revision <= response.revision));
                 let all = self.watchers.iter().filter(|((of, _), _)| *of == response.stream);
                 for (_, heard) in all.filter(|(_, heard)| !heard.compacted) {
                     assert!(heard.start <= response.revision + 1);
@@ -377,6 +389,7 @@ impl World {
         for stream in 1..=STREAMS {
             self.run(&Step::Ack(stream, u32::MAX));
         }
+        assert!(self.asked.is_empty(), "progress requests without an answer: {:?}", self.asked);
         assert!(self.outstanding.values().flatten().count() > 0 || self.hub.borrowed_bytes() == 0);
         for heard in self.watchers.values().filter(|heard| !heard.compacted) {
             check_complete(&self.model, heard, self.model.current);

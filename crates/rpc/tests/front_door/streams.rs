@@ -101,6 +101,19 @@ async fn a_watch_hears_of_changes() {
 }
 
 #[tokio::test]
+async fn one_progress_request_is_enough_for_a_watch_from_the_past() {
+    let (_member, client) = Member::start_with_client().await;
+    put(&client, "a", "1").await;
+    put(&client, "b", "1").await;
+    let mut watch = client.open(WATCH, &[]).await;
+    watch.send(&create("a", |create| create.start_revision = 2));
+    watch.send(&progress());
+    assert_eq!(next(&mut watch).await, "0@3 created");
+    assert_eq!(next(&mut watch).await, "0@3 put a=1");
+    assert_eq!(next(&mut watch).await, "-1@3");
+}
+
+#[tokio::test]
 async fn watches_are_numbered_and_refused() {
     let (_member, client) = Member::start_with_client().await;
     let mut watch = watch_a(&client).await;
