@@ -155,6 +155,43 @@ async fn a_transaction_answers_each_operation() {
     assert_eq!(txn.header, Some(pb::ResponseHeader::default()));
 }
 
+/// After a conflict, Kubernetes 1.38 waits until its watch has reached this revision. It fails the request if the watch has not
+/// brought the conflicting change by then.
+#[tokio::test]
+async fn a_failed_transaction_without_else_has_the_current_revision() {
+    let (_member, client) = Member::start_with_client().await;
+    for key in ["updated", "deleted", "updated"] {
+        let _: pb::PutResponse = client.call(PUT, &put(key, "1")).await.ok();
+    }
+    let delete = |key: &'static str| {
+        let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
+        Request::RequestDeleteRange(delete)
+    };
+    let txn = pb::TxnRequest { success: vec![op(delete("deleted"))], ..Default::default() };
+    let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
+    let _: pb::PutResponse = client.call(PUT, &put("other", "1")).await.ok();
+
+    for (key, outdated) in [("updated", 2), ("deleted", 3)] {
+        for change in [Request::RequestPut(put(key, "2")), delete(key)] {
+            let unchanged = pb::Compare {
+                key: key.into(),
+                result: pb::compare::CompareResult::Equal as i32,
+                target: pb::compare::CompareTarget::Mod as i32,
+                target_union: Some(pb::compare::TargetUnion::ModRevision(outdated)),
+                ..Default::default()
+            };
+            let txn = pb::TxnRequest {
+                compare: vec![unchanged],
+                success: vec![op(change)],
+                failure: Vec::new(),
+            };
+            let response: pb::TxnResponse = client.call(TXN, &txn).await.ok();
+            assert!(!response.succeeded && response.responses.is_empty(), "{txn:?}");
+            assert_eq!(response.header.map(|header| header.revision), Some(6), "{txn:?}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_transaction_that_reads_makes_no_proposal() {
     let (member, client) = Member::start_with_client().await;
