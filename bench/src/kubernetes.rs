@@ -13,6 +13,7 @@ mod write_log;
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::str::FromStr;
 use std::time::Duration;
 
 use client::Client;
@@ -35,6 +36,28 @@ pub(crate) const NODES: RangeInclusive<u64> = 100..=100_000;
 const SEED: u64 = 1;
 /// The load lasts this many times as long as the floor, whose work is the same at all times.
 const FLOOR_SHORTER: u32 = 4;
+
+/// The release of Kubernetes whose requests are sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Release {
+    /// Gets and failed transactions read their objects from the server, and watches ask for previous values.
+    V1_37,
+    /// The API servers read objects from their caches, and watches do not ask for previous values.
+    #[default]
+    V1_38,
+}
+
+impl FromStr for Release {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
+        match text {
+            "1.37" => Ok(Self::V1_37),
+            "1.38" => Ok(Self::V1_38),
+            _ => Err("give --kubernetes 1.37 or 1.38"),
+        }
+    }
+}
 
 /// The result of one run.
 pub(crate) struct Run {
@@ -137,7 +160,8 @@ fn drive_within(
     let planned = requests.iter().filter(|(_, (_, action))| matches!(action, Action::Write(..)));
     let tail = Rc::new(Tail::new(planned.count(), p99_max));
     block_on(async {
-        let plane = Rc::new(ControlPlane::start(cluster, nodes, setup.duration).await?);
+        let plane = ControlPlane::start(cluster, setup.kubernetes, nodes, setup.duration);
+        let plane = Rc::new(plane.await?);
         settle();
         let written_before = device::written_bytes(&setup.work)?;
         let cpu_before = cluster.cpu_seconds()?;
@@ -177,6 +201,8 @@ fn drive_within(
         let (mut lags, verified) = plane.verify().await;
         let mut writes: Vec<_> = answers.iter().filter_map(|answer| answer.write_took).collect();
         let [write_p50_ms, write_p99_ms, ..] = percentiles(&mut writes);
+        let mut gets: Vec<_> = answers.iter().filter_map(|answer| answer.get_took).collect();
+        let [get_p50_ms, get_p99_ms, ..] = percentiles(&mut gets);
         let [_, lag_p99_ms, ..] = percentiles(&mut lags);
         let errors: Vec<_> = answers.iter().filter_map(|answer| answer.error.as_ref()).collect();
         let answered = errors.first().map_or(Ok(()), |first| {
@@ -193,6 +219,8 @@ fn drive_within(
             row("size of the database", "MB", database / 1e6),
             row("p50 of writes", "ms", write_p50_ms),
             row("p99 of writes", "ms", write_p99_ms),
+            row("p50 of gets", "ms", get_p50_ms),
+            row("p99 of gets", "ms", get_p99_ms),
             row("p99 of the lag of watches", "ms", lag_p99_ms),
             row("failed requests", "count", errors.len() as f64),
             row("all requests", "count", answers.len() as f64),
@@ -217,6 +245,7 @@ mod tests {
             rounds: 3,
             nodes: 100,
             duration: Duration::from_millis(40),
+            kubernetes: Release::default(),
             large_bytes: 0,
             leases: 0,
         };

@@ -55,6 +55,8 @@ with --only kubernetes, nodes, pages, neighbours or failures:
 with --only kubernetes or nodes:
   --nodes N    the size of the Kubernetes cluster, or where the search begins (3000)
   --seconds N  the length of a run (45)
+with --only kubernetes, nodes or large:
+  --kubernetes RELEASE  the release whose requests are sent, 1.37 or 1.38 (1.38)
 with --only overload or large, which run only our server and take --seconds, too (300, 45):
   --gigabytes N  the size of the large database (30)
   --rounds N     how often large runs its load without a snapshot and with one (3)
@@ -94,6 +96,7 @@ struct Options {
     etcd: Option<PathBuf>,
     rounds: Option<u64>,
     nodes: Option<u64>,
+    kubernetes: kubernetes::Release,
     seconds: Option<u64>,
     gigabytes: Option<u64>,
     leases: Option<u64>,
@@ -313,7 +316,8 @@ fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> 
     let large_bytes =
         options.gigabytes.map_or(if quick { 1e8 } else { 3e10 } as u64, |it| it * 1_000_000_000);
     let leases = options.leases.unwrap_or(if quick { 2000 } else { 100_000 });
-    Ok(Setup { sides, work, quick, rounds, nodes, duration, large_bytes, leases })
+    let kubernetes = options.kubernetes;
+    Ok(Setup { sides, work, quick, rounds, nodes, duration, kubernetes, large_bytes, leases })
 }
 
 /// The given server, or a build with [`PROFILE`].
@@ -362,6 +366,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("etcd") => options.etcd = Some(args.value()?.into()),
             Long("rounds") => options.rounds = Some(number(&mut args, "rounds", 1..=99)?),
             Long("nodes") => options.nodes = Some(number(&mut args, "nodes", kubernetes::NODES)?),
+            Long("kubernetes") => options.kubernetes = args.value()?.parse()?,
             Long("seconds") => options.seconds = Some(number(&mut args, "seconds", 6..=3600)?),
             Long("leases") => options.leases = Some(number(&mut args, "leases", 1..=1_000_000)?),
             Long("gigabytes") => {
@@ -671,7 +676,19 @@ fn digits(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{names, read_report};
+    use super::kubernetes::Release;
+    use super::{names, parse, read_report};
+
+    #[test]
+    fn the_newest_release_of_kubernetes_is_modelled_unless_another_is_named() {
+        let release = |args: &[&str]| {
+            let options = parse(lexopt::Parser::from_args(args));
+            options.map(|options| options.kubernetes).map_err(|err| err.to_string())
+        };
+        assert_eq!(release(&[]), Ok(Release::V1_38));
+        assert_eq!(release(&["--kubernetes", "1.37"]), Ok(Release::V1_37));
+        assert!(release(&["--kubernetes", "1.36"]).is_err_and(|it| it.contains("1.37 or 1.38")));
+    }
 
     #[test]
     fn a_wrong_name_is_refused_with_the_right_ones() {

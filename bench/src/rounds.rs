@@ -4,6 +4,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::kubernetes::Release;
 use crate::{Row, Side, cell, median};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
@@ -18,9 +19,10 @@ pub(crate) struct Setup {
     pub(crate) work: PathBuf,
     pub(crate) quick: bool,
     pub(crate) rounds: usize,
-    /// The size and the length of the Kubernetes load.
+    /// The size, the length and the release of the Kubernetes load.
     pub(crate) nodes: u64,
     pub(crate) duration: Duration,
+    pub(crate) kubernetes: Release,
     /// The size of the large database.
     pub(crate) large_bytes: u64,
     /// The number of leases that are kept alive.

@@ -1,28 +1,35 @@
 //! The watch of one API server on one resource.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use client::{Client, Event, EventType, KeyValue, Watcher};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
+use super::Release;
 use super::resource::Resource;
 use super::write_log::{Entry, WriteLog};
 use crate::rounds::Result;
 use crate::values::Values;
 
-/// How a consistent list waits for its cache.
+/// While reads wait for a cache, it asks for progress at most this often. They wait for at most the limit.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_LIMIT: Duration = Duration::from_secs(3);
 
 pub(super) struct Cache {
     resource: Resource,
+    has_previous_values: bool,
     values: Rc<Values>,
     /// The revision up to which the watch is complete.
     revision: watch::Sender<i64>,
+    /// The `mod_revision` of each object at that revision.
+    objects: RefCell<HashMap<Vec<u8>, i64>>,
+    /// When the next progress request may be sent. All reads share the requests.
+    next_request: Cell<Instant>,
     events: RefCell<Vec<Entry>>,
     /// Why the watch has ended.
     error: RefCell<Option<String>>,
@@ -32,6 +39,7 @@ impl Cache {
     /// Streams all objects, which must be `count`, and watches from there on.
     pub(super) async fn start(
         client: &Client,
+        release: Release,
         resource: Resource,
         count: u64,
         values: Rc<Values>,
@@ -40,19 +48,26 @@ impl Cache {
         let mut parts = client.get(prefix.as_str()).prefix().stream().await?;
         let mut revision = 0;
         let mut listed = 0;
+        let mut objects = HashMap::new();
         while let Some(part) = parts.next().await? {
             revision = revision.max(part.header.unwrap_or_default().revision);
             listed += part.kvs.len() as u64;
+            objects.extend(part.kvs.iter().map(|it| (it.key.to_vec(), it.mod_revision)));
         }
         if listed != count {
             return Err(format!("{prefix} has {listed} of {count} objects").into());
         }
-        let watch = client.watch(prefix).prefix().start_revision(revision + 1);
-        let watcher = watch.prev_kv().progress_notify().await?;
+        let watch = client.watch(prefix).prefix().start_revision(revision + 1).progress_notify();
+        let has_previous_values = release == Release::V1_37;
+        let watch = if has_previous_values { watch.prev_kv() } else { watch };
+        let watcher = watch.await?;
         let cache = Rc::new(Self {
             resource,
+            has_previous_values,
             values,
             revision: watch::Sender::new(revision),
+            objects: RefCell::new(objects),
+            next_request: Cell::new(Instant::now()),
             events: RefCell::default(),
             error: RefCell::default(),
         });
@@ -60,7 +75,7 @@ impl Cache {
         spawn_local(async move {
             let error = follower.follow(watcher).await.err();
             follower.error.replace(error.map(|err| err.to_string()));
-            // The watch will get nothing more, so no list needs to wait for it.
+            // The watch will get nothing more, so no read needs to wait for it.
             follower.revision.send_replace(i64::MAX);
         });
         Ok(cache)
@@ -72,7 +87,7 @@ impl Cache {
             let time = Instant::now();
             let mut revision = response.header.revision;
             for event in &response.events {
-                let entry = self.read(event, time)?;
+                let entry = self.apply(event, time)?;
                 if entry.revision <= *self.revision.borrow() {
                     return Err(format!("revision {} has come too late", entry.revision).into());
                 }
@@ -83,14 +98,21 @@ impl Cache {
         }
     }
 
-    fn read(&self, event: &Event, time: Instant) -> Result<Entry> {
+    /// Checks an event, and changes its object.
+    fn apply(&self, event: &Event, time: Instant) -> Result<Entry> {
         let stamp_of = |it: &KeyValue| self.values.stamp_of(&it.value, self.resource.value_bytes());
         let new = event.kv.as_ref().ok_or("an event has no key")?;
         let is_put = event.r#type() == EventType::Put;
         let stamp = if is_put { Some(stamp_of(new).ok_or("a value is damaged")?) } else { None };
         let is_creation = is_put && new.version == 1;
-        if !is_creation && event.prev_kv.as_ref().and_then(stamp_of).is_none() {
+        let needs_previous = self.has_previous_values && !is_creation;
+        if needs_previous && event.prev_kv.as_ref().and_then(stamp_of).is_none() {
             return Err("a previous value is missing or damaged".into());
+        }
+        if is_put {
+            self.objects.borrow_mut().insert(new.key.to_vec(), new.mod_revision);
+        } else {
+            self.objects.borrow_mut().remove(&new.key[..]);
         }
         Ok(Entry { revision: new.mod_revision, stamp, time })
     }
@@ -99,17 +121,39 @@ impl Cache {
         let _ = self.revision.subscribe().wait_for(|known| *known >= revision).await;
     }
 
-    /// A consistent list: learns the current revision, and asks for progress until the watch has reached it.
-    pub(super) async fn catch_up(&self, client: &Client) -> Result {
+    /// Learns the current revision with a linearizable get of a key that does not exist.
+    pub(super) async fn current_revision(&self, client: &Client) -> Result<i64> {
         let current = client.get(self.resource.prefix()).limit(1).await?;
-        let revision = current.header.unwrap_or_default().revision;
+        Ok(current.header.unwrap_or_default().revision)
+    }
+
+    /// Asks for progress until the watch has reached this revision.
+    async fn wait_for(&self, client: &Client, revision: i64) -> Result {
         let ask = async {
             while *self.revision.borrow() < revision {
-                client.request_progress();
-                let _ = timeout(PROGRESS_INTERVAL, self.reach(revision)).await;
+                let now = Instant::now();
+                if now >= self.next_request.get() {
+                    client.request_progress();
+                    self.next_request.set(now + PROGRESS_INTERVAL);
+                }
+                let _ = timeout_at(self.next_request.get().into(), self.reach(revision)).await;
             }
         };
         Ok(timeout(PROGRESS_LIMIT, ask).await?)
+    }
+
+    /// A consistent list: learns the current revision, and waits until the watch has reached it.
+    pub(super) async fn catch_up(&self, client: &Client) -> Result {
+        let revision = self.current_revision(client).await?;
+        self.wait_for(client, revision).await
+    }
+
+    /// The `mod_revision` of an object at this revision or a later one, or 0 if it does not exist. Returns `None` if the
+    /// watch does not get that far in time.
+    pub(super) async fn look_up(&self, client: &Client, key: &str, revision: i64) -> Option<i64> {
+        self.wait_for(client, revision).await.ok()?;
+        let found = self.objects.borrow().get(key.as_bytes()).copied().unwrap_or(0);
+        self.error.borrow().is_none().then_some(found)
     }
 
     /// See [`WriteLog::check`].

@@ -11,11 +11,11 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout, timeout_at};
 
-use super::SEED;
 use super::cache::Cache;
 use super::resource::{Object, Resource};
 use super::schedule::{API_SERVERS, Action, Change, PERIODS, Request};
 use super::write_log::{Entry, WriteLog};
+use super::{Release, SEED};
 use crate::cluster::{MeasuredCluster, PATIENCE};
 use crate::list;
 use crate::rounds::Result;
@@ -30,10 +30,13 @@ const PUTS_AT_ONCE: usize = 64;
 pub(super) struct Answer {
     /// For a write, the time since it was due. A failure counts as [`PATIENCE`], so that refusing is never fast.
     pub(super) write_took: Option<Duration>,
+    /// The same for a get.
+    pub(super) get_took: Option<Duration>,
     pub(super) error: Option<String>,
 }
 
 struct ApiServer {
+    release: Release,
     clients: BTreeMap<Resource, Client>,
     caches: BTreeMap<Resource, Rc<Cache>>,
     compactor: Client,
@@ -83,6 +86,7 @@ impl ApiServer {
     async fn start(
         cluster: &MeasuredCluster,
         at: usize,
+        release: Release,
         nodes: u64,
         values: &Rc<Values>,
     ) -> Result<Self> {
@@ -92,7 +96,7 @@ impl ApiServer {
             let client = cluster.connect(at).await?;
             if resource.is_cached() {
                 let count = resource.stored(nodes);
-                let cache = Cache::start(&client, resource, count, Rc::clone(values));
+                let cache = Cache::start(&client, release, resource, count, Rc::clone(values));
                 caches.insert(resource, timeout(PATIENCE, cache).await??);
             }
             clients.insert(resource, client);
@@ -100,7 +104,12 @@ impl ApiServer {
         let compactor = cluster.connect(at).await?;
         let mut rounds = compactor.watch(COMPACTION_KEY).await?;
         spawn_local(async move { while rounds.next().await.is_some() {} });
-        Ok(Self { clients, caches, compactor, event_lease: Mutex::default() })
+        Ok(Self { release, clients, caches, compactor, event_lease: Mutex::default() })
+    }
+
+    /// The cache from which single objects of a resource are read, if they are.
+    fn cache_for_objects(&self, resource: Resource) -> Option<&Rc<Cache>> {
+        self.caches.get(&resource).filter(|_| self.release == Release::V1_38)
     }
 
     /// The lease for a new event. It is shared for half a period and lasts two, so that events expire within the run.
@@ -125,6 +134,7 @@ impl ControlPlane {
     /// Stores the first objects, and starts the API servers for a run of this duration.
     pub(super) async fn start(
         cluster: &MeasuredCluster,
+        release: Release,
         nodes: u64,
         duration: Duration,
     ) -> Result<Self> {
@@ -143,9 +153,9 @@ impl ControlPlane {
         plane.store(&cluster.connect(0).await?, nodes).await?;
         eprintln!("bench:   starting {API_SERVERS} API servers");
         for member in 0..API_SERVERS {
-            plane.servers.push(
-                ApiServer::start(cluster, member % cluster.len(), nodes, &plane.values).await?,
-            );
+            let at = member % cluster.len();
+            let server = ApiServer::start(cluster, at, release, nodes, &plane.values).await?;
+            plane.servers.push(server);
         }
         Ok(plane)
     }
@@ -190,9 +200,10 @@ impl ControlPlane {
         let acting = Box::pin(self.act(&self.servers[server], action, due));
         let result = timeout_at((due + PATIENCE).into(), acting).await;
         let error = result.unwrap_or_else(|elapsed| Err(elapsed.into())).err();
-        let mut write_took = None;
+        let took = if error.is_some() { PATIENCE } else { due.elapsed() };
+        let write_took = matches!(action, Action::Write(..)).then_some(took);
+        let get_took = matches!(action, Action::Get(_)).then_some(took);
         if let Action::Write(object, _) = action {
-            write_took = Some(if error.is_some() { PATIENCE } else { due.elapsed() });
             self.write_logs[&object.resource].borrow_mut().uncertain +=
                 usize::from(error.is_some());
         }
@@ -203,13 +214,13 @@ impl ControlPlane {
         if is_wrong && self.wrong.borrow().is_none() {
             self.wrong.replace(error.clone());
         }
-        Answer { write_took, error }
+        Answer { write_took, get_took, error }
     }
 
     async fn act(&self, server: &ApiServer, action: Action, due: Instant) -> Result {
         match action {
             Action::Write(object, change) => self.write(server, object, change, due).await,
-            Action::Get(object) => self.get(&server.clients[&object.resource], object).await,
+            Action::Get(object) => self.get(server, object).await,
             Action::ConsistentList(it) => server.caches[&it].catch_up(&server.clients[&it]).await,
             Action::PagedList(it) => {
                 let check = |found: &KeyValue| self.check_value(it, found);
@@ -223,7 +234,8 @@ impl ControlPlane {
         }
     }
 
-    /// Changes an object if it has the known revision. Otherwise the transaction reads it, and is repeated.
+    /// Changes an object if it has the known revision. Otherwise the object is read, by the transaction or from the
+    /// cache, and the transaction is repeated.
     async fn write(&self, via: &ApiServer, object: Object, change: Change, due: Instant) -> Result {
         let resource = object.resource;
         let key = object.key();
@@ -231,17 +243,19 @@ impl ControlPlane {
         let _turn = known.turn.lock().await;
         let stamp = (change != Change::Delete).then(|| self.new_stamp());
         let lease = if resource == Resource::Events { via.lease(self.period).await? } else { 0 };
+        let client = &via.clients[&resource];
+        let cache = via.cache_for_objects(resource).filter(|_| change != Change::Create);
         let mut is_outdated = change == Change::ConflictingUpdate;
         loop {
             // No object has the revision 1, which is that of the empty database.
             let expected = if is_outdated { 1 } else { known.revision.get() };
             let unchanged = Compare::mod_revision(key.as_str(), Comparison::Equal, expected);
-            let mut txn = via.clients[&resource].txn().when(unchanged);
+            let mut txn = client.txn().when(unchanged);
             txn = match stamp.map(|stamp| self.values.make(stamp, resource.value_bytes())) {
                 Some(value) => txn.then(Put::new(key.as_str(), value).lease(lease)),
                 None => txn.then(Delete::new(key.as_str())),
             };
-            if change != Change::Create {
+            if change != Change::Create && cache.is_none() {
                 txn = txn.otherwise(Get::new(key.as_str()));
             }
             let mut answer = txn.await?;
@@ -253,11 +267,14 @@ impl ControlPlane {
                 known.revision.set(if stamp.is_some() { revision } else { 0 });
                 return self.record(object, expected, Entry { revision, stamp, time: due });
             }
-            let Some(Ok(OpResponse::Get(found))) = answer.responses.pop().map(OpResponse::try_from)
-            else {
-                return Err("a transaction has neither written nor read its object".into());
+            let read = answer.responses.pop().and_then(|it| OpResponse::try_from(it).ok());
+            let current = match (cache, read) {
+                (Some(cache), None) => self.read_cached(client, cache, object, revision).await?,
+                (None, Some(OpResponse::Get(found))) => {
+                    found.kvs.first().map_or(0, |found| found.mod_revision)
+                }
+                _ => return Err("a transaction has neither written nor read its object".into()),
             };
-            let current = found.kvs.first().map_or(0, |found| found.mod_revision);
             // Only a failed write that took effect can have changed the object unnoticed.
             if current != known.revision.get() && self.write_logs[&resource].borrow().uncertain == 0
             {
@@ -283,15 +300,42 @@ impl ControlPlane {
     }
 
     /// Reads an object, which must be at least as new as its last acknowledged write.
-    async fn get(&self, client: &Client, object: Object) -> Result {
+    async fn get(&self, via: &ApiServer, object: Object) -> Result {
+        let client = &via.clients[&object.resource];
         let acknowledged = self.known(object).revision.get();
-        let answer = client.get(object.key()).limit(1).await?;
-        match answer.kvs.first() {
-            Some(found) if found.mod_revision >= acknowledged => {
-                self.check_value(object.resource, found)
+        let found = match via.cache_for_objects(object.resource) {
+            Some(cache) => {
+                let revision = cache.current_revision(client).await?;
+                self.read_cached(client, cache, object, revision).await?
             }
-            None if matches!(object.resource, Resource::Pods | Resource::Events) => Ok(()),
-            _ => Err("the object is outdated or missing".into()),
+            None => self.read_stored(client, object).await?,
+        };
+        let is_right = match found {
+            0 => matches!(object.resource, Resource::Pods | Resource::Events),
+            _ => found >= acknowledged,
+        };
+        if is_right { Ok(()) } else { Err("the object is outdated or missing".into()) }
+    }
+
+    /// Reads an object from the server. Returns its `mod_revision`, or 0 if it does not exist.
+    async fn read_stored(&self, client: &Client, object: Object) -> Result<i64> {
+        let answer = client.get(object.key()).limit(1).await?;
+        let Some(found) = answer.kvs.first() else { return Ok(0) };
+        self.check_value(object.resource, found)?;
+        Ok(found.mod_revision)
+    }
+
+    /// The same from a cache, once that has reached `revision`. If it does not in time, the server is asked.
+    async fn read_cached(
+        &self,
+        client: &Client,
+        cache: &Cache,
+        object: Object,
+        revision: i64,
+    ) -> Result<i64> {
+        match cache.look_up(client, &object.key(), revision).await {
+            Some(found) => Ok(found),
+            None => self.read_stored(client, object).await,
         }
     }
 
