@@ -333,6 +333,14 @@ impl Backend {
         self.reader.file().size_in_use()
     }
 
+    /// The size of the pages that the last commit needs, which a member reports as in use. [`Backend::size_in_use`] also has those
+    /// that commits have replaced but cannot reuse yet.
+    // DIFF(etcd): etcd reports these as in use until further commits, which an idle member does not make.
+    #[must_use]
+    pub fn live_size(&self) -> u64 {
+        self.reader.file().live_size()
+    }
+
     /// How many transactions read the file at this moment: the backend's own, and one for each [`Reader::snapshot`] that
     /// is still in use.
     #[must_use]

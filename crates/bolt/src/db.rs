@@ -98,7 +98,7 @@ impl<D: Disk> Db<D> {
             file_len,
             has_former_readers,
             readers: Arc::new(()),
-            snapshots: vec![Arc::new(Snapshot { pages, free_pages: 0 })],
+            snapshots: vec![Arc::new(Snapshot::new(pages))],
             freelist: None,
             misshapen: Vec::new(),
             buffer: Vec::new(),
@@ -209,7 +209,8 @@ impl<D: Disk> Db<D> {
         let last = self.last();
         let mut pages = last.pages.clone();
         pages.path = Arc::clone(&self.path);
-        let renamed = Snapshot { pages, free_pages: last.free_pages };
+        let renamed =
+            Snapshot { pages, free_pages: last.free_pages, pinned_pages: last.pinned_pages };
         self.snapshots.push(Arc::new(renamed));
         let parent = to.parent().unwrap_or(Path::new("."));
         self.failed = true;
@@ -302,7 +303,8 @@ impl<D: Disk> Db<D> {
         let freed: Vec<(u64, u64)> = freed.into_iter().collect();
         freelist.free(&freed, meta.txid, before.pages.meta.txid);
         let free_pages = freelist.free_pages();
-        self.snapshots.push(Arc::new(Snapshot { pages: pages.at(meta), free_pages }));
+        let pinned_pages = freelist.pinned_pages();
+        self.snapshots.push(Arc::new(Snapshot { pages: pages.at(meta), free_pages, pinned_pages }));
         Ok(())
     }
 
@@ -345,7 +347,7 @@ pub fn open_to_mend<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
 /// file. Errors call it `path`.
 pub fn read_file(file: impl File, path: &Path) -> Result<ReadTx, Error> {
     let (pages, _) = open_pages(&Arc::new(file), &Arc::new(path.to_owned()), 0)?;
-    Ok(ReadTx::new(Arc::new(Snapshot { pages, free_pages: 0 }), Arc::default()))
+    Ok(ReadTx::new(Arc::new(Snapshot::new(pages)), Arc::default()))
 }
 
 pub(crate) fn check_lock(is_taken: std::io::Result<bool>, path: &Path) -> Result<(), Error> {

@@ -33,6 +33,7 @@ pub(crate) struct Freelist {
     is_withheld: bool,
     /// The replaced pages that are only kept for a reader, by the transaction that the reader sees.
     pinned: BTreeMap<u64, Vec<Freed>>,
+    pinned_pages: u64,
     /// Which transaction allocated a page, recorded while there are readers of older states. A page
     /// that was allocated and replaced after a reader began is not kept for that reader.
     allocated: BTreeMap<u64, u64>,
@@ -72,6 +73,7 @@ impl Freelist {
             free: 0,
             is_withheld: false,
             pinned: BTreeMap::new(),
+            pinned_pages: 0,
             allocated: BTreeMap::new(),
         }
     }
@@ -79,6 +81,11 @@ impl Freelist {
     /// How many pages could be allocated now.
     pub(crate) fn free_pages(&self) -> u64 {
         self.free
+    }
+
+    /// How many pages are replaced, but not free yet.
+    pub(crate) fn pinned_pages(&self) -> u64 {
+        self.pinned_pages
     }
 
     /// Sets whether free pages must not be used for now. If so, a commit writes only after the high-water mark.
@@ -108,6 +115,7 @@ impl Freelist {
     /// Records that transaction `txid`, which is now committed, replaced these pages. `reader` is
     /// the transaction before it, whose readers see all of them.
     pub(crate) fn free(&mut self, freed: &[(u64, u64)], txid: u64, reader: u64) {
+        self.pinned_pages += freed.iter().map(|(_, pages)| pages).sum::<u64>();
         let allocated = &mut self.allocated;
         let freed = freed.iter().map(|&(id, pages)| {
             let allocated_by = allocated.remove(&id).unwrap_or(0);
@@ -136,6 +144,7 @@ impl Freelist {
     }
 
     fn give(&mut self, page: Freed) {
+        self.pinned_pages -= page.pages;
         let mut id = page.id;
         let mut length = page.pages;
         let before = self.runs.range(..=id).next_back().map(|(&id, &length)| (id, length));

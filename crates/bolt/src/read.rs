@@ -18,6 +18,15 @@ pub(crate) struct Snapshot {
     pub(crate) pages: Pages,
     /// Pages known to be free for the next write transaction.
     pub(crate) free_pages: u64,
+    /// Pages that commits have replaced, and that readers of earlier states may still see.
+    pub(crate) pinned_pages: u64,
+}
+
+impl Snapshot {
+    /// A state whose free pages are not known.
+    pub(crate) fn new(pages: Pages) -> Self {
+        Self { pages, free_pages: 0, pinned_pages: 0 }
+    }
 }
 
 /// A consistent view of one committed state. Cheap to clone, and may be shared by threads. While it
@@ -145,12 +154,17 @@ impl ReadTx {
         self.pages().meta.size()
     }
 
-    /// [`ReadTx::size`] without the free pages: etcd's `dbSizeInUse`. Until the first commit after
-    /// opening, the free pages are not known and not subtracted. Pages that the last commit itself
-    /// replaced still count.
+    /// [`ReadTx::size`] without the pages that the next commit is sure to find free. Until the first commit after opening, the
+    /// free pages are not known and not subtracted. Pages that the last commit has replaced, or that a reader keeps, still count.
     #[must_use]
     pub fn size_in_use(&self) -> u64 {
         self.size() - self.snapshot.free_pages * u64::from(self.page_size())
+    }
+
+    /// [`ReadTx::size_in_use`] without any replaced page, which leaves the pages of this state: a member's `dbSizeInUse`.
+    #[must_use]
+    pub fn live_size(&self) -> u64 {
+        self.size_in_use() - self.snapshot.pinned_pages * u64::from(self.page_size())
     }
 }
 

@@ -189,7 +189,7 @@ mod tests {
         let asked = (0..pages.meta.high_water).map(|_| AtomicBool::new(false)).collect();
         let file = Arc::new(Noting(pages.source, asked));
         pages.source = file.clone();
-        let tx = ReadTx::new(Arc::new(Snapshot { pages, free_pages: 0 }), Arc::default());
+        let tx = ReadTx::new(Arc::new(Snapshot::new(pages)), Arc::default());
         let is_asked = |bytes: &[u8]| {
             let offset = bytes.as_ptr().addr() - file.0.mapped(0, 0).as_ptr().addr();
             file.1[offset / 4096].load(Ordering::Relaxed)

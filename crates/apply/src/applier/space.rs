@@ -128,7 +128,7 @@ impl Applier {
     }
 
     pub(super) fn is_defrag_due(&self, now: Duration) -> bool {
-        self.space.policy.is_defrag_due(now, self.backend.size(), self.backend.size_in_use())
+        self.space.policy.is_defrag_due(now, self.backend.size(), self.backend.live_size())
     }
 
     pub(super) fn tick_space(&mut self, now: Duration, out: &mut Output) {

@@ -43,7 +43,7 @@ impl DiskSpace {
 pub struct Room {
     /// The size of the database's file.
     pub size: u64,
-    /// The part of it that is in use.
+    /// The part of it that new rows cannot take. That includes replaced pages which a reader may still need.
     pub in_use: u64,
     /// The applied values that the file does not have yet.
     pub unwritten: u64,

@@ -139,6 +139,25 @@ fn replaced_pages_are_reused_once_no_reader_sees_them() {
 }
 
 #[test]
+fn the_live_size_has_only_the_pages_of_the_last_commit_whatever_readers_keep() {
+    let disk = MemDisk::new();
+    let mut db = open(&disk).expect("open");
+    let mut readers = Vec::new();
+    for round in 0..12 {
+        write_rows(&mut db, b"key", 500, round);
+        let tx = db.begin_read();
+        let unreached = bolt::free_pages(&tx).expect("a sound tree").len() as u64;
+        assert_eq!(tx.live_size(), tx.size() - unreached * u64::from(tx.page_size()), "{round}");
+        assert!(tx.live_size() < tx.size_in_use(), "{round}");
+        match round {
+            2 | 4 => readers.push(tx),
+            8 => readers.clear(),
+            _ => {}
+        }
+    }
+}
+
+#[test]
 fn a_transaction_that_is_dropped_leaves_no_trace() {
     let disk = MemDisk::new();
     let mut db = open(&disk).expect("open");

@@ -73,6 +73,21 @@ fn a_member_defragments_itself_after_a_compaction() {
     assert_eq!(launch.start().client().all().expect("all keys"), all);
 }
 
+/// A nightly job compacts, and then defragments the members of which little is in use.
+#[test]
+fn the_size_in_use_falls_with_a_compaction_that_no_write_follows() {
+    let scratch = Scratch::new("size-in-use");
+    let server = Launch::new(&scratch.data()).start();
+    let client = server.client();
+    let revision =
+        (0..10).fold(0, |_, byte| client.put(b"k", &vec![byte; 1 << 20]).expect("a put"));
+    wait_for_size(&client, 10 << 20);
+    let compaction = pb::CompactionRequest { revision, physical: true };
+    let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
+    let in_use = client.status().db_size_in_use;
+    assert!((1 << 20..3 << 20).contains(&in_use), "{in_use} bytes are in use");
+}
+
 /// All members append to one log, so the order of its lines is the order of the events.
 #[test]
 fn members_take_slots_with_the_leader_last() {

@@ -51,8 +51,8 @@ impl Defragmentation {
             path = %before.path().display(),
             "current-db-size-bytes" = before.size(),
             "current-db-size" = human_size(before.size()),
-            "current-db-size-in-use-bytes" = before.size_in_use(),
-            "current-db-size-in-use" = human_size(before.size_in_use()),
+            "current-db-size-in-use-bytes" = before.live_size(),
+            "current-db-size-in-use" = human_size(before.live_size()),
             "defragmenting"
         );
         Self {
@@ -61,7 +61,7 @@ impl Defragmentation {
             step_size: StepSize::new(STEP_BYTES),
             progress_at: now + PROGRESS_INTERVAL,
             size_before: before.size(),
-            in_use_before: before.size_in_use(),
+            in_use_before: before.live_size(),
         }
     }
 
@@ -93,7 +93,7 @@ impl Defragmentation {
                 self.progress_at = now + PROGRESS_INTERVAL;
                 info!(
                     copied = human_size(bytes),
-                    "of-at-most" = human_size(committer.view().size_in_use()),
+                    "of-at-most" = human_size(committer.view().live_size()),
                     "still defragmenting"
                 );
             }
@@ -109,9 +109,9 @@ impl Defragmentation {
             "current-db-size-bytes-diff" = difference(after.size(), self.size_before),
             "current-db-size-bytes" = after.size(),
             "current-db-size" = human_size(after.size()),
-            "current-db-size-in-use-bytes-diff" = difference(after.size_in_use(), self.in_use_before),
-            "current-db-size-in-use-bytes" = after.size_in_use(),
-            "current-db-size-in-use" = human_size(after.size_in_use()),
+            "current-db-size-in-use-bytes-diff" = difference(after.live_size(), self.in_use_before),
+            "current-db-size-in-use-bytes" = after.live_size(),
+            "current-db-size-in-use" = human_size(after.live_size()),
             took = std_duration(now - self.begun),
             "finished defragmenting directory"
         );

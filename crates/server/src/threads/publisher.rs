@@ -215,7 +215,7 @@ impl Publisher {
         let applied = applier.applied_index();
         state.applied.store(applied, Ordering::Relaxed);
         let size = applier.backend().size() as i64;
-        let in_use = applier.backend().size_in_use() as i64;
+        let in_use = applier.backend().live_size() as i64;
         state.db_size.store(size, Ordering::Relaxed);
         state.db_size_in_use.store(in_use, Ordering::Relaxed);
         let metrics = &self.metrics;

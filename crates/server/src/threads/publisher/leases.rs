@@ -9,7 +9,7 @@ use transport::human_size;
 #[cold]
 pub(super) fn warn_if_filling(applier: &Applier) -> bool {
     let leases = applier.leases().table().ids().count() as u64;
-    let in_use = applier.backend().size_in_use();
+    let in_use = applier.backend().live_size();
     let is_filling = leases * LEASE_COST > in_use / 2;
     if is_filling {
         warn!(
