@@ -21,6 +21,7 @@ use crate::compactor::Compactor;
 use crate::deletion::Deleting;
 use crate::entries::Observer;
 use crate::message::{Compacted, Input, Output, SnapshotView};
+use crate::quota::has_room;
 use crate::scans::Scans;
 use crate::{AutoCompaction, DefragRatio, Stats};
 
@@ -169,6 +170,8 @@ const STEP_INTERVAL: Duration = Duration::from_millis(1);
 const AWAITED_STEP_INTERVAL: Duration = Duration::from_micros(200);
 /// The time until a compaction reads a damaged page again.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
+/// The commit of a small batch grows the file by less than this.
+const SMALL_GROWTH_MAX: u64 = 1 << 20;
 
 impl Applier {
     /// A handle for reading keys from any thread.
@@ -479,6 +482,9 @@ impl Applier {
             // The open batch has only part of the deletion's revision.
             return;
         }
+        if self.backend.may_wait() && self.needs_current_file() {
+            self.backend.hurry();
+        }
         if self.backend.wants_commit(now) || self.commits.is_waiting() {
             if let Some(batch) = self.backend.freeze() {
                 self.commits.handle_frozen(self.applied.index);
@@ -489,6 +495,15 @@ impl Applier {
             }
         }
         self.commits.begin_defragment(out);
+    }
+
+    /// Whether not even a small batch may wait beyond the batch interval. Without a leader, an operator may be about to copy the file,
+    /// or to force a new cluster. Under an alarm, etcd 3.5 can apply an entry differently after a restart. And the quota counts only
+    /// what the file has.
+    fn needs_current_file(&self) -> bool {
+        !self.has_leader
+            || !self.alarms.is_empty()
+            || !has_room(self.options.settings.quota, self.backend.size(), SMALL_GROWTH_MAX)
     }
 
     fn release(&mut self, out: &mut Output) {

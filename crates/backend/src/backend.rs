@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 use platform::Disk;
 
+use crate::allowance::{Allowance, SMALL_BATCH_BYTES, SMALL_BATCH_ROWS};
 use crate::reader::Layers;
 use crate::{Batch, Bucket, Committed, Committer, Error, Reader};
 
@@ -24,6 +25,9 @@ pub const BATCH_BYTES_MAX: usize = 4 << 20;
 pub struct Options {
     /// How long rows may wait in memory before they are committed.
     pub batch_interval: Duration,
+    /// Whether a small batch may wait for longer than that; see [`Backend::may_wait`].
+    /// DIFF(etcd): etcd commits every batch after its interval.
+    pub small_batches_wait: bool,
     /// How many puts and deletes make a batch full.
     pub batch_limit: usize,
     /// Whether the file is never synced (etcd's `--unsafe-no-fsync`).
@@ -38,6 +42,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             batch_interval: Duration::from_millis(100),
+            small_batches_wait: false,
             batch_limit: 10_000,
             no_sync: false,
             map_bytes: 10 << 30,
@@ -82,6 +87,11 @@ pub struct Backend {
     rewritten_bytes: usize,
     /// When [`Backend::wants_commit`] first found writes in the open batch.
     pending_since: Option<Duration>,
+    /// How long after that the open batch is due while [`Backend::may_wait`].
+    small_wait: Duration,
+    allowance: Allowance,
+    /// Whether the open batch has other rows than keys and leases, or [`Backend::hurry`] was called for it.
+    is_hurried: bool,
     /// The number of the frozen batch, until it is committed.
     in_flight: Option<u64>,
     batches: u64,
@@ -101,6 +111,7 @@ pub struct Writer<'a> {
     pending: &'a mut usize,
     pending_bytes: &'a mut usize,
     removes_revisions: &'a mut bool,
+    is_hurried: &'a mut bool,
 }
 
 impl Backend {
@@ -141,6 +152,9 @@ impl Backend {
             removes_revisions: false,
             rewritten_bytes: 0,
             pending_since: None,
+            small_wait: Duration::ZERO,
+            allowance: Allowance::default(),
+            is_hurried: false,
             in_flight: None,
             batches: 0,
             consistent_index,
@@ -175,6 +189,7 @@ impl Backend {
             pending: &mut self.pending,
             pending_bytes: &mut self.pending_bytes,
             removes_revisions: &mut self.removes_revisions,
+            is_hurried: &mut self.is_hurried,
         }
     }
 
@@ -241,8 +256,27 @@ impl Backend {
         self.rewritten_bytes += bytes;
     }
 
-    /// Whether it is time to [`Backend::freeze`]: the open batch is full, or the batch interval
-    /// has passed since the first call that found writes in it, and no frozen batch is waiting
+    /// Whether the open batch may wait beyond the batch interval, for up to [`SMALL_BATCH_WAIT`](crate::SMALL_BATCH_WAIT). It must be
+    /// small, and have only keys and leases. So tools find members, users, alarms and compactions in the file as soon as with etcd,
+    /// and a restart applies the waiting entries under the same users and alarms as before.
+    #[must_use]
+    pub fn may_wait(&self) -> bool {
+        let entries =
+            self.consistent_index.index.saturating_sub(self.consistent_index_frozen.index);
+        self.options.small_batches_wait
+            && !self.is_hurried
+            && self.pending <= SMALL_BATCH_ROWS
+            && self.pending_bytes <= SMALL_BATCH_BYTES
+            && entries <= SMALL_BATCH_ROWS as u64
+    }
+
+    /// Makes the open batch due after the batch interval, however small it is.
+    pub fn hurry(&mut self) {
+        self.is_hurried = true;
+    }
+
+    /// Whether it is time to [`Backend::freeze`]: the open batch is full, or it has waited long
+    /// enough since the first call that found writes in it, and no frozen batch is waiting
     /// for its commit.
     ///
     /// A batch that removes revisions is due at once, so that each step of a compaction is committed separately, as in etcd:
@@ -251,17 +285,26 @@ impl Backend {
         if self.pending == 0 || self.in_flight.is_some() {
             return false;
         }
+        if self.pending_since.is_none() {
+            self.small_wait = self.allowance.take(now);
+        }
         let since = *self.pending_since.get_or_insert(now);
         self.removes_revisions
             || self.pending >= self.options.batch_limit
             || self.pending_bytes >= BATCH_BYTES_MAX
-            || now.saturating_sub(since) >= self.options.batch_interval
+            || now.saturating_sub(since) >= self.wait()
+    }
+
+    /// How long the open batch stays open unless it gets full.
+    fn wait(&self) -> Duration {
+        let interval = self.options.batch_interval;
+        if self.may_wait() { interval.max(self.small_wait) } else { interval }
     }
 
     /// When [`Backend::wants_commit`] must be called at the latest, unless a row is written or a batch is committed before.
     #[must_use]
     pub fn next_commit(&self) -> Option<Duration> {
-        let due = |since: Duration| since.saturating_add(self.options.batch_interval);
+        let due = |since: Duration| since.saturating_add(self.wait());
         (self.pending > 0 && self.in_flight.is_none())
             .then(|| self.pending_since.map_or(Duration::ZERO, due))
     }
@@ -292,6 +335,7 @@ impl Backend {
         drop(layers);
         self.pending = 0;
         self.pending_since = None;
+        self.is_hurried = false;
         self.removes_revisions = false;
         self.rewritten_bytes = 0;
         self.frozen_bytes = std::mem::take(&mut self.pending_bytes);
@@ -352,14 +396,14 @@ impl Backend {
 impl Writer<'_> {
     /// Sets a row.
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
-        *self.pending += 1;
+        self.count(bucket);
         *self.pending_bytes += value.len();
         self.layers.open.rows_mut(bucket).set(key, Some(value));
     }
 
     /// Sets one of many rows with ascending keys. That stays quick although the batch has a few rows with higher keys.
     pub fn put_ascending(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
-        *self.pending += 1;
+        self.count(bucket);
         *self.pending_bytes += value.len();
         self.layers.open.rows_mut(bucket).set_ascending(key, value);
     }
@@ -371,8 +415,13 @@ impl Writer<'_> {
 
     /// Removes a row. A row that does not exist is not an error.
     pub fn delete(&mut self, bucket: Bucket, key: &[u8]) {
-        *self.pending += 1;
+        self.count(bucket);
         *self.removes_revisions |= bucket == Bucket::Key;
         self.layers.open.rows_mut(bucket).set(key, None);
+    }
+
+    fn count(&mut self, bucket: Bucket) {
+        *self.pending += 1;
+        *self.is_hurried |= !matches!(bucket, Bucket::Key | Bucket::Lease);
     }
 }

@@ -17,6 +17,7 @@
 //! The consistent index is written into the batch whose entries it covers, so that a batch is
 //! durable with its index or not at all.
 
+mod allowance;
 mod backend;
 mod bucket;
 mod committer;
@@ -27,6 +28,7 @@ mod overlay;
 mod reader;
 mod scrubber;
 
+pub use allowance::{PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_ROWS, SMALL_BATCH_WAIT};
 pub use backend::{
     AUTH_ENABLED_KEY, AUTH_REVISION_KEY, BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY,
     ConsistentIndex, Options, REWRITTEN_BYTES_MAX, TERM_KEY, Writer,

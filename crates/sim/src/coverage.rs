@@ -12,7 +12,7 @@ use crate::{healing, mistakes, standby};
 pub const SEEDS_MANY: u64 = 300;
 
 /// Events other than faults that are counted, and must happen.
-const OTHERS: [&str; 30] = [
+const OTHERS: [&str; 31] = [
     "starved process",
     "slow leader",
     "outranked leader",
@@ -24,6 +24,7 @@ const OTHERS: [&str; 30] = [
     "served at a distance without batches",
     "relayed renewal",
     "leader taken for gone",
+    "small batch that waits",
     "deferred scan",
     "deletion in steps",
     "write during a deletion",

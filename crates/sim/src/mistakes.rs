@@ -123,7 +123,7 @@ struct Trial<'a> {
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
-    let plan = Plan::mistakes(&mut rng);
+    let plan = Plan::mistakes(&mut rng).for_seed(seed);
     let trial = Trial { seed, plan, rng, options, failed_reruns: RefCell::default() };
     let (mut report, healed) = trial.play(true, 0);
     for story in trial.plan.schedule.iter().flat_map(|schedule| &schedule.stories) {

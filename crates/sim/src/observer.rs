@@ -93,6 +93,8 @@ pub struct Observer {
     pub outranked_leaders: u64,
     /// How many proposals were reported as lost.
     pub lost: u64,
+    /// How many ticks have left a small batch waiting for longer than the batch interval.
+    pub waiting_batches: u64,
     /// How many replies were finished after apply had gone on.
     pub deferred_scans: u64,
     /// The revisions that a member has deleted in steps, and whether later ones were written meanwhile.

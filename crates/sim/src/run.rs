@@ -110,7 +110,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
         Options { heals: true, .. } => Plan::healing(&mut rng),
         _ => Plan::draw(&mut rng),
     };
-    run_plan(seed, plan, rng, options)
+    run_plan(seed, plan.for_seed(seed), rng, options)
 }
 
 /// Runs a plan.
@@ -151,6 +151,7 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
         ("slow leader", world.observer.slow_leaders),
         ("outranked leader", world.observer.outranked_leaders),
         ("lost proposal", world.observer.lost),
+        ("small batch that waits", world.observer.waiting_batches),
         ("deferred scan", world.observer.deferred_scans),
         ("deletion in steps", deletions.len() as u64),
         ("write during a deletion", deletions.values().filter(|it| **it).count() as u64),

@@ -8,5 +8,6 @@ mod permissions;
 mod precautions;
 mod scans;
 mod scripts;
+mod small_batches;
 mod ticks;
 mod txn_text;

@@ -37,9 +37,23 @@ impl Process {
             let id = self.id;
             observer.violations.push(format!("{id:x} has not asked for a tick that had work"));
         }
+        self.check_batch(now, observer);
         self.dispatch(output, out, observer)?;
         let busy = self.applier.is_busy() || self.applier.is_deleting() || !self.untold.is_empty();
         Ok(Duration::from_millis(if busy { 10 } else { 100 }))
+    }
+
+    /// Checks that the open batch does not wait for too long.
+    fn check_batch(&self, now: Duration, observer: &mut Observer) {
+        let wait = self.applier.backend().next_commit().unwrap_or(now).saturating_sub(now);
+        if wait <= self.settings.batch_interval {
+            return;
+        }
+        observer.waiting_batches += 1;
+        if wait > backend::SMALL_BATCH_WAIT || !self.settings.small_batches_wait {
+            let id = self.id;
+            observer.violations.push(format!("{id:x} lets a batch wait for {wait:?} more"));
+        }
     }
 
     pub(super) fn run_apply(

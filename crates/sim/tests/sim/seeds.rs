@@ -3,6 +3,7 @@
 //! a fix.
 
 use std::process::Command;
+use std::time::Duration;
 
 use sim::plan::{Distance, MS, Plan, SECOND};
 use sim::rng::Rng;
@@ -36,6 +37,21 @@ fn bursts_are_served_at_the_shortest_and_the_longest_distance() {
         assert!(report.violations.is_empty(), "{distance:?}: {:?}", report.violations);
         assert_eq!(report.counts.get("served at a distance"), Some(&1));
     }
+}
+
+#[test]
+fn members_whose_small_batches_wait_agree() {
+    let mut rng = Rng::new(1);
+    let mut plan = Plan { work_for: 10 * SECOND, ..Plan::quiet(&mut rng) };
+    plan.settings.small_batches_wait = true;
+    plan.settings.batch_interval = Duration::from_millis(100);
+    plan.settings.batch_limit = 10_000;
+    plan.settings.snapshot_count = 10_000;
+    plan.settings.log_bytes = None;
+    plan.settings.quota = None;
+    let report = run::run_plan(1, plan, rng, &options());
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    assert!(report.counts["small batch that waits"] > 0);
 }
 
 fn trace_of(seed: u64) -> String {

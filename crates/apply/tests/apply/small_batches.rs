@@ -1,0 +1,230 @@
+//! With the default flags, a trickle of plain writes is seldom committed. Everything else is committed as soon as ever.
+
+use std::path::Path;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::internal::OpRef;
+use api::membershippb;
+use apply::{Answer, Applier, Command, Input, Options, Output, Settings};
+use backend::{Backend, PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_ROWS, SMALL_BATCH_WAIT};
+use cluster::Cluster;
+use platform::MemDisk;
+use prost::Message;
+use raft::{ConfChange, ConfChangeType, ConfState, EntryType};
+
+use crate::member::Member;
+
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The time between two writes of the trickle.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// Something that happens to a member.
+type Step = fn(&mut Member);
+
+/// A follower that has just started.
+fn follower(small_batches_wait: bool, quota: Option<u64>) -> Member {
+    let disk = MemDisk::new();
+    let options = backend::Options { small_batches_wait, ..backend::Options::default() };
+    let (backend, committer) =
+        Backend::open(disk.clone(), Path::new("db"), options).expect("a backend");
+    let settings = Settings { quota, ..Settings::default() };
+    let options = Options { settings, ..Options::default() };
+    let cluster = Cluster::from_members(1, []);
+    let voters = ConfState::from_voters(vec![1]);
+    let (applier, _) =
+        Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO).expect("a state");
+    let mut member = Member { disk, applier, committer, index: 0, now: Duration::ZERO };
+    give(&mut member, Input::LeaderChanged { term: 1, leader: 2 });
+    pass(&mut member, PAUSE);
+    member
+}
+
+/// A follower whose last put has waited for longer than the interval, and would wait for seconds more.
+fn waiting() -> Member {
+    let mut member = follower(true, None);
+    trickle(&mut member, 100);
+    while lag(&member) != 1 {
+        trickle(&mut member, 1);
+    }
+    member
+}
+
+fn give(member: &mut Member, input: Input) -> Output {
+    let mut out = member.handle(input);
+    member.commit(&mut out);
+    out
+}
+
+fn request(member: &mut Member, op: OpRef<'_>) {
+    let mut out = member.apply_as((b"", 0), op);
+    member.commit(&mut out);
+}
+
+fn put(member: &mut Member, bytes: usize) {
+    let put =
+        pb::PutRequest { key: "k".into(), value: vec![7; bytes].into(), ..Default::default() };
+    request(member, OpRef::Put(&put.encode_to_vec()));
+}
+
+fn raise_alarm(member: &mut Member) {
+    let alarm = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate.into(),
+        member_id: 2,
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    request(member, OpRef::Alarm(&alarm.encode_to_vec()));
+}
+
+/// Lets time pass, with ticks only at the times that the applier names.
+fn pass(member: &mut Member, time: Duration) {
+    let end = member.now + time;
+    while let Some(at) = member.applier.next_tick().filter(|at| *at <= end) {
+        member.now = member.now.max(at);
+        let mut out = Output::default();
+        member.applier.tick(member.now, &mut out);
+        member.commit(&mut out);
+    }
+    member.now = end;
+}
+
+/// Makes so many puts, each with a pause after it. Returns the number of commits.
+fn trickle(member: &mut Member, puts: u32) -> u64 {
+    let before = member.committer.view().txid();
+    for _ in 0..puts {
+        put(member, 500);
+        pass(member, PAUSE);
+    }
+    member.committer.view().txid() - before
+}
+
+/// The number of applied entries that a copy of the file would lack.
+fn lag(member: &Member) -> u64 {
+    let file = member.committer.view();
+    let row = file.get(b"meta", backend::CONSISTENT_INDEX_KEY).expect("a sound file");
+    member.index - row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes)
+}
+
+#[test]
+fn a_trickle_is_committed_once_in_five_seconds() {
+    let mut member = waiting();
+    assert_eq!(trickle(&mut member, 400), 20);
+    assert_eq!(lag(&member), 1);
+    pass(&mut member, SMALL_BATCH_WAIT - PAUSE);
+    assert_eq!(lag(&member), 0);
+    assert_eq!(member.applier.next_tick(), None);
+}
+
+/// etcd's own tests put a few keys, kill the member, and expect rows in its file.
+#[test]
+fn the_first_writes_after_a_start_or_a_rest_do_not_wait() {
+    let mut member = follower(true, None);
+    assert_eq!(trickle(&mut member, PROMPT_BATCHES - 1), u64::from(PROMPT_BATCHES - 1));
+    trickle(&mut member, 100);
+    pass(&mut member, 100 * SMALL_BATCH_WAIT);
+    assert_eq!(trickle(&mut member, PROMPT_BATCHES + 1), u64::from(PROMPT_BATCHES));
+}
+
+#[test]
+fn no_batch_waits_for_longer_after_a_heavy_load() {
+    let mut member = follower(true, None);
+    for _ in 0..50 {
+        put(&mut member, SMALL_BATCH_BYTES);
+        pass(&mut member, INTERVAL);
+        assert_eq!(lag(&member), 0);
+    }
+    put(&mut member, 1);
+    pass(&mut member, SMALL_BATCH_WAIT);
+    assert_eq!(lag(&member), 0);
+}
+
+#[test]
+fn no_batch_waits_with_a_given_interval_or_near_the_quota() {
+    for mut member in [follower(false, None), follower(true, Some(1 << 20))] {
+        assert_eq!(trickle(&mut member, 100), 100);
+    }
+}
+
+#[test]
+fn leases_and_deletions_wait_like_puts() {
+    let mut member = waiting();
+    let grant = pb::LeaseGrantRequest { id: 7, ttl: 60 };
+    request(&mut member, OpRef::LeaseGrant(&grant.encode_to_vec()));
+    request(&mut member, OpRef::LeaseRevoke(&pb::LeaseRevokeRequest { id: 7 }.encode_to_vec()));
+    let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() };
+    request(&mut member, OpRef::DeleteRange(&delete.encode_to_vec()));
+    pass(&mut member, PAUSE);
+    assert_eq!(lag(&member), 4);
+}
+
+#[test]
+fn what_is_rare_or_large_ends_the_wait_at_once() {
+    let steps: [(&str, Step); 10] = [
+        ("the loss of the leader", |it| {
+            give(it, Input::LeaderChanged { term: 1, leader: 0 });
+        }),
+        ("a reader of the file", |it| {
+            let out = give(it, Input::Command { token: 1, command: Command::View });
+            assert!(matches!(out.answers[..], [(1, Answer::View(_))]));
+        }),
+        ("an alarm", raise_alarm),
+        ("a compaction", |it| {
+            let compaction = pb::CompactionRequest { revision: 2, physical: false };
+            request(it, OpRef::Compaction(&compaction.encode_to_vec()));
+        }),
+        ("a role", |it| {
+            let role = pb::AuthRoleAddRequest { name: "role".into() };
+            request(it, OpRef::AuthRoleAdd(&role.encode_to_vec()));
+        }),
+        ("a version", |it| {
+            let version = membershippb::ClusterVersionSetRequest { ver: "3.7.0".to_owned() };
+            request(it, OpRef::ClusterVersionSet(&version.encode_to_vec()));
+        }),
+        ("a member", |it| {
+            let peer_urls = vec!["http://m2:2380".to_owned()];
+            let member = cluster::Member { id: 2, peer_urls, ..cluster::Member::default() };
+            let change = ConfChange {
+                change_type: ConfChangeType::AddNode,
+                node_id: 2,
+                context: member.to_json().into(),
+                id: 0,
+            };
+            it.entry(EntryType::ConfChange, change.encode_to_vec());
+        }),
+        ("a large value", |it| put(it, SMALL_BATCH_BYTES)),
+        ("many rows", |it| (0..SMALL_BATCH_ROWS).for_each(|_| put(it, 1))),
+        ("many entries without a row", |it| {
+            for _ in 0..SMALL_BATCH_ROWS {
+                it.entry(EntryType::Normal, Vec::<u8>::new());
+            }
+        }),
+    ];
+    for (what, step) in steps {
+        let mut member = waiting();
+        step(&mut member);
+        assert_eq!(lag(&member), 0, "{what}");
+    }
+}
+
+#[test]
+fn no_batch_waits_without_a_leader_or_under_an_alarm() {
+    let steps: [Step; 2] = [raise_alarm, |it| {
+        give(it, Input::LeaderChanged { term: 1, leader: 0 });
+    }];
+    for step in steps {
+        let mut member = waiting();
+        step(&mut member);
+        let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() };
+        request(&mut member, OpRef::DeleteRange(&delete.encode_to_vec()));
+        assert_eq!(lag(&member), 1);
+        pass(&mut member, INTERVAL);
+        assert_eq!(lag(&member), 0);
+    }
+}
+
+#[test]
+fn a_stop_writes_the_batch_that_waits() {
+    let member = waiting();
+    let index = member.index;
+    assert_eq!(member.restart().index, index);
+}

@@ -1,0 +1,31 @@
+//! Limits how often small batches are committed. However few its rows, a commit writes a path of pages and syncs twice, so a
+//! trickle of writes would wear a flash disk several times as much as its log does.
+
+use std::time::Duration;
+
+/// A small batch waits at most this long. Under a steady trickle, it is the time between two commits.
+pub const SMALL_BATCH_WAIT: Duration = Duration::from_secs(5);
+/// A small batch has at most so many rows, and covers at most so many entries. A restart applies them again.
+pub const SMALL_BATCH_ROWS: usize = 128;
+/// Its values have at most so many bytes. Beyond that, they outweigh the other pages of their commit.
+pub const SMALL_BATCH_BYTES: usize = 64 << 10;
+/// So many batches after a start or a rest do not wait. The few writes of an operator or a script then reach the file as soon
+/// as in etcd.
+pub const PROMPT_BATCHES: u32 = 8;
+
+/// The commits that a backend has saved up. It gains one in each [`SMALL_BATCH_WAIT`], up to [`PROMPT_BATCHES`].
+#[derive(Debug, Default)]
+pub(crate) struct Allowance {
+    /// When all of them will be back.
+    full_at: Duration,
+}
+
+impl Allowance {
+    /// Takes a commit for a batch that begins now. Returns how long that batch waits for it, if it stays small.
+    pub(crate) fn take(&mut self, now: Duration) -> Duration {
+        // Batches that could not wait leave no debt.
+        let spent = self.full_at.saturating_sub(now).min(SMALL_BATCH_WAIT * PROMPT_BATCHES);
+        self.full_at = now + spent + SMALL_BATCH_WAIT;
+        spent.saturating_sub(SMALL_BATCH_WAIT * (PROMPT_BATCHES - 1))
+    }
+}
