@@ -52,6 +52,23 @@ fn confirm(cluster: &mut Cluster, number: usize) {
 }
 
 #[test]
+fn a_donor_gives_rows_that_its_file_does_not_have_yet() {
+    let cluster =
+        Cluster::start("mend-waiting", 3, &["--self-heal", "--backend-batch-interval=1h"]);
+    fill(&cluster.server(cluster.leader()).client());
+    assert_eq!(cluster.agree(), KEYS);
+    let client = cluster.server(0).client();
+    flush(&client);
+    flip_value(&cluster.data(0), 20);
+    let read = eventually("a mended page", || match client.get(b"20") {
+        Err(failure) if failure == unavailable() => None,
+        other => Some(other),
+    });
+    assert_eq!(read, Ok(Some(value(20).into())));
+    eventually("the count", || (repairs(cluster.server(0), "page") == 1.0).then_some(()));
+}
+
+#[test]
 fn running_members_mend_each_other_and_go_on_serving() {
     let (cluster, ids) = filled("mend-running", &[]);
     let damaged = [(0, 5), (1, 20), (2, 30)];

@@ -1,9 +1,17 @@
 //! Gives rows and the database to damaged members.
 
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::runtime::Handle;
 use transport::{Donor, SnapshotDb};
+
+use super::requests::PeerRequests;
+
+/// How long a donor waits for the commit of its last rows. After that it gives what its file has.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The data of a member at one moment.
 pub(crate) struct Data {
@@ -24,6 +32,38 @@ impl Donor for Data {
         let file = self.rows.snapshot();
         let revision = replica::heal::revision_to_compare(&file)?;
         Some((Box::new(Database(file.image())), revision))
+    }
+}
+
+/// The data of a member that runs. A damaged member may need rows that still wait in memory here, so these are committed first.
+pub(crate) struct RunningMember(pub(crate) Arc<PeerRequests>);
+
+impl RunningMember {
+    /// Must be called on one of the runtime's threads that may block.
+    fn committed(&self) -> Data {
+        let requests = Arc::clone(&self.0);
+        let committing = async move {
+            let view = requests.command(apply::Command::View);
+            drop(tokio::time::timeout(COMMIT_TIMEOUT, view).await);
+        };
+        // As a task, the wait ends with the runtime when the member stops.
+        let runtime = Handle::current();
+        let _ = runtime.block_on(runtime.spawn(committing));
+        Data { cluster_id: self.cluster_id(), rows: self.0.reader().backend().clone() }
+    }
+}
+
+impl Donor for RunningMember {
+    fn cluster_id(&self) -> u64 {
+        self.0.state.cluster_id
+    }
+
+    fn rows(&self, question: &[u8]) -> Bytes {
+        self.committed().rows(question)
+    }
+
+    fn database(&self) -> Option<(Box<dyn SnapshotDb>, i64)> {
+        self.committed().database()
     }
 }
 

@@ -18,7 +18,7 @@ use crate::LaunchError;
 use crate::config::version_hold::VersionHold;
 use crate::monitors::defrag_slots::SlotTaker;
 use crate::monitors::{cluster_version, corruption, peer_releases, redundancy};
-use crate::peers::donor::Data;
+use crate::peers::donor::RunningMember;
 use crate::peers::promotion::OwnPromotions;
 use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, ask_leader, members};
@@ -218,8 +218,7 @@ impl Owner for EventReceiver {
 
     fn donor(&self) -> Option<Arc<dyn Donor>> {
         self.healing()?;
-        let rows = self.requests.reader().backend().clone();
-        Some(Arc::new(Data { cluster_id: self.requests.state.cluster_id, rows }))
+        Some(Arc::new(RunningMember(Arc::clone(&self.requests))))
     }
 
     fn defrag_turn(&self) -> Option<String> {
