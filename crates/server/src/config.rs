@@ -129,7 +129,8 @@ pub struct Config {
     pub bootstrap_defrag_threshold_bytes: u64,
     /// Defragment the backend's file whenever this share of it is free; the default is never.
     pub auto_defrag_ratio: DefragRatio,
-    /// The longest time that a write waits in memory before it is committed to the backend's file.
+    /// The longest time that a write waits in memory before it is committed to the backend's file. Zero is the default, and
+    /// means 100 ms, or up to five seconds while the member gets only a trickle of small writes.
     pub backend_batch_interval: Duration,
     /// The most operations that wait in memory before they are committed to the backend's file.
     pub backend_batch_limit: usize,
@@ -197,7 +198,7 @@ impl Config {
     // Higher reactor numbers are reserved for the server's own requests.
     pub const FRONT_DOOR_THREADS_MAX: usize = rpc::PEER_REACTOR as usize;
 
-    /// Replaces 0 by the default where 0 means the default.
+    /// Replaces 0 by the default where 0 means the default. [`Config::backend_batch_interval`] stays 0, since no other value means the same.
     #[must_use]
     pub fn with_defaults(mut self) -> Self {
         /// The default of gRPC for Go.
@@ -210,7 +211,6 @@ impl Config {
         let backend = backend::Options::default();
         fill(&mut self.snapshot_count, table::SNAPSHOT_COUNT.default_value());
         fill(&mut self.snapshot_catchup_entries, table::SNAPSHOT_CATCHUP_ENTRIES.default_value());
-        fill(&mut self.backend_batch_interval, backend.batch_interval);
         fill(&mut self.backend_batch_limit, backend.batch_limit);
         fill(&mut self.max_concurrent_streams, table::MAX_CONCURRENT_STREAMS.default_value());
         fill(&mut self.keepalive_min_time, KEEPALIVE_MIN_TIME);

@@ -97,6 +97,18 @@ pub(crate) fn replica(
     }
 }
 
+/// The options of the backend. An interval that is given holds for every batch, as in etcd.
+pub(crate) fn backend(config: &Config) -> backend::Options {
+    let usual = backend::Options::default();
+    let given = Some(config.backend_batch_interval).filter(|interval| !interval.is_zero());
+    backend::Options {
+        batch_interval: given.unwrap_or(usual.batch_interval),
+        small_batches_wait: given.is_none(),
+        batch_limit: config.backend_batch_limit,
+        ..usual
+    }
+}
+
 /// The keys that a large deletion removes while requests wait: about a millisecond of work.
 const DELETION_STEP_KEYS: usize = 1024;
 
@@ -211,6 +223,19 @@ mod tests {
         assert_eq!(threads(None), [1, 1, 1, 2, 8, 16, 16]);
         assert_eq!(threads(Some(512)), [1, 1, 1, 2, 4, 4, 4]);
         assert_eq!(threads(Some(64)), [1; 7]);
+    }
+
+    #[test]
+    fn small_batches_wait_unless_an_interval_is_given() {
+        let commits = |config: Config| {
+            let options = backend(&config.with_defaults());
+            (options.batch_interval.as_millis(), options.small_batches_wait)
+        };
+        assert_eq!(commits(Config::default()), (100, true));
+        for (given, expected) in [(0, (100, true)), (100, (100, false)), (9000, (9000, false))] {
+            let backend_batch_interval = Duration::from_millis(given);
+            assert_eq!(commits(Config { backend_batch_interval, ..Config::default() }), expected);
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ use tracing::{error, info, warn};
 use transport::Tls;
 
 use super::version_check;
+use crate::config::options;
 use crate::storage::defrag;
 use crate::{Config, LaunchError};
 
@@ -74,11 +75,7 @@ fn open_database<D: Disk>(
 ) -> Result<Opened<D>, LaunchError> {
     let db = files.database_path();
     let options = boot::Options {
-        backend: backend::Options {
-            batch_interval: config.backend_batch_interval,
-            batch_limit: config.backend_batch_limit,
-            ..backend::Options::default()
-        },
+        backend: options::backend(config),
         log: wal::Options { unsafe_no_fsync: config.unsafe_no_fsync, ..wal::Options::default() },
         max_learners: config.max_learners,
     };
