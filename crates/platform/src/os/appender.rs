@@ -12,6 +12,10 @@ const DIRECT_BYTES_MAX: usize = 64 << 10;
 /// The end of a file that gets [`File::append_for_sync`](crate::File::append_for_sync).
 ///
 /// The disk gets whole blocks, as it would from the cache: the earlier bytes of the first block again, the new bytes, and zeros.
+///
+/// The first write to a reserved block makes the file system record in its journal that the block is used, which takes about three
+/// more blocks. So a series of short appends writes zeros ahead, and needs one such record for many blocks. Long appends do not,
+/// because they would write more zeros than they save.
 pub(super) struct Appender {
     /// The same file, without the cache. `None` if the system has refused that.
     direct: Option<File>,
@@ -20,8 +24,12 @@ pub(super) struct Appender {
     start: u64,
     /// How many bytes of the blocks are in use. Invariant: the others are zero.
     len: usize,
-    /// Whether the blocks have bytes that the file lacks.
-    is_due: bool,
+    /// How many bytes of the blocks the next write has; 0 if the file lacks none.
+    due: usize,
+    /// The bytes of the last appends, back to the last one that was longer than a block.
+    short_bytes: usize,
+    /// The offset up to which zeros were written ahead.
+    filled_end: u64,
     memory: Vec<u8>,
 }
 
@@ -39,7 +47,16 @@ impl Appender {
         let direct =
             (offset < file_len && is_suitable(file)).then(|| reopen(file, true).ok()).flatten();
         let start = offset - len as u64;
-        let mut this = Self { direct, file_len, start, len, is_due: false, memory: Vec::new() };
+        let mut this = Self {
+            direct,
+            file_len,
+            start,
+            len,
+            due: 0,
+            short_bytes: 0,
+            filled_end: 0,
+            memory: Vec::new(),
+        };
         if this.direct.is_some() {
             this.memory = vec![0; DIRECT_BYTES_MAX + 2 * ALIGNMENT];
             file.read_exact_at(&mut blocks(&mut this.memory)[..len], start)?;
@@ -60,13 +77,19 @@ impl Appender {
         if end.next_multiple_of(ALIGNMENT as u64) > self.file_len {
             self.direct = None;
         }
+        let is_short = bytes.len() <= ALIGNMENT;
+        self.short_bytes = if is_short { self.short_bytes.saturating_add(bytes.len()) } else { 0 };
         if self.direct.is_none() {
             file.write_all_at(bytes, self.end())?;
             self.start = end;
             self.len = 0;
         } else if bytes.len() <= DIRECT_BYTES_MAX {
+            let written_end = self.end().next_multiple_of(ALIGNMENT as u64).max(self.filled_end);
             self.push(bytes);
-            self.is_due = true;
+            self.due = self.len.next_multiple_of(ALIGNMENT);
+            if is_short && end > written_end {
+                self.fill_ahead();
+            }
         } else {
             // The cache would read the first block from the disk, unless it gets all of it.
             let (first, rest) = bytes.split_at(ALIGNMENT - self.len);
@@ -81,12 +104,20 @@ impl Appender {
         Ok(())
     }
 
+    /// Adds zeros to the next write: no more than the short appends have had bytes, so that few are in vain if long ones follow.
+    fn fill_ahead(&mut self) {
+        let room = (self.file_len - self.start).min(DIRECT_BYTES_MAX as u64) as usize;
+        let wanted = self.due.saturating_add(self.short_bytes).min(room);
+        self.due = wanted - wanted % ALIGNMENT;
+        self.filled_end = self.start + self.due as u64;
+    }
+
     /// Writes the bytes that were kept. They are not durable yet.
     pub(super) fn flush(&mut self, file: &File) -> io::Result<()> {
-        if !self.is_due {
+        if self.due == 0 {
             return Ok(());
         }
-        let bytes = &blocks(&mut self.memory)[..self.len.next_multiple_of(ALIGNMENT)];
+        let bytes = &blocks(&mut self.memory)[..self.due];
         match self.direct.as_ref().unwrap_or(file).write_all_at(bytes, self.start) {
             Err(error) if is_refusal(&error) => {
                 self.direct = None;
@@ -94,7 +125,7 @@ impl Appender {
             }
             other => other?,
         }
-        self.is_due = false;
+        self.due = 0;
         self.advance();
         Ok(())
     }
@@ -140,6 +171,51 @@ fn is_refusal(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Makes appends of these lengths. Returns how many of them have reached new blocks, and the end of the last block.
+    fn reach(name: &str, file_len: usize, lengths: &[usize]) -> (usize, usize) {
+        const UNWRITTEN: u8 = 9;
+        let path = std::env::temp_dir().join(format!("appender-{name}-{}", std::process::id()));
+        let file = File::create_new(&path).expect("a file");
+        std::fs::remove_file(path).expect("a name");
+        let mut found = vec![UNWRITTEN; file_len];
+        file.write_all_at(&found, 0).expect("marks");
+        let mut appender = Appender::new(&file, 0).expect("an appender");
+        // The test must not depend on the kind of file system.
+        appender.direct = Some(file.try_clone().expect("a descriptor"));
+        appender.memory = vec![0; DIRECT_BYTES_MAX + 2 * ALIGNMENT];
+        let mut ends = Vec::new();
+        for length in lengths {
+            appender.append(&file, &vec![1; *length]).expect("an append");
+            appender.flush(&file).expect("a write");
+            file.read_exact_at(&mut found, 0).expect("a read");
+            ends.push(found.partition_point(|byte| *byte != UNWRITTEN));
+        }
+        ends.dedup();
+        let end = ends.last().copied().unwrap_or(0);
+        let (appended, ahead) = found[..end].split_at(lengths.iter().sum());
+        assert!(appended.iter().all(|byte| *byte == 1) && ahead.iter().all(|byte| *byte == 0));
+        assert_eq!(file.metadata().expect("a length").len(), file_len as u64);
+        (ends.len(), end)
+    }
+
+    #[test]
+    fn a_series_of_short_appends_seldom_reaches_new_blocks() {
+        // They fill 64 blocks, and the file ends within the next one.
+        let (times, end) = reach("short", 64 * ALIGNMENT + 100, &[512; 512]);
+        assert!(times <= 8, "{times} times");
+        assert_eq!(end, 64 * ALIGNMENT);
+    }
+
+    #[test]
+    fn no_zeros_are_written_ahead_among_long_appends() {
+        let lengths = [3000, 20_000, 3000, 70_000, 3000];
+        for count in 1..=lengths.len() {
+            let bytes: usize = lengths[..count].iter().sum();
+            let (_, end) = reach("long", 1 << 20, &lengths[..count]);
+            assert!(end <= bytes.next_multiple_of(ALIGNMENT), "{end} after {bytes} bytes");
+        }
+    }
 
     #[test]
     fn bytes_whose_direct_write_is_refused_go_through_the_cache() {
