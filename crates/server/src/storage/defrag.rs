@@ -131,7 +131,11 @@ pub(crate) fn at_start<D: Disk>(
         return Ok(());
     }
     let before = backend.size();
-    let in_use = backend.size_in_use();
+    // The backend learns of free pages only with its first commit. Damage is left to the checks that follow.
+    let file = committer.view();
+    let free_pages = bolt::free_pages(&file).map_or(0, |pages| pages.len() as u64);
+    let in_use = before.saturating_sub(free_pages * u64::from(file.page_size()));
+    drop(file);
     if before.saturating_sub(in_use) < threshold {
         info!(
             "current-db-size-bytes" = before,
@@ -174,17 +178,19 @@ mod tests {
                 }
             }
         };
-        let (mut backend, mut committer) = open();
+        let disk = MemDisk::new();
+        let (mut backend, mut committer) = open(&disk);
         fill(&mut backend, Some(&Bytes::from(vec![7; 4_000])));
         commit(&mut backend, &mut committer);
         fill(&mut backend, None);
         commit(&mut backend, &mut committer);
-        // The pages that a commit frees count as free from the next commit on.
         backend.put(Bucket::Key, b"k", Bytes::from_static(b"v"));
         commit(&mut backend, &mut committer);
         let full = backend.size();
-        let free = full - backend.size_in_use();
+        let free = full - backend.live_size();
         assert!(free > 1_000_000, "{free} bytes are free");
+        drop((backend, committer));
+        let (mut backend, mut committer) = open(&disk);
 
         for (threshold, is_rewritten) in [(0, false), (free + 1, false), (free, true)] {
             at_start(&mut backend, &mut committer, threshold).expect("a rewrite");
@@ -194,9 +200,9 @@ mod tests {
         assert_eq!(value.as_deref(), Some(b"v".as_slice()));
     }
 
-    fn open() -> (Backend, Committer<MemDisk>) {
+    fn open(disk: &MemDisk) -> (Backend, Committer<MemDisk>) {
         let path = Path::new("/db");
-        Backend::open(MemDisk::new(), path, backend::Options::default()).expect("a backend")
+        Backend::open(disk.clone(), path, backend::Options::default()).expect("a backend")
     }
 
     fn commit(backend: &mut Backend, committer: &mut Committer<MemDisk>) {
