@@ -123,8 +123,16 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError>
     if commit > last {
         return Err(ForceError::CommitBeyondLog { commit, last });
     }
+    let unapplied = entries.iter().filter(|entry| *applied < entry.index && entry.index <= commit);
+    let members = members_after(cluster, unapplied)?;
+    // DIFF(etcd): etcd drops these entries, too. But a lone voter has committed all that it has stored, up to a change of the members,
+    // and has answered for it. Its files show that only with its next write, or with the next commit of its database.
+    let is_lone_voter = members.values().all(|it| it.is_learner != (it.id == cluster.local_id()))
+        && members.contains_key(&cluster.local_id());
+    let later = entries.iter().filter(|entry| is_lone_voter && entry.index > commit);
+    let kept = later.take_while(|entry| entry.entry_type == EntryType::Normal).last();
+    let commit = kept.map_or(commit, |entry| entry.index);
     entries.retain(|entry| entry.index <= commit);
-    let members = members_after(cluster, entries.iter().filter(|entry| entry.index > *applied))?;
     let last = entries.last().map_or(snapshot.index, |entry| entry.index);
     let as_entry = |(change, index): (ConfChange, u64)| Entry {
         term: hard_state.term,

@@ -269,19 +269,29 @@ fn a_forced_start_drops_uncommitted_entries_and_leaves_only_its_member() {
         (vec![member(2)], None, vec![(3, AddNode, LOCAL), (4, RemoveNode, 2)]),
         // The promotion is committed, but not applied.
         (vec![learner(LOCAL), member(2)], Some(AddNode), vec![(3, RemoveNode, 2)]),
-        // Apply refuses to remove the last voter.
-        (vec![member(LOCAL), learner(2)], Some(RemoveNode), vec![(3, RemoveNode, 2)]),
+        // Apply refuses to remove the last voter, which keeps its third entry.
+        (vec![member(LOCAL), learner(2)], Some(RemoveNode), vec![(4, RemoveNode, 2)]),
     ] {
         let disk = survivor(&members, change, 2);
         boot::prepare(&files(&disk), &Start::Forced).expect("no refusal");
         let loaded = restart(open(&disk), &Start::Forced).expect("a member");
         let Boot::Restart { entries, .. } = loaded.boot else { panic!("begins") };
         assert_eq!(loaded.forced.expect("changes").commit(), entries.len() as u64);
-        let changes = entries[2..].iter().map(|entry| {
+        let changes = entries[expected[0].0 as usize - 1..].iter().map(|entry| {
             let change = ConfChange::decode(entry.data.clone()).expect("a change");
             (entry.index, change.change_type, change.node_id)
         });
         assert_eq!(changes.collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
+fn a_forced_lone_voter_keeps_the_writes_that_its_files_do_not_show_as_committed() {
+    let update = Some(ConfChangeType::UpdateNode);
+    for (change, kept) in [(None, 3), (update, 1)] {
+        let disk = survivor(&[member(LOCAL)], change, 1);
+        let loaded = restart(open(&disk), &Start::Forced).expect("a member");
+        assert_eq!(loaded.forced.expect("changes").commit(), kept);
     }
 }
 
