@@ -2,14 +2,19 @@
 //!
 //! Members that apply one entry differently have different data from then on, and nothing tells them. [`DIFFERENCES`] is the
 //! one list of such rules. A rule that ends with a patch release cannot be followed, because the log does not say which patch
-//! releases the members run. Those rules determine [`oldest_safe`].
+//! releases the members run. Those rules determine [`oldest_safe`]. Most of them show only under some [`Condition`], so the
+//! [`Verdict`] on an older release depends on what the cluster does. A verdict may decide what a member proposes, but never
+//! how it applies an entry, because members learn of each other's releases at different times.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::Version;
 
-/// The minor versions of etcd 3 that can be in a cluster with this release.
-const MINORS: [u64; 3] = [5, 6, 7];
+/// The newest release of each minor version that can be in a cluster with this one. [`DIFFERENCES`] says nothing about later ones.
+// A script reads this line.
+#[rustfmt::skip]
+pub const NEWEST_KNOWN: [Version; 3] = [Version::new(3, 5, 37), Version::new(3, 6, 18), Version::new(3, 7, 5)];
 /// In place of a patch number: all releases of that minor version have the old rule.
 const NEVER: u64 = u64::MAX;
 
@@ -22,6 +27,65 @@ pub struct Difference {
     ends: [u64; 3],
     /// What keeps the members equal.
     pub remedy: Remedy,
+    /// For [`Remedy::Upgrade`], what must all be met for members to differ.
+    conditions: &'static [Condition],
+}
+
+/// What a cluster has or does, without which some old rules never show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Condition {
+    /// Authentication is on. Users and roles that are only stored do not count.
+    Users,
+    /// An alarm is raised. This always counts as met: any member raises NOSPACE by itself when its database or its disk is full,
+    /// and holding that alarm back would do more harm than any old rule.
+    Alarm,
+    /// The log has a transaction whose puts are all in nested ones.
+    NestedTransactions,
+    /// A member has got new peer URLs while it was a learner.
+    UpdatedLearner,
+}
+
+impl Condition {
+    /// All conditions.
+    pub const ALL: [Self; 4] =
+        [Self::Users, Self::Alarm, Self::NestedTransactions, Self::UpdatedLearner];
+
+    /// The value of its label in metrics.
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Users => "users",
+            Self::Alarm => "alarm",
+            Self::NestedTransactions => "nested-transactions",
+            Self::UpdatedLearner => "updated-learner",
+        }
+    }
+
+    /// A clause which says that all of `conditions` are met.
+    #[must_use]
+    pub fn facts(conditions: &[Self]) -> String {
+        let fact = |condition: &Self| match condition {
+            Self::Users => "authentication is on",
+            Self::Alarm => "an alarm is raised",
+            Self::NestedTransactions => "a client has sent a nested transaction",
+            Self::UpdatedLearner => "a learner has got new peer URLs",
+        };
+        conditions.iter().map(fact).collect::<Vec<_>>().join(", and ")
+    }
+
+    /// A clause which says that none of `conditions` comes about.
+    #[must_use]
+    pub fn assumptions(conditions: &[Self]) -> String {
+        let assumption = |condition: &Self| match condition {
+            Self::Users => "authentication stays off",
+            Self::Alarm => "no alarm is raised",
+            Self::NestedTransactions => {
+                "no client sends etcd a nested transaction (Kubernetes has none)"
+            }
+            Self::UpdatedLearner => "no learner gets new peer URLs",
+        };
+        conditions.iter().map(assumption).collect::<Vec<_>>().join(", and ")
+    }
 }
 
 /// What keeps members equal in spite of a [`Difference`].
@@ -41,12 +105,17 @@ pub enum Remedy {
 
 /// Declares [`DIFFERENCES`], and a constant for each row.
 macro_rules! differences {
-    ($($name:ident: $ends:expr, $remedy:ident, $old_rule:literal;)+) => {
+    ($($name:ident: $ends:expr, $remedy:ident $(if $($condition:ident)&+)?, $old_rule:literal;)+) => {
         $(
             #[doc = concat!("The old rule: a member ", $old_rule, ".")]
-            pub const $name: Difference = Difference { old_rule: $old_rule, ends: $ends, remedy: Remedy::$remedy };
+            pub const $name: Difference = Difference {
+                old_rule: $old_rule,
+                ends: $ends,
+                remedy: Remedy::$remedy,
+                conditions: &[$($(Condition::$condition),+)?],
+            };
         )+
-        /// All known differences, from the first patch releases of 3.5, 3.6 and 3.7 to 3.5.37, 3.6.18 and 3.7.5.
+        /// All known differences, from the first patch releases of 3.5, 3.6 and 3.7 to [`NEWEST_KNOWN`].
         pub const DIFFERENCES: &[Difference] = &[$($name),+];
     };
 }
@@ -66,22 +135,22 @@ differences! {
     PARTIAL_TXN: [17, 0, 0], Upgrade, "can keep half of a transaction when it stops";
 
     // Permissions.
-    NESTED_UNCHECKED: [28, 9, 0], Upgrade, "checks no permissions in a nested transaction";
-    PUT_UNCHECKED: [30, 11, 0], Upgrade, "checks no permissions for the prev_kv and the lease of a put in a transaction";
+    NESTED_UNCHECKED: [28, 9, 0], Upgrade if Users & NestedTransactions, "checks no permissions in a nested transaction";
+    PUT_UNCHECKED: [30, 11, 0], Upgrade if Users, "checks no permissions for the prev_kv and the lease of a put in a transaction";
     REVERSED_RANGE: [NEVER, NEVER, 0], Follow, "permits other ranges that end before they begin";
-    DELETED_ADMIN: [12, 0, 0], Upgrade, "lets a deleted user with the role root act until its next commit";
-    ROOT_REVOKES_LATE: [10, 0, 0], Upgrade, "refuses to end a lease for root after users or roles have changed";
+    DELETED_ADMIN: [12, 0, 0], Upgrade if Users, "lets a deleted user with the role root act until its next commit";
+    ROOT_REVOKES_LATE: [10, 0, 0], Upgrade if Users, "refuses to end a lease for root after users or roles have changed";
     INVALID_PERMISSION: [8, 0, 0], Upgrade, "stores permissions with invalid ranges";
     USER_WITHOUT_OPTIONS: [8, 0, 0], Upgrade, "stops at a new password for a user without options";
-    STALE_PERMISSIONS: [6, 0, 0], Upgrade, "keeps its old permissions after it has received a snapshot";
+    STALE_PERMISSIONS: [6, 0, 0], Upgrade if Users, "keeps its old permissions after it has received a snapshot";
     ROLE_KEPT: [5, 0, 0], Upgrade, "leaves a deleted role with users whose names begin with the byte 0xff";
     OPTIONS_KEEP_UNKNOWN: [NEVER; 3], None, "stores the unknown fields of a user's options, which no client can read";
     LONG_NAME: [NEVER; 3], AvoidOwn, "stops at a user or role whose name has more than 32,768 bytes";
     PERMISSION_ORDER: [NEVER; 3], None, "orders a role's permissions for one key as the Go does that has built it";
 
     // Alarms.
-    NESTED_PUT_IS_FREE: [33, 14, 1], Upgrade, "applies the puts of a nested transaction under NOSPACE";
-    ALARM_ENDS_CHECKS: [36, 0, 0], Upgrade, "checks no permissions while an alarm is raised";
+    NESTED_PUT_IS_FREE: [33, 14, 1], Upgrade if Alarm & NestedTransactions, "applies the puts of a nested transaction under NOSPACE";
+    ALARM_ENDS_CHECKS: [36, 0, 0], Upgrade if Users & Alarm, "checks no permissions while an alarm is raised";
     LAST_ALARM_DECIDES: [NEVER, 0, 0], Follow, "heeds only the last change when both NOSPACE and CORRUPT were raised";
     RESTART_HEEDS_ALARMS: [NEVER, 0, 0], AvoidOwn, "heeds all alarms again after a restart or a snapshot, unlike the other members";
     UNKNOWN_ALARM: [NEVER, 0, 0], AvoidOwn, "stops at an alarm of an unknown type";
@@ -99,7 +168,7 @@ differences! {
     // Members.
     ONE_LEARNER: [NEVER, 0, 0], Follow, "refuses a second learner, and stops when that learner starts";
     OWN_LEARNER_LIMIT: [0, NEVER, NEVER], AvoidOwn, "refuses learners beyond its own --max-learners, and stops when one of them starts";
-    UPDATE_ENDS_LEARNER: [31, 12, 0], Upgrade, "takes a learner whose peer URLs were updated for a voter, and refuses its promotion";
+    UPDATE_ENDS_LEARNER: [31, 12, 0], Upgrade if UpdatedLearner, "takes a learner whose peer URLs were updated for a voter, and refuses its promotion";
     UPDATE_REPLAYED: [0, NEVER, 0], AvoidOwn, "forgets the promotion of a learner whose peer URLs were updated when it restarts";
     INVALID_PEER_URL: [NEVER; 3], AvoidOwn, "stops at an update of a member with invalid peer URLs";
     UNIX_PEER_URL: [13, 0, 0], Upgrade, "stops at a peer URL that is the path of a Unix socket";
@@ -122,17 +191,23 @@ impl Difference {
     #[must_use]
     pub fn concerns(&self, cluster_version: Option<Version>) -> bool {
         let lowest = cluster_version.unwrap_or_default();
-        let old = MINORS.map(|minor| Version::new(3, minor, 0));
+        let old = NEWEST_KNOWN.map(Version::cluster);
         old.into_iter().any(|it| lowest <= it && it < Version::STORAGE_MAX && self.is_in(it))
     }
 
     fn end_in(&self, release: Version) -> Option<u64> {
-        let at = MINORS.iter().position(|minor| (3, *minor) == (release.major, release.minor))?;
+        let at = NEWEST_KNOWN.iter().position(|known| known.cluster() == release.cluster())?;
         Some(self.ends[at])
+    }
+
+    /// The first condition that keeps the old rule from showing.
+    fn first_unmet(&self, met: &[Condition]) -> Option<Condition> {
+        self.conditions.iter().copied().find(|it| *it != Condition::Alarm && !met.contains(it))
     }
 }
 
-/// The oldest release of the same minor version that is safe in a cluster with this one. For a release before 3.5, it is that of 3.5.
+/// The oldest release of the same minor version that is safe beside this one, whatever the cluster does. For a release before 3.5,
+/// it is that of 3.5.
 #[must_use]
 pub fn oldest_safe(release: Version) -> Version {
     let release = release.max(Version::STORAGE_MIN);
@@ -144,12 +219,67 @@ fn needing_upgrade() -> impl Iterator<Item = &'static Difference> {
     DIFFERENCES.iter().filter(|difference| difference.remedy == Remedy::Upgrade)
 }
 
-/// A release of etcd that can apply entries differently from this one.
+/// Whether a release of etcd is safe in a certain cluster with this one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It is, whatever the cluster does.
+    Safe,
+    /// It is, as long as none of these conditions comes about.
+    SafeWithout(Vec<Condition>),
+    /// It is not.
+    Unsafe {
+        /// The old rules that can show.
+        rules: Vec<&'static Difference>,
+        /// The conditions without which it would be safe. There are none if it is safe in no cluster.
+        causes: Vec<Condition>,
+    },
+    /// That is unknown, because it is a later patch release than this one of [`NEWEST_KNOWN`]. Such releases seldom change a rule,
+    /// and operators must be able to install their fixes, so this is no reason to refuse it.
+    NewerPatch(Version),
+    /// That is unknown, because its minor version is later than all of [`NEWEST_KNOWN`]. Each minor version has changed rules.
+    NewerMinor,
+}
+
+impl Verdict {
+    /// Judges a release for a cluster that is known to meet the conditions `met`.
+    #[must_use]
+    pub fn of(release: Version, met: &[Condition]) -> Self {
+        if NEWEST_KNOWN.iter().all(|known| known.cluster() < release.cluster()) {
+            return Self::NewerMinor;
+        }
+        let is_passed = |known: &Version| known.cluster() == release.cluster() && *known < release;
+        if let Some(known) = NEWEST_KNOWN.into_iter().find(is_passed) {
+            return Self::NewerPatch(known);
+        }
+        let Some(old) = UnsafeRelease::of(release) else { return Self::Safe };
+        let rules: Vec<_> = old.differences().filter(|it| it.first_unmet(met).is_none()).collect();
+        if rules.is_empty() {
+            return Self::SafeWithout(distinct(old.differences().map(|it| it.first_unmet(met))));
+        }
+        let causes = match rules.iter().all(|it| it.first_unmet(&[]).is_some()) {
+            true => distinct(rules.iter().map(|it| it.first_unmet(&[]))),
+            false => Vec::new(),
+        };
+        Self::Unsafe { rules, causes }
+    }
+
+    /// Whether a release is safe in some clusters, but not once they meet this condition.
+    #[must_use]
+    pub fn depends_on(release: Version, condition: Condition) -> bool {
+        matches!(Self::of(release, &[]), Self::SafeWithout(assumed) if assumed.contains(&condition))
+    }
+}
+
+fn distinct(conditions: impl Iterator<Item = Option<Condition>>) -> Vec<Condition> {
+    conditions.flatten().collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// A release of etcd that can apply entries differently from this one, at least in a cluster that meets all conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnsafeRelease(Version);
 
 impl UnsafeRelease {
-    /// `None` if the release is safe in a cluster with this one.
+    /// `None` if the release has no known rule that needs an upgrade.
     #[must_use]
     pub fn of(release: Version) -> Option<Self> {
         (release < oldest_safe(release)).then_some(Self(release))
@@ -180,6 +310,7 @@ impl fmt::Display for UnsafeRelease {
 
 #[cfg(test)]
 mod tests {
+    use super::Condition::{Alarm, NestedTransactions, UpdatedLearner, Users};
     use super::*;
 
     const fn v(minor: u64, patch: u64) -> Version {
@@ -204,6 +335,60 @@ mod tests {
             let found = UnsafeRelease::of(release);
             let found = found.map(|it| (it.upgrade_to(), it.differences().count()));
             assert_eq!(found, expected, "{release}");
+        }
+    }
+
+    #[test]
+    fn the_oldest_accepted_release_depends_on_what_the_cluster_does() {
+        let cases: [(&[Condition], [u64; 3]); 6] = [
+            (&[], [18, 0, 0]),
+            (&[Alarm], [18, 0, 0]),
+            (&[Users], [36, 11, 0]),
+            (&[NestedTransactions], [33, 14, 1]),
+            (&[UpdatedLearner], [31, 12, 0]),
+            (&Condition::ALL, [36, 14, 1]),
+        ];
+        for (met, floors) in cases {
+            for (newest, floor) in NEWEST_KNOWN.into_iter().zip(floors) {
+                for patch in 0..=newest.patch {
+                    let release = Version { patch, ..newest };
+                    let verdict = Verdict::of(release, met);
+                    let is_accepted = matches!(verdict, Verdict::Safe | Verdict::SafeWithout(_));
+                    assert_eq!(is_accepted, patch >= floor, "{release} {met:?}");
+                    assert_eq!(verdict == Verdict::Safe, release >= oldest_safe(release));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_verdict_names_what_it_assumes_or_what_has_caused_it() {
+        let assumed = |conditions: &[Condition]| Verdict::SafeWithout(conditions.to_vec());
+        assert_eq!(
+            Verdict::of(v(6, 8), &[]),
+            assumed(&[Users, NestedTransactions, UpdatedLearner])
+        );
+        assert_eq!(Verdict::of(v(5, 35), &[]), assumed(&[Users]));
+        assert_eq!(Verdict::of(v(7, 0), &[Users]), assumed(&[NestedTransactions]));
+        let refusal = Verdict::Unsafe { rules: vec![&PUT_UNCHECKED], causes: vec![Users] };
+        assert_eq!(Verdict::of(v(6, 8), &[Users]), refusal);
+        for release in [v(4, 23), v(5, 16)] {
+            let verdict = Verdict::of(release, &[Users]);
+            assert!(matches!(verdict, Verdict::Unsafe { causes, .. } if causes.is_empty()));
+        }
+        let releases = [v(5, 17), v(5, 18), v(6, 10), v(6, 11), v(7, 0)];
+        let depends = releases.map(|release| Verdict::depends_on(release, Users));
+        assert_eq!(depends, [false, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_release_after_the_newest_known_is_unknown() {
+        for newest in NEWEST_KNOWN {
+            let next = Version { patch: newest.patch + 1, ..newest };
+            assert_eq!(Verdict::of(next, &[]), Verdict::NewerPatch(newest));
+        }
+        for release in [v(8, 0), Version::new(4, 0, 0)] {
+            assert_eq!(Verdict::of(release, &[]), Verdict::NewerMinor);
         }
     }
 

@@ -37,7 +37,7 @@ type release struct{ minor, patch int }
 
 func (r release) String() string { return fmt.Sprintf("3.%d.%d", r.minor, r.patch) }
 
-// oldestSupported has the first patch release of each minor version that may share a cluster with our members.
+// oldestSupported has the first patch release of each minor version that is safe beside our members, whatever clients do.
 var oldestSupported = map[int]int{5: 36, 6: 14, 7: 1}
 
 func (r release) isSupported() bool { return r.patch >= oldestSupported[r.minor] }

@@ -177,7 +177,7 @@ func (r *run) switchAuth(wantsAuth bool) error {
 			&pb.AuthEnableRequest{},
 		}
 	}
-	via := pick(r.dice, r.receivers(root, requests[0])...)
+	via := pick(r.dice, r.receivers(root, requests[len(requests)-1])...)
 	for _, request := range requests {
 		if _, err := r.command(via, request); err != nil && rpctypes.Error(errors.Unwrap(err)) != rpctypes.ErrUserAlreadyExist {
 			return err
@@ -217,9 +217,13 @@ func (r *run) sendRandom(ctx context.Context, g *generator) error {
 }
 
 // receivers returns the founders to which a request may be sent. Our precautions cover only what our members propose,
-// so members of an unsupported release get no requests until they are on their own.
+// so members of an unsupported release get no requests until they are on their own. Only authentication is enabled
+// through them, because ours refuse that beside such a release.
 func (r *run) receivers(user string, request proto.Message) []*member {
 	ours := slices.DeleteFunc(slices.Clone(r.founders), func(m *member) bool { return !m.isOurs })
+	if _, enables := request.(*pb.AuthEnableRequest); enables && !r.release.isSupported() {
+		return slices.DeleteFunc(slices.Clone(r.founders), func(m *member) bool { return m.isOurs })
+	}
 	if r.harmsEtcd(user, request) || !r.release.isSupported() && len(ours) > 0 {
 		return ours
 	}

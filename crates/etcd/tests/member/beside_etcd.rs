@@ -1,4 +1,4 @@
-//! Tests of the changes of members that this server refuses, because members of etcd would stop at them or differ.
+//! Tests of the changes of members and users that this server refuses, because members of etcd would stop at them or differ.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -61,11 +61,37 @@ fn a_second_learner_is_accepted_until_a_member_is_etcd() {
 
     let replaced = cluster.follower();
     drop(cluster.take(replaced).kill());
-    play_etcd(&cluster.peer_url(replaced), "3.7.0");
+    play_etcd(&cluster.peer_url(replaced), "3.8.0");
     let refused = add_learner(&client, cluster.peer_url(5));
     assert_eq!(refused.err(), failure(9, Error::TooManyLearners));
     assert_eq!(cluster.server(leader).metrics()[UNSAFE_PEERS], 1.0);
-    cluster.take(leader).wait_for_text("upgrade it to 3.7.1");
+    cluster.take(leader).wait_for_text("an unknown minor release of etcd");
+}
+
+#[test]
+fn authentication_stays_off_beside_a_release_that_is_safe_only_without_it() {
+    let flags = [&TWO_LEARNERS[..], &["--max-cluster-version=3.6"]].concat();
+    let mut cluster = Cluster::start("no-users", 3, &flags);
+    let leader = cluster.leader();
+    let client = cluster.server(leader).client();
+    let enable = || {
+        let request = pb::AuthEnableRequest {};
+        client.call::<pb::AuthEnableResponse>("Auth/AuthEnable", &request).err()
+    };
+    assert_eq!(enable(), failure(9, Error::RootUserNotExist));
+
+    add_learner(&client, cluster.peer_url(3)).expect("a learner");
+    let replaced = cluster.follower();
+    drop(cluster.take(replaced).kill());
+    play_etcd(&cluster.peer_url(replaced), "3.6.8");
+    // This request has the members asked for their releases.
+    add_learner(&client, cluster.peer_url(4)).expect_err("no room beside etcd");
+    let refused = enable();
+    let names_upgrade =
+        matches!(&refused, Some(Failure::Status(9, text)) if text.contains("3.6.14"));
+    assert!(names_upgrade, "{refused:?}");
+    assert_eq!(cluster.server(leader).metrics().get(UNSAFE_PEERS), None);
+    cluster.take(leader).wait_for_text("as long as authentication stays off");
 }
 
 #[test]

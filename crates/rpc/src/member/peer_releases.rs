@@ -1,9 +1,10 @@
 //! What the other members run. A task of the server asks them; requests read the answers, and can have them renewed.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use cluster::PeerRelease;
+use cluster::releases::{Condition, Verdict};
+use cluster::{PeerRelease, Version};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
@@ -14,6 +15,7 @@ pub struct PeerReleases {
     /// How many requests have wanted all members to be asked, and for how many of these that is done.
     wanted: AtomicU64,
     given: AtomicU64,
+    has_nested_transactions: AtomicBool,
     changed: Notify,
     /// The same news for the lookout.
     changed_for_lookout: Notify,
@@ -24,6 +26,36 @@ impl PeerReleases {
     #[must_use]
     pub fn known(&self) -> BTreeMap<u64, PeerRelease> {
         self.known.read().clone()
+    }
+
+    /// The id and the release of a member of etcd that is safe only as long as the cluster does not meet `condition`.
+    pub(crate) fn first_depending_on(&self, condition: Condition) -> Option<(u64, Version)> {
+        self.known.read().iter().find_map(|(id, release)| match *release {
+            PeerRelease::Other(version) if Verdict::depends_on(version, condition) => {
+                Some((*id, version))
+            }
+            _ => None,
+        })
+    }
+
+    /// Whether this member has seen [`Condition::NestedTransactions`] since its start. Only the server calls this.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_nested_transactions(&self) -> bool {
+        self.has_nested_transactions.load(Ordering::SeqCst)
+    }
+
+    /// Publishes [`PeerReleases::has_nested_transactions`]. Only the server calls this.
+    #[doc(hidden)]
+    pub fn note_nested_transaction(&self) {
+        if !self.has_nested_transactions.swap(true, Ordering::SeqCst) {
+            self.judge_again();
+        }
+    }
+
+    /// Has the releases judged again, because the cluster meets other conditions.
+    pub(crate) fn judge_again(&self) {
+        self.changed.notify_one();
     }
 
     /// Has all members asked again.

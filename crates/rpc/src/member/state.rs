@@ -214,6 +214,7 @@ impl State {
     pub fn set_auth(&self, reader: auth::Reader) {
         *self.auth.write() = reader;
         self.auth_version.fetch_add(1, Ordering::Release);
+        self.peer_releases.judge_again();
     }
 
     /// Publishes that tokens were given out or revoked. This must happen before any client can learn of the log entry

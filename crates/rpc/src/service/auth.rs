@@ -16,6 +16,7 @@ use api::json::encode_base64;
 use api::service::Rpc;
 use api::{Code, Error, Status};
 use auth::NAME_BYTES_MAX;
+use cluster::releases::{Condition, oldest_safe};
 use prost::Message;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
@@ -68,7 +69,23 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
         rpc => Err(super::unimplemented(rpc)),
     }?;
     refuse_learner(reactor)?;
+    if matches!(op, OpRef::AuthEnable(_)) && !reactor.users.is_enabled() {
+        check_releases(reactor)?;
+    }
     ask::propose(reactor, call, op)
+}
+
+/// Refuses to turn authentication on beside a member of etcd that is safe only without it.
+///
+/// DIFF(etcd): etcd turns it on beside any release.
+fn check_releases(reactor: &ReactorState) -> Result<()> {
+    let releases = reactor.link.state.peer_releases();
+    let Some((id, release)) = releases.first_depending_on(Condition::Users) else { return Ok(()) };
+    let text = format!(
+        "etcdserver: authentication cannot be enabled while member {id:x} runs etcd {release}, which checks permissions differently from quorate; first replace it by quorate, or upgrade it to {} or later",
+        oldest_safe(release)
+    );
+    Err(Status::new(Code::FailedPrecondition, text))
 }
 
 /// Refuses a name that is too long for a new user or role.

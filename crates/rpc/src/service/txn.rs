@@ -12,6 +12,7 @@ use api::wire::DecodeError;
 use api::{Error, error::transport};
 use apply::{OpOutcome, TxnOutcome, precautions, txn_response};
 use bytes::Bytes;
+use cluster::releases::{Condition, NESTED_PUT_IS_FREE};
 use mvcc::quota::Verdict;
 use pb::request_op::Request;
 use platform::Yielder;
@@ -58,9 +59,9 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         };
         let attachment = attachment.with(claim);
         let is_restricted = reactor.users.is_restricted(call.credentials);
-        if precautions::is_due_for_txn(&txn, is_restricted, || {
-            reactor.link.state.cluster().version()
-        }) {
+        let version = || reactor.link.state.cluster().version();
+        if precautions::is_due_for_txn(&txn, is_restricted, version) || is_due_at_3_7(reactor, &txn)
+        {
             return ask::prepare(reactor, call, OpRef::Txn(request), attachment);
         }
         return ask::propose_with(reactor, call, OpRef::Txn(request), attachment);
@@ -71,6 +72,27 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     let parts =
         size_of_val(&*txn.compare) + size_of_val(&*txn.success) + size_of_val(&*txn.failure);
     ask::read_holding(reactor, call, request.len() + parts, ReadOp::Txn(Box::new(txn)))
+}
+
+/// Whether a transaction needs its [`precautions`] for a member of etcd 3.7.0, which the cluster's version does not show.
+/// A member that is away may return with that release. It counts only under an alarm, so that other clusters pay nothing.
+fn is_due_at_3_7(reactor: &ReactorState, txn: &pb::TxnRequest) -> bool {
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    if !ops.any(|op| matches!(op.request, Some(Request::RequestTxn(_)))) {
+        return false;
+    }
+    let state = &reactor.link.state;
+    let cluster = state.cluster();
+    if NESTED_PUT_IS_FREE.concerns(cluster.version()) {
+        return false;
+    }
+    let releases = state.peer_releases();
+    let is_away = |id: u64| {
+        let is_connected = state.active_since.read().contains_key(&id);
+        id != state.member_id && !(is_connected && releases.known().contains_key(&id))
+    };
+    releases.first_depending_on(Condition::NestedTransactions).is_some()
+        || (reactor.has_alarm && cluster.members().any(|member| is_away(member.id)))
 }
 
 /// Serves a transaction that only reads, once the state is fresh enough.

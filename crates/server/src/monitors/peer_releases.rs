@@ -1,18 +1,20 @@
-//! Finds out what the other members run, and warns of releases that apply entries differently from this one.
+//! Finds out what the other members run, and warns of releases that can apply this cluster's entries differently from this one.
 //!
 //! A member changes its release only by a restart. So it is asked when it connects, and when a request depends on the answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::releases::{Condition, Verdict};
 use cluster::standby::Contact;
-use cluster::{Member, PeerRelease};
+use cluster::{Cluster, Member, PeerRelease};
 use metrics::Metrics;
-use prometheus::IntGauge;
+use prometheus::{IntGauge, IntGaugeVec, Opts};
+use rpc::State;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::peers::pages::PageClient;
 use crate::peers::requests::PeerRequests;
@@ -26,13 +28,63 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(4);
 /// By id, what the members run and whether they are standbys.
 type Answers = BTreeMap<u64, (PeerRelease, Contact)>;
 
-/// Adds the metric for the number of unsafe peers. Until there is one, the member has only etcd's metrics.
-fn show_gauge(metrics: &Metrics) -> IntGauge {
-    let help =
-        "The number of other members whose release may apply writes differently from this member.";
-    let gauge = IntGauge::new("etcd_server_unsafe_peers", help).expect("the name is valid");
-    metrics.show(vec![Box::new(gauge.clone())]);
-    gauge
+/// The metrics about unsafe peers. Until there is one, the member has only etcd's metrics.
+struct Gauges {
+    peers: IntGauge,
+    causes: IntGaugeVec,
+}
+
+impl Gauges {
+    fn show(metrics: &Metrics) -> Self {
+        let help = "The number of other members whose release may apply writes differently from this member.";
+        let peers = IntGauge::new("etcd_server_unsafe_peers", help).expect("the name is valid");
+        let help =
+            "The number of unsafe peers that would be safe in a cluster without this condition.";
+        let options = Opts::new("etcd_server_unsafe_peers_by_condition", help);
+        let causes = IntGaugeVec::new(options, &["condition"]).expect("the names are valid");
+        metrics.show(vec![Box::new(peers.clone()), Box::new(causes.clone())]);
+        Self { peers, causes }
+    }
+
+    fn set(&self, verdicts: &BTreeMap<u64, Verdict>) {
+        self.peers.set(verdicts.values().filter(|verdict| is_unsafe(verdict)).count() as i64);
+        for condition in Condition::ALL {
+            let caused = verdicts.values().filter(
+                |it| matches!(it, Verdict::Unsafe { causes, .. } if causes.contains(&condition)),
+            );
+            self.causes.with_label_values(&[condition.label()]).set(caused.count() as i64);
+        }
+    }
+}
+
+/// Follows what the cluster does, as far as the verdicts on releases depend on it.
+#[derive(Default)]
+struct Usage {
+    /// The peer URLs of the learners at the last look.
+    learners: BTreeMap<u64, Vec<String>>,
+    /// The members that have got new peer URLs as learners. A promotion does not end that, since old releases refuse it.
+    updated: BTreeSet<u64>,
+}
+
+impl Usage {
+    /// The conditions that the cluster meets now.
+    fn conditions(&mut self, state: &State, cluster: &Cluster) -> Vec<Condition> {
+        let before = std::mem::take(&mut self.learners);
+        for learner in cluster.members().filter(|member| member.is_learner) {
+            if before.get(&learner.id).is_some_and(|urls| *urls != learner.peer_urls) {
+                self.updated.insert(learner.id);
+            }
+            self.learners.insert(learner.id, learner.peer_urls.clone());
+        }
+        self.updated.retain(|id| cluster.member(*id).is_some());
+        let is_met = |condition: &Condition| match condition {
+            Condition::Users => state.auth.read().is_enabled(),
+            Condition::Alarm => !state.alarms.read().is_empty(),
+            Condition::NestedTransactions => state.peer_releases().has_nested_transactions(),
+            Condition::UpdatedLearner => !self.updated.is_empty(),
+        };
+        Condition::ALL.into_iter().filter(is_met).collect()
+    }
 }
 
 /// Keeps [`rpc::State::peer_releases`] current. Runs as long as the runtime.
@@ -41,7 +93,9 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     let state = &requests.state;
     // For each member that has answered, the start of the connection that it had then.
     let mut answered = BTreeMap::new();
-    let mut gauge = None;
+    let mut usage = Usage::default();
+    let mut verdicts: BTreeMap<u64, Verdict> = BTreeMap::new();
+    let mut gauges = None;
     let mut remind_at = Instant::now() + REMINDER_INTERVAL;
     loop {
         let renewal = state.peer_releases().pending_renewal();
@@ -61,6 +115,8 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         // A member that does not answer keeps its last known release.
         let before = state.peer_releases().known();
         let is_reminder = Instant::now() >= remind_at;
+        let met = usage.conditions(state, &cluster);
+        let earlier_verdicts = std::mem::take(&mut verdicts);
         let mut releases = BTreeMap::new();
         for member in others() {
             let known = before.get(&member.id);
@@ -68,14 +124,17 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
             else {
                 continue;
             };
-            if is_reminder || known != Some(release) {
-                warn_if_unsafe(member, *release);
+            let verdict = judge(*release, &met);
+            let is_new =
+                known != Some(release) || earlier_verdicts.get(&member.id) != Some(&verdict);
+            if is_new || (is_reminder && is_unsafe(&verdict)) {
+                log(member, *release, &verdict);
             }
+            verdicts.insert(member.id, verdict);
             releases.insert(member.id, *release);
         }
-        let unsafe_peers = releases.values().filter_map(|it| it.warning()).count();
-        if unsafe_peers > 0 || gauge.is_some() {
-            gauge.get_or_insert_with(|| show_gauge(&metrics)).set(unsafe_peers as i64);
+        if gauges.is_some() || verdicts.values().any(is_unsafe) {
+            gauges.get_or_insert_with(|| Gauges::show(&metrics)).set(&verdicts);
         }
         state.peer_releases().publish(releases, renewal);
 
@@ -121,12 +180,72 @@ fn note_ordinary(
     known.extend(connections.iter().filter(|(id, _)| is_ordinary(*id)));
 }
 
-fn warn_if_unsafe(member: &Member, release: PeerRelease) {
-    if let Some(warning) = release.warning() {
-        warn!(
-            "remote-member-id" = member.id_text(),
-            "remote-member-name" = member.name,
-            "another member is not safe in this cluster: {warning}"
-        );
+fn judge(release: PeerRelease, met: &[Condition]) -> Verdict {
+    match release {
+        PeerRelease::Quorate { .. } => Verdict::Safe,
+        PeerRelease::Other(version) => Verdict::of(version, met),
+        PeerRelease::Unnamed => Verdict::Unsafe { rules: Vec::new(), causes: Vec::new() },
+    }
+}
+
+fn is_unsafe(verdict: &Verdict) -> bool {
+    matches!(verdict, Verdict::Unsafe { .. } | Verdict::NewerMinor)
+}
+
+fn log(member: &Member, release: PeerRelease, verdict: &Verdict) {
+    let warning = release.warning().unwrap_or_default();
+    let text = match verdict {
+        Verdict::Safe => return,
+        Verdict::SafeWithout(assumed) => {
+            info!(
+                "remote-member-id" = member.id_text(),
+                "remote-member-name" = member.name,
+                "another member is safe in this cluster as long as {}. Otherwise, {warning}",
+                Condition::assumptions(assumed)
+            );
+            return;
+        }
+        Verdict::Unsafe { causes, .. } if causes.is_empty() => {
+            format!("is not safe in this cluster: {warning}")
+        }
+        Verdict::Unsafe { causes, .. } => format!(
+            "is not safe in this cluster, because {}: {warning}. `etcdctl migrate plan` shows whether the members differ",
+            Condition::facts(causes)
+        ),
+        Verdict::NewerPatch(known) => format!(
+            "runs an unknown release of etcd, which is newer than {known}; `etcdctl migrate plan` shows whether the members differ"
+        ),
+        Verdict::NewerMinor => {
+            "runs an unknown minor release of etcd, which may apply writes differently; upgrade quorate, or let all members run the same program".to_owned()
+        }
+    };
+    warn!(
+        "remote-member-id" = member.id_text(),
+        "remote-member-name" = member.name,
+        "another member {text}"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_urls_count_from_a_learner_until_it_is_removed() {
+        let state = State::new(1, 1, "3.7.5");
+        let mut usage = Usage::default();
+        for (id, url, is_learner, expected) in [
+            (2, "http://a:1", false, false),
+            (2, "http://b:1", false, false),
+            (3, "http://c:1", true, false),
+            (3, "http://d:1", true, true),
+            (3, "http://d:1", false, true),
+            (4, "http://e:1", true, false),
+        ] {
+            let peer_urls = vec![url.to_owned()];
+            let member = Member { id, peer_urls, is_learner, ..Member::default() };
+            let met = usage.conditions(&state, &Cluster::from_members(1, vec![member]));
+            assert_eq!(met.contains(&Condition::UpdatedLearner), expected, "{id} {url}");
+        }
     }
 }
