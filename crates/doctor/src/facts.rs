@@ -5,6 +5,7 @@ use std::time::Duration;
 use client::cluster::Member as Entry;
 use client::maintenance::StatusResponse;
 use cluster::hashes::Hash;
+use cluster::releases::Condition;
 use metrics::Readings;
 
 #[derive(Clone, Debug)]
@@ -19,6 +20,8 @@ pub(crate) struct Facts {
     pub(crate) ports: Vec<Port>,
     /// A sentence about each member that has keys of the API v2.
     pub(crate) v2_keys: Vec<String>,
+    /// The answer of [`crate::ask_for_users`].
+    pub(crate) users: Result<Option<Condition>, String>,
 }
 
 /// Why a request has no answer.

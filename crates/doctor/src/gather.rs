@@ -1,5 +1,5 @@
-//! Asks the members for the facts. No request here adds an entry to the log: alarms are taken from the status, because
-//! the call that lists them needs a quorum.
+//! Asks the members for the facts. Only [`crate::ask_for_users`] can add an entry to the log: alarms are taken from the status,
+//! because the call that lists them needs a quorum.
 
 pub(crate) mod certificates;
 mod hashes;
@@ -10,6 +10,7 @@ use std::time::Instant;
 use client::cluster::Member as Entry;
 use client::maintenance::StatusResponse;
 use client::{Client, Code, EtcdError};
+use cluster::releases::Condition;
 use futures_util::future::join_all;
 use metrics::Readings;
 
@@ -47,7 +48,29 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> Facts {
     let ports = certificates::gather(&given, listed, options).await;
     let v2_keys = join_all(listed.iter().map(|member| v2_keys(client, member))).await;
     let v2_keys = v2_keys.into_iter().flatten().collect();
-    Facts { endpoints, cluster_id, members, hashes, ports, v2_keys }
+    let users = users(client, listed).await;
+    Facts { endpoints, cluster_id, members, hashes, ports, v2_keys, users }
+}
+
+/// Asks a voter that has answered a linearizable read. Without one there is no quorum, which another check reports.
+async fn users(client: &Client, members: &[Member]) -> Result<Option<Condition>, String> {
+    let mut releases = Vec::new();
+    let mut url = None;
+    for member in members {
+        let Ok(seen) = &member.observation else { continue };
+        releases.push(seen.last.status.version.as_str());
+        let serves = match &seen.last.read {
+            Some(Ok(())) => true,
+            Some(Err(failure)) => failure.is_denied,
+            None => false,
+        };
+        if serves {
+            url = Some(seen.url.as_str());
+        }
+    }
+    let Some(url) = url else { return Ok(None) };
+    let voter = client.with_endpoint(url).map_err(|error| error.to_string())?;
+    crate::ask_for_users(&voter, &releases).await
 }
 
 async fn v2_keys(client: &Client, member: &Member) -> Option<String> {

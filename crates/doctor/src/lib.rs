@@ -17,7 +17,7 @@ use std::time::Duration;
 
 pub use check::Check;
 pub use gather::certificates::common_name_at;
-pub use releases::unsafe_releases;
+pub use releases::{Releases, ask_for_users, noticed_conditions};
 pub use report::{Finding, NotChecked, Report, Severity};
 pub use text::{comment, member_line};
 pub use v2::v2_keys;
@@ -34,7 +34,7 @@ pub struct Options {
     pub observation: Duration,
     /// How long a request may take. A hash may take a minute at least.
     pub timeout: Duration,
-    /// Whether a release of etcd that is unsafe beside quorate is only worth knowing. Otherwise it is critical.
+    /// Whether a release of etcd that is unsafe beside quorate, or unknown, is only worth knowing.
     pub allow_unsafe_release: bool,
 }
 

@@ -1,48 +1,139 @@
-//! Says which members run a release of etcd that is not safe in a cluster with quorate.
+//! Says which members run a release of etcd that is not safe beside quorate, given what the cluster does.
 
 use std::collections::BTreeMap;
 
+use client::Client;
 use cluster::Version;
-use cluster::releases::UnsafeRelease;
+use cluster::releases::{Condition, UnsafeRelease, Verdict};
+use metrics::Readings;
 
-/// Judges members by their names and the versions in their statuses. For each unsafe release, returns a line with its
-/// members and the release to upgrade to, and then a line for each of its old rules. The lines are not escaped.
-pub fn unsafe_releases<'a>(members: impl IntoIterator<Item = (String, &'a str)>) -> Vec<String> {
-    let mut by_release: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (name, release) in members {
-        by_release.entry(release).or_default().push(name);
+use crate::facts::Failure;
+
+const DISABLE: &str =
+    "If authentication was turned on by mistake, `etcdctl auth disable` also lets you go on.";
+const STOP_ALL: &str =
+    "With all members stopped, any release will do: see docs/tasks/move-stopped.md.";
+
+/// The verdicts on the members' releases. Each line about a release begins with the names of its members. No line is escaped.
+#[derive(Debug, Default)]
+pub struct Releases {
+    /// A line for each release that is refused, and after it one for each of its old rules that can show.
+    pub refused: Vec<String>,
+    /// The ways on from a refusal, other than an upgrade.
+    pub alternatives: Vec<&'static str>,
+    /// A line for each patch release that is newer than the known ones.
+    pub unknown: Vec<String>,
+    /// A line for each release that is safe under assumptions.
+    pub assumed: Vec<String>,
+}
+
+impl Releases {
+    /// Judges members by their names and the versions in their statuses, in a cluster that meets the conditions `met`.
+    pub fn judge<'a>(
+        members: impl IntoIterator<Item = (String, &'a str)>,
+        met: &[Condition],
+    ) -> Self {
+        let mut by_release: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for (name, release) in members {
+            by_release.entry(release).or_default().push(name);
+        }
+        let mut releases = Self::default();
+        for (release, mut names) in by_release {
+            names.sort_unstable();
+            let names = names.join(", ");
+            match parse(release) {
+                Some(version) => releases.add(&names, version, met),
+                None => releases.refused.push(format!(
+                    "{names}: the version {release:?} names no release, so it is not known to be safe; run a release of etcd that reports its version"
+                )),
+            }
+        }
+        releases
     }
-    let mut lines = Vec::new();
-    for (release, mut names) in by_release {
-        names.sort_unstable();
-        let names = names.join(", ");
-        let Some(version) = Version::parse(release) else {
-            lines.push(format!(
-                "{names}: the version {release:?} names no release, so it is not known to be safe; run a release of etcd that reports its version"
-            ));
-            continue;
-        };
-        if let Some(found) = UnsafeRelease::of(version) {
-            lines.push(format!("{names}: {found}"));
-            lines.extend(found.differences().map(|it| format!("etcd {version} {}", it.old_rule)));
+
+    fn add(&mut self, names: &str, version: Version, met: &[Condition]) {
+        match Verdict::of(version, met) {
+            Verdict::Safe => {}
+            Verdict::SafeWithout(assumed) => self.assumed.push(format!(
+                "{names}: etcd {version} is safe beside quorate as long as {}",
+                Condition::assumptions(&assumed)
+            )),
+            Verdict::Unsafe { rules, causes } => {
+                let because = match causes.is_empty() {
+                    true => String::new(),
+                    false => format!("because {}, ", Condition::facts(&causes)),
+                };
+                let old = UnsafeRelease::of(version);
+                self.refused.extend(old.map(|old| format!("{names}: {because}{old}")));
+                self.refused.extend(rules.iter().map(|it| format!("etcd {version} {}", it.old_rule)));
+                let alternative = if causes == [Condition::Users] { DISABLE } else { STOP_ALL };
+                if !self.alternatives.contains(&alternative) {
+                    self.alternatives.push(alternative);
+                }
+            }
+            Verdict::NewerPatch(known) => self.unknown.push(format!(
+                "{names}: etcd {version} is unknown to this etcdctl, which knows the rules of {known} and earlier; a patch release seldom changes them"
+            )),
+            Verdict::NewerMinor => self.refused.push(format!(
+                "{names}: etcd {version} is unknown to this etcdctl, and each minor release so far has applied some writes differently; use a newer quorate"
+            )),
         }
     }
-    lines
+}
+
+/// What comes before the first release of a minor version, such as `3.6.0-rc.1`, may have any rule.
+fn parse(release: &str) -> Option<Version> {
+    Version::parse(release).filter(|version| version.patch > 0 || !release.contains('-'))
+}
+
+/// Returns [`Condition::Users`] if authentication is on at the `voter`, and the verdict on one of the `releases` depends on that.
+/// The question is an entry in the log, which changes nothing, so it is asked only then.
+///
+/// # Errors
+/// A sentence, if the voter does not tell.
+pub async fn ask_for_users(voter: &Client, releases: &[&str]) -> Result<Option<Condition>, String> {
+    let matters = |release: &&str| {
+        parse(release).is_some_and(|version| Verdict::depends_on(version, Condition::Users))
+    };
+    if !releases.iter().any(matters) {
+        return Ok(None);
+    }
+    match voter.auth_status().await.map_err(Failure::from) {
+        Ok(status) => Ok(status.enabled.then_some(Condition::Users)),
+        // Without authentication, no user is refused.
+        Err(failure) if failure.is_denied => Ok(Some(Condition::Users)),
+        Err(failure) => Err(format!("cannot read whether authentication is on: {}", failure.text)),
+    }
+}
+
+/// The conditions for which the member with these metrics finds another one unsafe. Only quorate sees them, in the log.
+#[must_use]
+pub fn noticed_conditions(metrics: &Readings) -> Vec<Condition> {
+    let is_noticed = |condition: &Condition| {
+        let mut labels = metrics.texts("etcd_server_unsafe_peers_by_condition", "condition");
+        labels.any(|label| label == condition.label())
+    };
+    Condition::ALL.into_iter().filter(is_noticed).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use cluster::releases::NESTED_PUT_IS_FREE;
+    use cluster::releases::PUT_UNCHECKED;
 
     use super::*;
 
     #[test]
     fn members_with_one_release_share_its_lines() {
-        let members = [("c", "3.6.13"), ("b", "3.6.14"), ("a", "3.6.13"), ("d", "")];
-        let lines = unsafe_releases(members.map(|(name, release)| (name.to_owned(), release)));
-        let [unknown, old, rule] = &lines[..] else { panic!("{lines:?}") };
-        assert!(unknown.starts_with("d: "), "{unknown}");
-        assert!(old.starts_with("a, c: etcd 3.6.13") && old.contains("3.6.14"), "{old}");
-        assert!(rule.ends_with(NESTED_PUT_IS_FREE.old_rule), "{rule}");
+        let members = [("c", "3.6.8"), ("b", "3.6.14"), ("a", "3.6.8"), ("d", ""), ("e", "3.7.0")];
+        let members = members.map(|(name, release)| (name.to_owned(), release));
+        let releases = Releases::judge(members, &[Condition::Users]);
+        let [unnamed, old, rule] = &releases.refused[..] else { panic!("{releases:?}") };
+        assert!(unnamed.starts_with("d: "), "{unnamed}");
+        assert!(old.starts_with("a, c: because authentication is on, etcd 3.6.8"), "{old}");
+        assert!(old.contains("3.6.14"), "{old}");
+        assert!(rule.ends_with(PUT_UNCHECKED.old_rule), "{rule}");
+        assert_eq!(releases.alternatives, [DISABLE]);
+        let [assumed] = &releases.assumed[..] else { panic!("{releases:?}") };
+        assert!(assumed.starts_with("e: ") && assumed.contains("nested transaction"), "{assumed}");
     }
 }

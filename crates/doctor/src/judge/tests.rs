@@ -3,6 +3,7 @@ use std::time::Duration;
 use client::ResponseHeader;
 use client::cluster::Member as Entry;
 use client::maintenance::StatusResponse;
+use cluster::releases::Condition;
 
 use super::*;
 use crate::Severity::{self, Critical, Info, Warning};
@@ -68,6 +69,7 @@ fn healthy() -> Facts {
     let identity = Ok(Identity { cluster_id: 7, member_id: 1 });
     Facts {
         v2_keys: Vec::new(),
+        users: Ok(None),
         endpoints: vec![Endpoint {
             url: "m1:2379".to_owned(),
             identity,
@@ -243,18 +245,55 @@ fn a_takeover_that_a_member_or_an_endpoint_knows_of_is_critical() {
     assert!(found(&unlisted).contains(&("reachability", Critical)));
 }
 
+/// Facts in which the third member is a learner with this release.
+fn with_release(release: &str) -> Facts {
+    let mut facts = changed(|it| release.clone_into(&mut it.last.status.version));
+    member(&mut facts, 3).entry.is_learner = true;
+    facts
+}
+
+/// The severities of the findings about the release of the third member.
+fn about_release(facts: &Facts, options: &Options) -> Vec<Severity> {
+    let mut findings = judge(facts, options, NOW).findings;
+    findings.retain(|it| it.check == "versions" && it.evidence.starts_with("m3:"));
+    findings.iter().map(|it| it.severity).collect()
+}
+
 #[test]
-fn an_unsafe_release_is_critical_unless_it_is_allowed() {
+fn a_release_is_judged_by_the_use_of_authentication_unless_it_is_allowed() {
     let allowing = Options { allow_unsafe_release: true, ..Options::default() };
-    for (release, is_safe) in [("3.7.1", true), ("3.7.0", false), ("", false), ("new", false)] {
-        let mut facts = changed(|it| release.clone_into(&mut it.last.status.version));
-        member(&mut facts, 3).entry.is_learner = true;
-        for (options, severity) in [(&Options::default(), Critical), (&allowing, Info)] {
-            let findings = judge(&facts, options, NOW).findings;
-            let found = findings.iter().filter(|it| it.check == "versions");
-            let found: Vec<_> = found.map(|it| (it.severity, &it.evidence[..3])).collect();
-            assert_eq!(found, Vec::from_iter((!is_safe).then_some((severity, "m3:"))), "{release}");
+    for (release, without_users, with_users) in [
+        ("3.7.1", None, None),
+        ("3.7.0", Some(Info), Some(Info)),
+        ("3.6.8", Some(Info), Some(Critical)),
+        ("3.5.17", Some(Critical), Some(Critical)),
+        ("3.7.999", Some(Warning), Some(Warning)),
+        ("3.8.1", Some(Critical), Some(Critical)),
+        ("3.7.0-rc.0", Some(Critical), Some(Critical)),
+        ("", Some(Critical), Some(Critical)),
+        ("new", Some(Critical), Some(Critical)),
+    ] {
+        for (users, expected) in [(None, without_users), (Some(Condition::Users), with_users)] {
+            let facts = Facts { users: Ok(users), ..with_release(release) };
+            let found = about_release(&facts, &Options::default());
+            assert_eq!(found, Vec::from_iter(expected), "{release} {users:?}");
+            assert_eq!(about_release(&facts, &allowing), Vec::from_iter(expected.map(|_| Info)));
         }
+    }
+    let unanswered = Facts { users: Err("no answer".to_owned()), ..with_release("3.6.8") };
+    assert!(failed(&unanswered).contains(&"versions"));
+}
+
+#[test]
+fn what_a_member_of_quorate_has_noticed_counts_against_a_release() {
+    for (count, expected) in [(0, Info), (1, Critical)] {
+        let mut facts = with_release("3.7.0");
+        let ours = member(&mut facts, 1).observation.as_mut().expect("observed");
+        ours.last.metrics = page(&format!(
+            "etcd_server_go_version{{server_go_version=\"rustc\"}} 1\n\
+             etcd_server_unsafe_peers_by_condition{{condition=\"nested-transactions\"}} {count}"
+        ));
+        assert_eq!(about_release(&facts, &Options::default()), [expected]);
     }
 }
 

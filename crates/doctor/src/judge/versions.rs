@@ -4,23 +4,12 @@ use std::collections::BTreeSet;
 
 use super::{Cluster, Sheet};
 use crate::Severity::{Critical, Info, Warning};
-use crate::unsafe_releases;
+use crate::{Releases, noticed_conditions};
 
 pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let releases = || cluster.seen.iter().map(|seen| (seen, seen.last.status.version.as_str()));
     let evidence = || releases().map(|(seen, release)| format!("{} runs {release}", seen.name()));
-    let unsafe_lines = unsafe_releases(releases().map(|(seen, release)| (seen.name(), release)));
-    if !unsafe_lines.is_empty() {
-        sheet.find(
-            if cluster.options.allow_unsafe_release { Info } else { Critical },
-            "a release of etcd is not safe in a cluster with quorate",
-            unsafe_lines,
-            [
-                "# This matters for a cluster that has, or will get, a member of quorate: their data can come to differ.",
-                "# Upgrade these members one at a time, the leader last. To accept the risk instead, add --allow-unsafe-release.",
-            ],
-        );
-    }
+    safety(cluster, sheet);
     if !cluster.facts.v2_keys.is_empty() {
         sheet.find(
             Warning,
@@ -65,6 +54,54 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             format!("the cluster's version is {version}, below the release of each member"),
             evidence(),
             ["# If --max-cluster-version holds it, remove that setting once the way back is not needed any more."],
+        );
+    }
+}
+
+/// Judges the members' releases by what the cluster is seen to do.
+fn safety(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let mut met = Vec::new();
+    match &cluster.facts.users {
+        Ok(users) => met.extend(*users),
+        Err(why) => sheet.fail(why),
+    }
+    let mut members = Vec::new();
+    for seen in &cluster.seen {
+        match &seen.last.metrics {
+            Ok(metrics) if metrics.is_quorate() == Some(true) => {
+                met.extend(noticed_conditions(metrics));
+            }
+            _ => members.push((seen.name(), seen.last.status.version.as_str())),
+        }
+    }
+    let Releases { refused, alternatives, unknown, assumed } = Releases::judge(members, &met);
+    let is_allowed = cluster.options.allow_unsafe_release;
+    if !refused.is_empty() {
+        let remedy = [
+            "This matters for a cluster that has, or will get, a member of quorate: their data can come to differ.",
+            "Upgrade these members one at a time, the leader last. To accept the risk instead, add --allow-unsafe-release.",
+        ];
+        sheet.find(
+            if is_allowed { Info } else { Critical },
+            "a release of etcd is not safe in a cluster with quorate",
+            refused,
+            remedy.into_iter().chain(alternatives).map(|line| format!("# {line}")),
+        );
+    }
+    if !unknown.is_empty() {
+        sheet.find(
+            if is_allowed { Info } else { Warning },
+            "a release of etcd is newer than those known to be safe beside quorate",
+            unknown,
+            ["# Before a move, look for a newer quorate. If there is none, run a shadow under your usual load."],
+        );
+    }
+    if !assumed.is_empty() {
+        sheet.find(
+            Info,
+            "a release of etcd is safe beside quorate only under assumptions",
+            assumed,
+            ["# If you are not sure of them, upgrade etcd before a move: see \"Safe releases\" in docs/tasks/migration.md."],
         );
     }
 }

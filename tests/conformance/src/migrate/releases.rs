@@ -9,7 +9,7 @@ use crate::story::{Kind, ensure};
 const HOLD: &str = "--max-cluster-version=3.5";
 const PLAN: [&str; 3] = ["migrate", "plan", "--wait=60s"];
 /// The release, the one to upgrade to, and one of the old rules.
-const FINDING: [&str; 3] = ["etcd 3.5.1 ", "3.5.36", "checks no permissions in a nested"];
+const FINDING: [&str; 3] = ["etcd 3.5.1 ", "3.5.36", "can lose a write when it is killed"];
 
 pub(super) fn run(trial: &mut Trial<'_>) -> Result<(), String> {
     trial.allows_unsafe_release = false;
@@ -73,8 +73,9 @@ fn half_moved(trial: &mut Trial<'_>) -> Result<(), String> {
     let result = plan(trial, &[], 0, &["ok      the releases are safe"]);
     trial.case("after the upgrades that it names, the plan goes on", result);
     let result = plan(trial, &["--back-to=3.5"], 0, &["start etcd 3.5.36 or a later"])
-        .and(plan(trial, &["--back-to=3.5.21"], 1, &["Go back to etcd 3.5.36"]))
-        .and(plan(trial, &["--back-to=3.5.21", ALLOW], 0, &["start etcd 3.5.21 with"]));
+        .and(plan(trial, &["--back-to=3.5.17"], 1, &["Go back to etcd 3.5.36"]))
+        .and(plan(trial, &["--back-to=3.5.17", ALLOW], 0, &["start etcd 3.5.17 with"]))
+        .and(plan(trial, &["--back-to=3.5.21"], 0, &["start etcd 3.5.21 with", "assumed "]));
     trial.case("the way back leads to a safe release", result);
     let text = trial.succeed(&[&PLAN[..], &["--max-hash-bytes=1"]].concat())?;
     let is_told = text.lines().last().is_some_and(|it| it.contains("hashes were not compared"));

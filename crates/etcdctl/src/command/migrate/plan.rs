@@ -158,7 +158,19 @@ async fn make(
     if !matches!(goal, Goal::Back(_)) {
         checks.extend(checks::v2_keys(&nodes, session.input.bool("drop-v2-keys")).await);
     }
-    let releases = releases::check(&steps, goal, session.input.bool(ALLOW_UNSAFE_RELEASE.name));
+    let planned = match goal {
+        Goal::Back(release) => Some(release),
+        Goal::Move | Goal::Close => None,
+    };
+    let met = match Box::pin(survey::conditions(&Vec::from_iter(&nodes), planned)).await {
+        Ok(met) => met,
+        Err(why) => {
+            checks.push(Check::new("the use of authentication is known", [why]));
+            Vec::new()
+        }
+    };
+    let is_allowed = session.input.bool(ALLOW_UNSAFE_RELEASE.name);
+    let releases = releases::check(&steps, goal, &met, is_allowed);
     let is_settled = checks.iter().all(|check| check.problems.is_empty());
     let go_on = is_settled && releases.problems.is_empty();
     let next = steps.iter().find(|step| go_on && !step.done);
@@ -166,10 +178,12 @@ async fn make(
         (Some(version), _) if go_on => steps::advice(&steps, next, version, goal),
         // An upgrade stops a member too, so it needs the same health as a replacement.
         (_, Some(upgrade)) if is_settled => upgrade.clone(),
-        _ => match checks.iter().find_map(|check| check.remedy.as_ref()) {
-            Some(remedy) => format!("{STOP} {remedy}"),
-            None => STOP.to_owned(),
-        },
+        _ => {
+            let mut sentences = vec![STOP];
+            sentences.extend(checks.iter().filter_map(|check| check.remedy.as_deref()));
+            sentences.dedup();
+            sentences.join(" ")
+        }
     };
     if is_settled && lacks_hashes {
         advice += " The hashes were not compared, so the members' keys may differ; --max-hash-bytes=0 compares them.";
@@ -254,15 +268,19 @@ impl Plan {
         };
         let rows: Vec<_> = (1..).zip(&self.steps).map(row).collect();
         text += &gotext::table(&["step", "member", "id", "role", "runs", "state"], &rows);
-        for Check { name, problems, skipped, allowed, .. } in &self.checks {
+        for Check { name, problems, skipped, allowed, unknown, assumed, .. } in &self.checks {
             let verdict = match skipped {
                 Some(_) => "skipped",
                 None if !allowed.is_empty() => "allowed",
-                None if problems.is_empty() => "ok",
-                None => "FAILED",
+                None if !problems.is_empty() => "FAILED",
+                None if !unknown.is_empty() => "unknown",
+                None if !assumed.is_empty() => "assumed",
+                None => "ok",
             };
             text += &format!("{verdict:<7} {name}\n");
-            for problem in problems.iter().chain(skipped).chain(allowed) {
+            for problem in
+                problems.iter().chain(skipped).chain(allowed).chain(unknown).chain(assumed)
+            {
                 text += &format!("        - {}\n", escape(problem));
             }
         }

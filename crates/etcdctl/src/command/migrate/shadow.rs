@@ -19,7 +19,9 @@ use std::net::TcpListener;
 
 use client::Client;
 use client::cluster::Member;
+use cluster::releases::Condition;
 use cobra::Command;
+use doctor::Releases;
 
 use self::folder::{Folder, Record};
 use self::interrupts::Interrupts;
@@ -86,7 +88,15 @@ fn shadow(session: &mut Session) -> Result<(), Exit> {
     if report.has_rounds() {
         output::stdout(report.print(is_json).as_bytes());
     }
-    report.conclude(result?)
+    report.conclude(result?)?;
+    let flag = ALLOW_UNSAFE_RELEASE.name;
+    if report.noticed.is_empty() || session.input.bool(flag) {
+        return Ok(());
+    }
+    Err(failure(format!(
+        "the data is equal, but the members' releases are not safe beside quorate, because {}. Upgrade them (see \"Safe releases\" in docs/tasks/migration.md), or accept the risk with --{flag}",
+        Condition::facts(&report.noticed)
+    )))
 }
 
 /// How a shadow without an error has ended.
@@ -206,7 +216,11 @@ async fn reach_voters(
         let voter = voter.map_err(|why| unhealthy(&why))?;
         voter.check_release().map_err(failure)?;
         if let Some(error) = voter.status.errors.first() {
-            return Err(unhealthy(&format!("{} reports: {}", label(member), error.trim())));
+            let name = label(member);
+            let error = error.trim();
+            return Err(unhealthy(&format!(
+                "{name} reports: {error}; `etcdctl doctor` names the remedy"
+            )));
         }
         voters.push(voter);
     }
@@ -214,7 +228,7 @@ async fn reach_voters(
     Ok(voters)
 }
 
-/// Refuses a cluster in which a voter or a learner is not known to run a safe release, unless the operator allows it.
+/// Refuses a cluster in which the release of a voter or a learner is not safe for what the cluster does, unless the operator allows it.
 async fn check_releases(
     session: &Session,
     client: &Client,
@@ -233,18 +247,23 @@ async fn check_releases(
             Err(why) => lines.push(format!("the release of a learner is unknown: {why}")),
         }
     }
-    let nodes = voters.iter().chain(&learners);
-    let releases = nodes.map(|node| (label(&node.member), node.status.version.as_str()));
-    lines.extend(doctor::unsafe_releases(releases));
-    for line in &lines {
+    let nodes: Vec<&Node> = voters.iter().chain(&learners).collect();
+    let met = Box::pin(survey::conditions(&nodes, None)).await.map_err(failure)?;
+    let releases = nodes.iter().map(|node| (label(&node.member), node.status.version.as_str()));
+    let Releases { refused, alternatives, unknown, assumed } = Releases::judge(releases, &met);
+    lines.extend(refused);
+    for line in lines.iter().chain(&unknown).chain(&assumed) {
         say(line);
     }
     let flag = ALLOW_UNSAFE_RELEASE.name;
     match lines.is_empty() || session.input.bool(flag) {
         true => Ok(()),
-        false => Err(failure(format!(
-            "a shadow needs a safe release on every member; upgrade them, or accept the risk with --{flag}"
-        ))),
+        false => {
+            alternatives.into_iter().for_each(say);
+            Err(failure(format!(
+                "a shadow needs a safe release on every member; upgrade them, or accept the risk with --{flag}"
+            )))
+        }
     }
 }
 

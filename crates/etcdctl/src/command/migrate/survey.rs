@@ -10,7 +10,7 @@ use client::{Client, EtcdError};
 pub(super) use cluster::SHADOW_NAME;
 use cluster::Version;
 use cluster::hashes::hashed_revision;
-use cluster::releases::oldest_safe;
+use cluster::releases::{Condition, oldest_safe};
 use metrics::Readings;
 
 use super::hashes::{HASH_TIMEOUT, Hash, HashError, Replica};
@@ -164,7 +164,7 @@ impl Node {
     pub(super) fn check_release(&self) -> Result<(), String> {
         match Version::parse(&self.status.version) {
             Some(version) if version < OLDEST => Err(format!(
-                "{} runs etcd {version}; upgrade the cluster to etcd {} or a later patch release first",
+                "{} runs etcd {version}; upgrade the cluster to etcd {} or a later patch release first, or move it with all members stopped: see docs/tasks/move-stopped.md",
                 self.name(),
                 oldest_safe(version)
             )),
@@ -205,6 +205,24 @@ async fn log_in(session: &Session, endpoint: &str) -> Result<Client, String> {
     let entry = session.entry_of(endpoint).map_err(|exit| exit.message.unwrap_or_default())?;
     let client = session.enter(entry).await.map_err(|error| explain(&error))?;
     Ok(client.with_timeout(session.timeout()))
+}
+
+/// What the cluster is seen to do, as far as that matters for the members' releases, and for one that is `planned`.
+pub(super) async fn conditions(
+    nodes: &[&Node],
+    planned: Option<Version>,
+) -> Result<Vec<Condition>, String> {
+    let planned = planned.map(|release| release.to_string());
+    let releases = nodes.iter().map(|node| node.status.version.as_str());
+    let releases: Vec<&str> = releases.chain(planned.as_deref()).collect();
+    let mut met = Vec::new();
+    if let Some(voter) = nodes.iter().find(|node| !node.member.is_learner) {
+        met.extend(doctor::ask_for_users(&voter.client, &releases).await?);
+    }
+    for node in nodes {
+        met.extend(doctor::noticed_conditions(&node.readings().await.unwrap_or_default()));
+    }
+    Ok(met)
 }
 
 /// Why hashes are left out, if a database is larger than `--max-hash-bytes`.

@@ -22,6 +22,10 @@ pub(super) struct Check {
     pub(super) skipped: Option<String>,
     /// The problems that the operator has accepted.
     pub(super) allowed: Vec<String>,
+    /// What is not known, and is no reason to stop.
+    pub(super) unknown: Vec<String>,
+    /// What cannot be seen, and must be true for the condition to hold.
+    pub(super) assumed: Vec<String>,
     /// What to do about the problems, if they do not say it themselves.
     #[serde(skip)]
     pub(super) remedy: Option<String>,
@@ -33,7 +37,15 @@ const REPAIR: &str = "The members differ, a restart does not repair that, and th
 impl Check {
     pub(super) fn new(name: &'static str, problems: impl IntoIterator<Item = String>) -> Self {
         let problems = problems.into_iter().collect();
-        Self { name, problems, skipped: None, allowed: Vec::new(), remedy: None }
+        Self {
+            name,
+            problems,
+            skipped: None,
+            allowed: Vec::new(),
+            unknown: Vec::new(),
+            assumed: Vec::new(),
+            remedy: None,
+        }
     }
 
     /// A check whose problems are proven differences between members.
@@ -70,6 +82,8 @@ pub(super) async fn v2_keys(nodes: &[Node], may_be_lost: bool) -> Option<Check> 
 }
 
 pub(super) fn alarms(nodes: &[Node]) -> Check {
+    const NOSPACE: &str = "For NOSPACE, make room, run `etcdctl alarm disarm`, and run this command again: see docs/tasks/nospace.md.";
+    const CORRUPT: &str = "For CORRUPT, see \"When members differ\" in docs/tasks/migration.md.";
     let errors = nodes.iter().flat_map(|node| &node.status.errors);
     // Go's text format puts one space or two between fields, at random.
     let alarms: BTreeSet<String> = errors
@@ -78,7 +92,12 @@ pub(super) fn alarms(nodes: &[Node]) -> Check {
         .collect();
     let explained =
         alarms.iter().map(|alarm| format!("{alarm}; `etcdctl doctor` names the remedy"));
-    Check::new("no alarm is raised", explained)
+    let is_raised = |kind: &str| alarms.iter().any(|alarm| alarm.ends_with(kind));
+    let remedy = match is_raised("alarm:CORRUPT") {
+        true => Some(CORRUPT.to_owned()),
+        false => is_raised("alarm:NOSPACE").then(|| NOSPACE.to_owned()),
+    };
+    Check { remedy, ..Check::new("no alarm is raised", explained) }
 }
 
 /// Each member must apply, within `patience`, all that was committed when the members were reached.

@@ -1,7 +1,8 @@
 //! Whether the releases of the members are safe together, and how to get there.
 
 use cluster::Version;
-use cluster::releases::oldest_safe;
+use cluster::releases::{Condition, Verdict, oldest_safe};
+use doctor::Releases;
 
 use super::checks::Check;
 use super::steps::{Goal, Server, Step};
@@ -11,21 +12,28 @@ const NAME: &str = "the releases are safe";
 /// The version that quorate reports since it encodes each request anew for the log.
 const SAFE_QUORATE: Version = Version::new(3, 7, 5);
 
-/// Judges the members that have answered. If a release is unsafe and not allowed, the check's remedy names one upgrade.
-pub(super) fn check(steps: &[Step], goal: Goal, is_allowed: bool) -> Check {
+/// Judges the members that have answered, in a cluster that meets the conditions `met`. If a release is refused and not allowed,
+/// the check's remedy names one upgrade.
+pub(super) fn check(steps: &[Step], goal: Goal, met: &[Condition], is_allowed: bool) -> Check {
+    let target = match goal {
+        Goal::Back(release) => Some((release, release.to_string())),
+        Goal::Move | Goal::Close => None,
+    };
+    let mut judged = Vec::new();
     let mut lines = Vec::new();
     let mut remedy = None;
-    if let Goal::Back(release) = goal {
-        lines = doctor::unsafe_releases([("--back-to".to_owned(), release.to_string().as_str())]);
-        remedy = (!lines.is_empty())
-            .then(|| format!("Go back to etcd {} or a later patch release.", oldest_safe(release)));
+    if let Some((release, text)) = &target {
+        let member = ("--back-to".to_owned(), text.as_str());
+        remedy = is_refused(member.clone(), met).then(|| {
+            format!("Go back to etcd {} or a later patch release.", oldest_safe(*release))
+        });
+        judged.push(member);
     }
-    let is_back = matches!(goal, Goal::Back(_));
+    let is_back = target.is_some();
     // At the end of the way back, no member of quorate is left to differ from etcd.
     if !is_back || steps.iter().any(|step| !step.done) {
         let has_etcd = is_back || steps.iter().any(|it| matches!(it.server, Server::Etcd { .. }));
-        let of_etcd = steps.iter().filter(|step| !is_quorate(step));
-        lines.extend(doctor::unsafe_releases(of_etcd.filter_map(name_and_release)));
+        judged.extend(steps.iter().filter(|step| !is_quorate(step)).filter_map(name_and_release));
         let old_quorate = steps.iter().filter(|step| has_etcd && is_old_quorate(step));
         lines.extend(old_quorate.clone().map(|step| {
             format!(
@@ -36,15 +44,28 @@ pub(super) fn check(steps: &[Step], goal: Goal, is_allowed: bool) -> Check {
         // Old quorate comes first, because any client can make it destroy data.
         let order = |step: &&Step| (step.role, step.name.clone());
         let next = old_quorate.min_by_key(order);
-        let next = next.or_else(|| steps.iter().filter(|it| is_old_etcd(it)).min_by_key(order));
+        let next =
+            next.or_else(|| steps.iter().filter(|it| is_old_etcd(it, met)).min_by_key(order));
         remedy = remedy.or_else(|| next.map(upgrade));
     }
+    let Releases { mut refused, alternatives, unknown, assumed } = Releases::judge(judged, met);
+    refused.append(&mut lines);
+    let check = Check { unknown, assumed, ..Check::new(NAME, []) };
     if is_allowed {
-        return Check { allowed: lines, ..Check::new(NAME, []) };
+        return Check { allowed: refused, ..check };
     }
     let flag = ALLOW_UNSAFE_RELEASE.name;
-    let remedy = remedy.map(|it| format!("{it} To accept the risk instead, add --{flag}."));
-    Check { remedy, ..Check::new(NAME, lines) }
+    let remedy = remedy.map(|first| {
+        let mut sentences = vec![first];
+        sentences.extend(alternatives.iter().map(|it| (*it).to_owned()));
+        sentences.push(format!("To accept the risk instead, add --{flag}."));
+        sentences.join(" ")
+    });
+    Check { problems: refused, remedy, ..check }
+}
+
+fn is_refused(member: (String, &str), met: &[Condition]) -> bool {
+    !Releases::judge([member], met).refused.is_empty()
 }
 
 fn name_and_release(step: &Step) -> Option<(String, &str)> {
@@ -63,13 +84,16 @@ fn is_old_quorate(step: &Step) -> bool {
     is_quorate(step) && version(step).is_none_or(|version| version < SAFE_QUORATE)
 }
 
-fn is_old_etcd(step: &Step) -> bool {
-    !is_quorate(step) && !doctor::unsafe_releases(name_and_release(step)).is_empty()
+fn is_old_etcd(step: &Step, met: &[Condition]) -> bool {
+    !is_quorate(step) && name_and_release(step).is_some_and(|member| is_refused(member, met))
 }
 
 fn upgrade(step: &Step) -> String {
     let program = match version(step) {
         _ if is_quorate(step) => "the quorate of this etcdctl in place of 0.2.0".to_owned(),
+        Some(version) if Verdict::of(version, &[]) == Verdict::NewerMinor => {
+            return format!("Use a release of quorate that knows etcd {}.", version.major_minor());
+        }
         Some(version) => format!("etcd {} or a later patch release", oldest_safe(version)),
         None => "a release of etcd that reports its version".to_owned(),
     };
@@ -89,7 +113,7 @@ mod tests {
     const BACK: Goal = Goal::Back(Version::new(3, 5, 36));
 
     /// Judges the members a, b and c, of which a leads. A release that begins with `q` is one of quorate.
-    fn judge(releases: [&str; 3], goal: Goal, is_allowed: bool) -> Check {
+    fn judge(releases: [&str; 3], goal: Goal, met: &[Condition], is_allowed: bool) -> Check {
         let member = |id, name: &str| Member { id, name: name.to_owned(), ..Member::default() };
         let members = [member(1, "a"), member(2, "b"), member(3, "c")];
         let servers = members.iter().zip(releases).map(|(member, release)| {
@@ -99,7 +123,7 @@ mod tests {
             };
             (member, server, Some(release.to_owned()))
         });
-        check(&order(servers.collect(), Some(1), goal), goal, is_allowed)
+        check(&order(servers.collect(), Some(1), goal), goal, met, is_allowed)
     }
 
     #[test]
@@ -116,14 +140,38 @@ mod tests {
             (["q3.7.4", "q3.7.4", "q3.7.5"], Goal::Move, &[]),
             (["q3.7.4", "q3.7.4", "q3.7.5"], BACK, &["stop b ", "0.2.0"]),
             (["q3.7.5"; 3], BACK, &[]),
+            (["3.8.1", "3.7.5", "q3.7.5"], Goal::Move, &["quorate that knows etcd 3.8."]),
             (["q3.7.5"; 3], old_target, &["3.5.36"]),
         ] {
-            let Check { problems, remedy, .. } = judge(releases, goal, false);
+            let Check { problems, remedy, .. } = judge(releases, goal, &Condition::ALL, false);
             assert_eq!(problems.is_empty(), expected.is_empty(), "{releases:?} {goal:?}");
             let remedy = remedy.unwrap_or_default();
             assert!(expected.iter().all(|text| remedy.contains(text)), "{releases:?}: {remedy}");
-            let allowing = judge(releases, goal, true);
+            let allowing = judge(releases, goal, &Condition::ALL, true);
             assert_eq!((allowing.problems, allowing.allowed), (Vec::new(), problems));
         }
+    }
+
+    #[test]
+    fn the_releases_of_kubeadm_are_accepted_until_authentication_is_on() {
+        for release in ["3.5.21", "3.6.4", "3.6.8"] {
+            let back = Goal::Back(Version::parse(release).expect("a release"));
+            for goal in [Goal::Move, back] {
+                let members = [release, release, "q3.7.5"];
+                let accepted = judge(members, goal, &[], false);
+                assert!(accepted.problems.is_empty() && accepted.remedy.is_none(), "{accepted:?}");
+                assert!(accepted.assumed[0].contains("authentication stays off"), "{accepted:?}");
+                let refused = judge(members, goal, &[Condition::Users], false);
+                assert!(refused.problems[0].contains("authentication is on"), "{refused:?}");
+                assert!(refused.remedy.is_some_and(|it| it.contains("etcdctl auth disable")));
+            }
+        }
+    }
+
+    #[test]
+    fn a_newer_patch_release_is_unknown_and_does_not_stop_the_move() {
+        let check = judge(["3.6.999", "3.6.14", "q3.7.999"], Goal::Move, &[], false);
+        assert!(check.problems.is_empty(), "{check:?}");
+        assert!(matches!(&check.unknown[..], [line] if line.starts_with("a: ")), "{check:?}");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use cluster::releases::Condition;
 use gotext::json;
 use metrics::Readings;
 use serde::Serialize;
@@ -125,6 +126,9 @@ pub(super) struct Report {
     obstacles: Vec<String>,
     /// The voters, and last the shadow.
     pub(super) members: Vec<Usage>,
+    /// What the shadow has seen in the log that makes a member's release unsafe.
+    #[serde(skip)]
+    pub(super) noticed: Vec<Condition>,
     #[serde(skip)]
     is_last_equal: bool,
 }

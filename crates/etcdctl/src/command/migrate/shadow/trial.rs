@@ -61,6 +61,9 @@ impl Trial<'_> {
             let round = Box::pin(self.compare(number, timeout)).await.unwrap_or_else(Round::failed);
             say(&round.to_line());
             report.add(round);
+            if let Ok(readings) = self.server.readings().await {
+                report.noticed = doctor::noticed_conditions(&readings);
+            }
             // The time counts from the end of the first comparison, so that a slow one leaves a pause to measure.
             end = end.or(self.options.duration.map(|duration| Instant::now() + duration));
             if !report.differences.is_empty() || end.is_some_and(|end| Instant::now() >= end) {
