@@ -2,24 +2,35 @@
 //!
 //! [`journey`] goes from etcd 3.5 and 3.6 to ours and back, as docs/tasks/migration.md describes it. [`shadows`] gives the shadow
 //! changed data, TLS and users, and [`mistakes`] gives both commands clusters that they must leave as they are.
-//! [`releases`] has members whose release is not safe beside ours.
+//! [`releases`] has members whose release is not safe beside ours, and [`stopped`] moves such a cluster all at once.
+//! [`kubernetes`] moves from releases that are safe only for what Kubernetes does.
 
 mod journey;
+mod kubernetes;
 mod mistakes;
 mod releases;
 mod shadows;
+mod stopped;
 mod trial;
 
 use harness::{Outcome, run_parallel};
 
 use self::trial::Trial;
 use crate::Setup;
-use crate::story::{Kind, RELEASE_35};
+use crate::story::{Kind, RELEASE_35, folder_of_34};
 
 type Story = fn(&mut Trial<'_>) -> Result<(), String>;
 
 /// The name, the server of the founders, and the story.
-const STORIES: [(&str, Kind, Story); 12] = [
+const STORIES: [(&str, Kind, Story); 20] = [
+    ("kubernetes 3.5.18", Kind::Pinned("3.5.18"), kubernetes::there_and_back),
+    ("kubernetes 3.5.21", Kind::Pinned("3.5.21"), kubernetes::there_and_back),
+    ("kubernetes 3.6.0", Kind::Pinned("3.6.0"), kubernetes::there_and_back),
+    ("kubernetes 3.6.4", Kind::Pinned("3.6.4"), kubernetes::there_and_back),
+    ("kubernetes 3.6.8", Kind::Pinned("3.6.8"), kubernetes::there_and_back),
+    ("kubernetes 3.7.0", Kind::Pinned("3.7.0"), kubernetes::there_and_back),
+    ("stopped 3.4", Kind::Etcd34, stopped::run),
+    ("stopped 3.5.16", Kind::Pinned("3.5.16"), stopped::run),
     ("3.5 and back", Kind::Etcd35, journey::there_and_back),
     ("3.5.1 and back", Kind::Etcd351, journey::there_and_back),
     ("3.6 and back", Kind::Etcd36, journey::there_and_back),
@@ -33,15 +44,20 @@ const STORIES: [(&str, Kind, Story); 12] = [
     ("users of 3.7", Kind::Etcd37, shadows::tls_and_users),
     ("promotion", Kind::Ours, shadows::promotion),
 ];
+/// These stories have the oldest releases that are accepted. They run only with `--all` or `--only`.
+const LONG: [&str; 2] = ["kubernetes 3.5.18", "kubernetes 3.6.0"];
 
 pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    setup.tools.last_release()?;
-    setup.tools.release(RELEASE_35)?;
     let etcdctl = setup.our_tool("etcdctl")?;
-    // The tools report it if 3.5.1 is missing.
-    let stories = STORIES.into_iter().enumerate().filter(|(_, (name, kind, _))| {
-        name.starts_with(&setup.tools.only) && (*kind != Kind::Etcd351 || setup.tools.has_35())
-    });
+    let only = &setup.tools.only;
+    let mut stories = Vec::new();
+    for (number, story) in STORIES.into_iter().enumerate() {
+        let (name, kind, _) = story;
+        let is_meant = setup.all || !only.is_empty() || !LONG.contains(&name);
+        if is_meant && name.starts_with(only.as_str()) && prepare(setup, kind, outcome)? {
+            stories.push((number, story));
+        }
+    }
     let tell = |(number, (name, kind, story)): (usize, (&'static str, Kind, Story))| {
         // The path is short, because the shadow has sockets in it.
         let mut trial =
@@ -55,4 +71,22 @@ pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         outcome.case(&case, result);
     }
     Ok(())
+}
+
+/// Builds or unpacks the servers for a story with such founders. Returns whether this machine has them.
+fn prepare(setup: &Setup<'_>, kind: Kind, outcome: &mut Outcome) -> Result<bool, String> {
+    match kind {
+        Kind::Pinned(release) => setup.tools.release(release).map(|_| true),
+        Kind::Etcd34 => {
+            let unpacked = stopped::unpack_34(&folder_of_34(setup));
+            let is_unpacked = unpacked.is_ok();
+            outcome.skipped.extend(unpacked.err().map(|why| format!("migrate: etcd 3.4: {why}")));
+            Ok(is_unpacked)
+        }
+        // The tools report it if 3.5.1 is missing. A story upgrades it.
+        Kind::Etcd351 => setup.tools.release(RELEASE_35).map(|_| setup.tools.has_35()),
+        Kind::Etcd35 => setup.tools.release(RELEASE_35).map(|_| true),
+        Kind::Etcd36 => setup.tools.last_release().map(|_| true),
+        Kind::Etcd37 | Kind::Ours => Ok(true),
+    }
 }

@@ -18,21 +18,27 @@ pub(crate) const RELEASE_35: &str = "3.5.37";
 /// The server that runs a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
+    /// The release of 3.4 that this machine's distribution has.
+    Etcd34,
     /// Release 3.5.1, which is not safe beside ours.
     Etcd351,
     Etcd35,
     Etcd36,
     Etcd37,
+    /// A release that `conformance/releases` pins.
+    Pinned(&'static str),
     Ours,
 }
 
 impl Kind {
     pub(crate) fn name(self) -> &'static str {
         match self {
+            Self::Etcd34 => "3.4",
             Self::Etcd351 => "3.5.1",
             Self::Etcd35 => RELEASE_35,
             Self::Etcd36 => "3.6",
             Self::Etcd37 => "3.7.5",
+            Self::Pinned(release) => release,
             Self::Ours => "ours",
         }
     }
@@ -40,22 +46,31 @@ impl Kind {
     /// The version of a cluster of such members.
     pub(crate) fn version(self) -> &'static str {
         match self {
+            Self::Etcd34 => "3.4",
             Self::Etcd351 | Self::Etcd35 => "3.5",
             Self::Etcd36 => "3.6",
             Self::Etcd37 | Self::Ours => "3.7",
+            Self::Pinned(release) => release.rsplit_once('.').map_or(release, |(minor, _)| minor),
         }
     }
 
-    /// The path of the server. The part must have built those of 3.5 and 3.6.
+    /// The path of the server. The part must have built or unpacked it, unless it is ours, 3.5.1 or 3.7.5.
     pub(crate) fn binary(self, setup: &Setup<'_>) -> PathBuf {
         match self {
+            Self::Etcd34 => folder_of_34(setup).join("usr/bin/etcd"),
             Self::Etcd351 => setup.tools.bin35("etcd"),
             Self::Etcd35 => setup.tools.bin(&format!("etcd-{RELEASE_35}")),
             Self::Etcd36 => setup.tools.bin("etcd36"),
             Self::Etcd37 => setup.tools.bin("etcd"),
+            Self::Pinned(release) => setup.tools.bin(&format!("etcd-{release}")),
             Self::Ours => setup.ours.to_owned(),
         }
     }
+}
+
+/// Where the package with [`Kind::Etcd34`] is unpacked.
+pub(crate) fn folder_of_34(setup: &Setup<'_>) -> PathBuf {
+    setup.tools.work.with_file_name("etcd-server")
 }
 
 /// The cases of one story, which runs beside others.

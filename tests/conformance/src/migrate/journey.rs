@@ -40,7 +40,7 @@ pub(super) fn there_and_back(trial: &mut Trial<'_>) -> Result<(), String> {
     follow_plan(trial, &[], Kind::Ours, &ours, Some(&writers))?;
 
     // etcd will read these changes from our snapshots, and the last one probably from our log.
-    let result = exchange_member(trial, &ours);
+    let result = exchange_member(trial, 0, "n4", Kind::Ours, &ours);
     trial.case("all are ours: a member is exchanged", result);
     writers.wait_for_more()?;
     let result = trial.shadow_agrees(&[]);
@@ -70,7 +70,7 @@ pub(super) fn there_and_back(trial: &mut Trial<'_>) -> Result<(), String> {
 }
 
 /// The plan, as soon as it says to go on.
-fn plan(trial: &Trial<'_>, goal: &[&str]) -> Result<Value, String> {
+pub(super) fn plan(trial: &Trial<'_>, goal: &[&str]) -> Result<Value, String> {
     trial.json(&[&["migrate", "plan", "--wait=60s"], goal].concat())
 }
 
@@ -102,16 +102,25 @@ fn follow_plan(
     }
 }
 
-/// Adds n4 as a learner, promotes it, and removes n1.
-fn exchange_member(trial: &mut Trial<'_>, flags: &[&str]) -> Result<(), String> {
-    let url = format!("--peer-urls={}", trial.add_node("n4").peer_url());
-    WAIT.until("addition", || trial.succeed(&["member", "add", "n4", "--learner", &url]))?;
-    trial.start(3, Kind::Ours, &[flags, &["--initial-cluster-state=existing"]].concat())?;
-    let new = trial.id(", n4, ")?;
-    let old = trial.id(", n1, ")?;
+/// Adds a member of this name and kind as a learner, promotes it, and removes the member with the number `leaving`.
+pub(super) fn exchange_member(
+    trial: &mut Trial<'_>,
+    leaving: usize,
+    name: &str,
+    kind: Kind,
+    flags: &[&str],
+) -> Result<(), String> {
+    let url = format!("--peer-urls={}", trial.add_node(name).peer_url());
+    WAIT.until("addition", || trial.succeed(&["member", "add", name, "--learner", &url]))?;
+    let number = trial.number(name)?;
+    let flags = [flags, &["--initial-cluster-state=existing"]].concat();
+    // etcd ends if the member that it asks has not applied the addition yet.
+    WAIT.until("learner", || trial.start(number, kind, &flags))?;
+    let new = WAIT.until("its name", || trial.id(&format!(", {name}, ")))?;
+    let old = trial.id(&format!(", {}, ", trial.cluster.member(leaving).name))?;
     WAIT.until("promotion", || trial.succeed(&["member", "promote", &new]))?;
-    trial.cluster.stop(0)?;
-    trial.cluster.nodes.remove(0);
+    trial.cluster.stop(leaving)?;
+    trial.cluster.nodes.remove(leaving);
     WAIT.until("removal", || trial.succeed(&["member", "remove", &old])).map(drop)
 }
 
@@ -169,7 +178,7 @@ pub(super) fn hold_under_a_leader_of_etcd(trial: &mut Trial<'_>) -> Result<(), S
     Ok(())
 }
 
-fn writer(trial: &Trial<'_>, verb: &str, endpoints: &str, record: &Path) -> Command {
+pub(super) fn writer(trial: &Trial<'_>, verb: &str, endpoints: &str, record: &Path) -> Command {
     let mut command = Command::new(trial.setup.tools.bin("writer"));
     command.args([verb, "-endpoint", endpoints, "-record"]).arg(record);
     command
