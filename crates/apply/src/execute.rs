@@ -18,7 +18,7 @@ use crate::quota;
 use crate::scans::Scans;
 use crate::stats::Operations;
 use crate::txn::{self, Step, Writing};
-use crate::{Applier, Outcome, SideEffect, TxnOutcome, kv, legacy};
+use crate::{Applier, Outcome, SideEffect, TxnOutcome, kv, legacy, precautions};
 
 /// `AlarmType` as on the wire.
 pub(crate) const NOSPACE: i32 = pb::AlarmType::Nospace as i32;
@@ -66,6 +66,7 @@ impl Applier {
         } else {
             Vec::new()
         };
+        self.stats.hidden_puts += u64::from(precautions::hides_puts(&txns));
         let permitted = match self.check_alarms(op, &txns, |alarm| self.heeds(alarm)) {
             Ok(()) => self.check_permissions(request, op, &txns)?,
             refused => refused,

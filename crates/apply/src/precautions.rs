@@ -129,6 +129,14 @@ fn write_to_show<'a>(txns: &[CommittedTxn<'a>]) -> Option<Write<'a>> {
     writes.min_by_key(|write| (matches!(write, Write::Delete(_)), write.encoded_len()))
 }
 
+/// Whether an entry has puts only in nested transactions, where older releases do not look for them. An enclosure never has.
+pub(crate) fn hides_puts(txns: &[CommittedTxn<'_>]) -> bool {
+    let has_put = |txn: &CommittedTxn<'_>| {
+        txn.success.iter().chain(&txn.failure).any(|op| matches!(op, CommittedOp::Put(_)))
+    };
+    txns.split_first().is_some_and(|(outer, nested)| nested.iter().any(has_put) && !has_put(outer))
+}
+
 /// The position of the client's transaction among those of an entry.
 pub(crate) fn outermost(txns: &[CommittedTxn<'_>]) -> usize {
     match txns.first().map(|txn| (&txn.compare[..], &txn.success[..], &txn.failure[..])) {

@@ -90,6 +90,8 @@ pub struct Stats {
     pub leases_expired: u64,
     /// Changes of members or of the cluster version.
     pub cluster_changes: u64,
+    /// Transactions whose puts are all in nested ones, whether they were applied or refused.
+    pub hidden_puts: u64,
     /// Changes of alarms.
     pub alarm_changes: u64,
     /// Calls of [`crate::Applier::tick`] in which a compaction made progress.

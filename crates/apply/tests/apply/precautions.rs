@@ -169,6 +169,25 @@ fn what_is_committed_after_the_preparation_stops_a_transaction_on_all_members() 
 }
 
 #[test]
+fn only_puts_that_older_releases_overlook_are_counted() {
+    for (text, expected) in [
+        ("then put own/a 1", 0),
+        ("then [then del own/old]", 0),
+        ("then [then put own/n 1] else put own/a 1", 0),
+        ("then [then put own/n 1]", 1),
+        ("then del own/old ; [then [then put own/n 1]]", 1),
+    ] {
+        let message = txn_text::txn(text).encode_to_vec();
+        let mut member = Member::of_old_cluster(false, None);
+        let prepared = member.prepare(OpRef::Txn(&message)).expect("valid");
+        member.apply_as_app(OpRef::Txn(&prepared)).expect("applied");
+        assert_eq!(member.applier.stats().hidden_puts, 0, "{text}");
+        member.apply_as_app(OpRef::Txn(&message)).expect("applied");
+        assert_eq!(member.applier.stats().hidden_puts, expected, "{text}");
+    }
+}
+
+#[test]
 fn under_an_alarm_nothing_is_proposed_that_this_member_would_refuse() {
     let delete = |key| txn_text::delete(&[key]).encode_to_vec();
     let own = delete("own/old");

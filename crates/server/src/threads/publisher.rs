@@ -92,6 +92,9 @@ impl Publisher {
         if now.alarm_changes != last.alarm_changes {
             self.publish_alarms(applier);
         }
+        if now.hidden_puts != last.hidden_puts {
+            self.state.peer_releases().note_nested_transaction();
+        }
         let metrics = &self.metrics;
         metrics.mvcc_range_total.inc_by(now.ranges - last.ranges);
         metrics.mvcc_put_total.inc_by(now.puts - last.puts);
