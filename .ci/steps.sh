@@ -150,7 +150,7 @@ step_runner() {
     bash .ci/run-test.sh
 }
 
-step workflow 10m 'actionlint on the workflow files' --ignores "$DOCUMENTS *.rs"
+step workflow 10m 'actionlint on the workflow files, and the scripts of releases' --ignores "$DOCUMENTS *.rs"
 step_workflow() {
     local version=1.7.12
     if ! from_conda actionlint "$version"; then
@@ -158,6 +158,7 @@ step_workflow() {
         PATH=$tools/bin:$PATH
     fi
     actionlint .github/workflows/*.yml
+    bash .ci/release-test.sh
 }
 
 step deny 20m 'licences, sources, bans and advisories of the dependencies' --always

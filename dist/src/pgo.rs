@@ -96,10 +96,15 @@ fn compile(arch: Arch, folder: &Path, flags: &[&str]) -> Result<PathBuf> {
 /// Runs the load of Kubernetes. The members inherit the `pattern` for their files of counts from `bench`.
 fn train_on_kubernetes(server: &Path, bench: &Path, pattern: &str) -> Result {
     eprintln!("dist: training three members on the load of Kubernetes");
-    let mut bench = Command::new(bench);
-    bench.args(KUBERNETES.split(' ')).env(COUNTS_VARIABLE, pattern);
-    // The server takes etcd's turn, too. So the load runs twice, and etcd need not be built.
-    run(bench.arg("--ours").arg(server).arg("--etcd").arg(server))
+    // Only the earlier release watches with previous values.
+    for release in ["1.37", "1.38"] {
+        let mut bench = Command::new(bench);
+        bench.args(KUBERNETES.split(' ')).args(["--kubernetes", release]);
+        bench.env(COUNTS_VARIABLE, pattern);
+        // The server takes etcd's turn, too. So the load runs twice, and etcd need not be built.
+        run(bench.arg("--ours").arg(server).arg("--etcd").arg(server))?;
+    }
+    Ok(())
 }
 
 /// Runs the plain loads on one member, and restarts it.
