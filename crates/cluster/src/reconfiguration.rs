@@ -76,14 +76,7 @@ impl Cluster {
                     enough(self.is_ready_to_add_voter())?;
                 }
                 // The new member counts as not active. A single voter may always get a second member.
-                let keeps_quorum = voters == 1 || active() > voters.div_ceil(2);
-                // DIFF(etcd): etcd refuses a learner while one of three voters is down, although a learner leaves the quorum as it is.
-                // A voter that has just connected is still waited for, because tools take a success to mean that the members have settled.
-                let is_settled = self.voters().all(|member| {
-                    member.id == self.local_id || connected(member.id) != Connected::Lately
-                });
-                let is_learner = change.change_type == ConfChangeType::AddLearnerNode;
-                healthy(keeps_quorum || (is_learner && is_settled && is_majority(active(), voters)))
+                healthy(voters == 1 || active() > voters.div_ceil(2))
             }
             ConfChangeType::RemoveNode if self.member(id).is_some_and(|m| !m.is_learner) => {
                 enough(self.is_ready_to_remove_voter(id))?;

@@ -272,7 +272,7 @@ fn a_change_that_endangers_the_quorum_is_not_proposed() {
     // The number of voters, how many of them have started, the members that are connected to member
     // 1, the change, the member that it is about, and the result.
     type Case<'a> = (u64, u64, &'a [u64], ConfChangeType, u64, Result<(), ReconfigurationError>);
-    let cases: [Case<'_>; 23] = [
+    let cases: [Case<'_>; 18] = [
         (1, 1, &[], new, 7, Ok(())),
         (3, 3, &[2, 3], new, 7, Ok(())),
         // The connected members must be a quorum after the change, in which the new member counts
@@ -284,15 +284,9 @@ fn a_change_that_endangers_the_quorum_is_not_proposed() {
         (4, 4, &[2], new, 7, Err(Unhealthy)),
         (5, 5, &[2, 3, 4], new, 7, Ok(())),
         (5, 5, &[2, 3], new, 7, Err(Unhealthy)),
-        // A learner needs only the present quorum, and it does not matter how many members have started.
+        // The same is required for a learner, but it does not matter how many members have started.
         (3, 1, &[2, 3], new_learner, 7, Ok(())),
-        (3, 1, &[2], new_learner, 7, Ok(())),
-        (3, 3, &[], new_learner, 7, Err(Unhealthy)),
-        (2, 2, &[], new_learner, 7, Err(Unhealthy)),
-        (4, 4, &[2], new_learner, 7, Err(Unhealthy)),
-        (5, 5, &[2, 3], new_learner, 7, Ok(())),
-        // A connected learner is no part of that quorum.
-        (5, 5, &[2, 9], new_learner, 7, Err(Unhealthy)),
+        (3, 1, &[2], new_learner, 7, Err(Unhealthy)),
         (2, 1, &[2], new, 7, Err(NotEnoughStarted)),
         (1, 1, &[], removed, 1, Err(NotEnoughStarted)),
         (3, 3, &[2, 3], removed, 3, Ok(())),

@@ -151,15 +151,6 @@ async fn voters_must_be_connected_for_a_while() {
 }
 
 #[tokio::test]
-async fn only_a_learner_is_added_while_one_of_three_voters_is_down() {
-    let (member, client) = cluster_of(3).await;
-    member.state.active_since.write().remove(&3);
-    assert_eq!(add(&client, &["http://a:1"], false).await.error(), UNHEALTHY);
-    let added: pb::MemberAddResponse = add(&client, &["http://a:1"], true).await.ok();
-    assert!(added.member.expect("the member").is_learner);
-}
-
-#[tokio::test]
 async fn the_last_member_stays() {
     let (_member, client) = cluster_of(1).await;
     assert_eq!(remove(&client, 1).await.error(), NOT_STARTED);
