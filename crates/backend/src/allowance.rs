@@ -11,7 +11,7 @@ pub const SMALL_BATCH_ROWS: usize = 128;
 pub const SMALL_BATCH_BYTES: usize = 64 << 10;
 /// So many batches after a start or a rest do not wait. The few writes of an operator or a script then reach the file as soon
 /// as in etcd.
-pub const PROMPT_BATCHES: u32 = 8;
+pub const PROMPT_BATCHES: u32 = 12;
 
 /// The commits that a backend has saved up. It gains one in each [`SMALL_BATCH_WAIT`], up to [`PROMPT_BATCHES`].
 #[derive(Debug, Default)]
