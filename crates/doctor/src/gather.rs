@@ -59,6 +59,9 @@ async fn users(client: &Client, members: &[Member]) -> Result<Option<Condition>,
     for member in members {
         let Ok(seen) = &member.observation else { continue };
         releases.push(seen.last.status.version.as_str());
+        if let Ok(metrics) = &seen.last.metrics {
+            releases.extend(metrics.texts("etcd_cluster_version", "cluster_version"));
+        }
         let serves = match &seen.last.read {
             Some(Ok(())) => true,
             Some(Err(failure)) => failure.is_denied,

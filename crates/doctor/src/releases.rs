@@ -12,7 +12,7 @@ use crate::facts::Failure;
 const DISABLE: &str =
     "If authentication was turned on by mistake, `etcdctl auth disable` also lets you go on.";
 const STOP_ALL: &str =
-    "With all members stopped, any release will do: see docs/tasks/move-stopped.md.";
+    "With all members stopped, any release from 3.4 on will do: see docs/tasks/move-stopped.md.";
 
 /// The verdicts on the members' releases. Each line about a release begins with the names of its members. No line is escaped.
 #[derive(Debug, Default)]
@@ -87,15 +87,13 @@ fn parse(release: &str) -> Option<Version> {
 }
 
 /// Returns [`Condition::Users`] if authentication is on at the `voter`, and the verdict on one of the `releases` depends on that.
-/// The question is an entry in the log, which changes nothing, so it is asked only then.
+/// The question is an entry in the log, which changes nothing, so it is asked only then. The `releases` must include the cluster's
+/// version, which tells of members that are down.
 ///
 /// # Errors
 /// A sentence, if the voter does not tell.
 pub async fn ask_for_users(voter: &Client, releases: &[&str]) -> Result<Option<Condition>, String> {
-    let matters = |release: &&str| {
-        parse(release).is_some_and(|version| Verdict::depends_on(version, Condition::Users))
-    };
-    if !releases.iter().any(matters) {
+    if !may_ask_for_users(releases)? {
         return Ok(None);
     }
     match voter.auth_status().await.map_err(Failure::from) {
@@ -104,6 +102,22 @@ pub async fn ask_for_users(voter: &Client, releases: &[&str]) -> Result<Option<C
         Err(failure) if failure.is_denied => Ok(Some(Condition::Users)),
         Err(failure) => Err(format!("cannot read whether authentication is on: {}", failure.text)),
     }
+}
+
+/// Whether the question about users is needed. Fails if it is, and a member may run etcd 3.4, which would stop at its entry.
+fn may_ask_for_users(releases: &[&str]) -> Result<bool, String> {
+    let matters = |release: &&str| {
+        parse(release).is_some_and(|version| Verdict::depends_on(version, Condition::Users))
+    };
+    if !releases.iter().any(matters) {
+        return Ok(false);
+    }
+    let mut minors = releases.iter().copied().filter_map(Version::parse_downgrade_target);
+    if minors.any(|minor| minor < Version::STORAGE_MIN) {
+        let why = "cannot ask whether authentication is on until all members run etcd 3.5 or later";
+        return Err(why.to_owned());
+    }
+    Ok(true)
 }
 
 /// The conditions for which the member with these metrics finds another one unsafe. Only quorate sees them, in the log.
@@ -121,6 +135,15 @@ mod tests {
     use cluster::releases::PUT_UNCHECKED;
 
     use super::*;
+
+    #[test]
+    fn no_question_enters_the_log_of_a_cluster_that_may_have_etcd_3_4() {
+        assert_eq!(may_ask_for_users(&["3.5.21", "3.5"]), Ok(true));
+        assert_eq!(may_ask_for_users(&["3.4.23", "3.4"]), Ok(false));
+        for old in ["3.4.23", "3.4"] {
+            assert!(may_ask_for_users(&["3.5.21", old]).is_err(), "{old}");
+        }
+    }
 
     #[test]
     fn members_with_one_release_share_its_lines() {

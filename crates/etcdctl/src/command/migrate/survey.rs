@@ -213,15 +213,18 @@ pub(super) async fn conditions(
     planned: Option<Version>,
 ) -> Result<Vec<Condition>, String> {
     let planned = planned.map(|release| release.to_string());
+    let mut pages = Vec::new();
+    for node in nodes {
+        pages.push(node.readings().await.unwrap_or_default());
+    }
+    let versions = pages.iter().flat_map(|it| it.texts("etcd_cluster_version", "cluster_version"));
     let releases = nodes.iter().map(|node| node.status.version.as_str());
-    let releases: Vec<&str> = releases.chain(planned.as_deref()).collect();
+    let releases: Vec<&str> = releases.chain(planned.as_deref()).chain(versions).collect();
     let mut met = Vec::new();
     if let Some(voter) = nodes.iter().find(|node| !node.member.is_learner) {
         met.extend(doctor::ask_for_users(&voter.client, &releases).await?);
     }
-    for node in nodes {
-        met.extend(doctor::noticed_conditions(&node.readings().await.unwrap_or_default()));
-    }
+    met.extend(pages.iter().flat_map(doctor::noticed_conditions));
     Ok(met)
 }
 
