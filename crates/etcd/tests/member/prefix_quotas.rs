@@ -105,9 +105,10 @@ fn values_that_many_connections_store_again_count_also_after_a_restart() {
     server.client().put(b"/t/b/1", b"").expect("another tenant");
     server.terminate();
     std::fs::write(scratch.data().join("member/prefix-quotas"), "damaged").expect("a file");
-    let mut server = launch.start();
-    server.wait_for_text("written= begins at zero");
+    let server = launch.start();
     server.client().put(b"/t/a/1", b"").expect("the count has begun anew");
+    let log = server.terminate().log();
+    assert!(log.contains("written= begins at zero"), "{log}");
 }
 
 fn grant(client: &Client) -> Result<pb::LeaseGrantResponse, Failure> {

@@ -25,11 +25,13 @@ fn sites(name: &str, voters: usize, standbys: usize, flags: &[&'static str]) -> 
     cluster
 }
 
-fn add_learner(cluster: &Cluster, number: usize) {
+/// Returns the new member's id.
+fn add_learner(cluster: &Cluster, number: usize) -> u64 {
     let request =
         pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };
     let add = || cluster.server(0).client().call("Cluster/MemberAdd", &request).ok();
-    let _: pb::MemberAddResponse = eventually("room for a learner", add);
+    let added: pb::MemberAddResponse = eventually("room for a learner", add);
+    added.member.expect("the member").id
 }
 
 /// The command line of a standby, which is the same at each start.

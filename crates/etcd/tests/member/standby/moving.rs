@@ -80,7 +80,10 @@ fn the_status_shows_an_unfinished_move_if_the_voters_have_the_flag_too() {
 #[test]
 fn a_standby_that_has_skipped_a_learner_fails_the_status_and_stops_a_move() {
     let mut cluster = sites("standby-move-lists", 1, 1, &[]);
-    // The voter would refuse the second learner while it sees the low limit.
+    // Once the voter has accepted a second learner, it is sure to know the standby's limit.
+    let id = add_learner(&cluster, 2);
+    run(&cluster, 0..1, &format!("member remove {id:x}")).expect("a removal");
+    // It would refuse the second learner while it sees the low limit.
     cluster.stop(1);
     add_learner(&cluster, 2);
     cluster.insert(1, standby(&cluster, 1).flags(&["--max-learners=1"]).start());
