@@ -134,6 +134,10 @@ pub(super) fn guess(id: u64, rest: &[u8], page_size: usize) -> Option<Page<'_>> 
     // The reading with the largest share of adjacent rows counts. Of equal ones, this takes the last, which is the header's.
     let best = pages.max_by_key(|page| (adjacent_rows(*page) << 16).checked_div(page.count()))?;
     let end = best.row_data(separate_rows(best).last()?)?.end;
+    // The row before the last may be shifted into it. The last one still counts if the header has the same length.
+    let is_stated = |end: &usize| end.div_ceil(page_size) as u64 == u64::from(header.overflow) + 1;
+    let last_end = best.row_data(best.count() - 1).map(|data| data.end).filter(is_stated);
+    let end = end.max(last_end.unwrap_or(0));
     let bytes = &rest[..end.next_multiple_of(page_size).min(rest.len())];
     Some(Page::assume(id, bytes, best.is_leaf(), best.count() as u16))
 }

@@ -236,3 +236,20 @@ proptest! {
         });
     }
 }
+
+#[test]
+fn a_row_that_is_shifted_into_a_long_last_row_does_not_cut_that_off() {
+    let sample = Sample::new(false);
+    let is_long = |page: usize| sample.bytes[page * PAGE_BYTES + 12] > 0;
+    let leaves =
+        sample.pages.iter().filter(|it| it.1 == PageKind::Leaf && it.2 > 1 && is_long(it.0));
+    assert!(leaves.clone().count() > 0);
+    for (page, _, count) in leaves {
+        // The position and the two lengths of each row.
+        let fields = (0..*count).flat_map(|row| [4, 8, 12].map(|at| 16 + 16 * row + at));
+        for bit in fields.map(|byte| 8 * byte + 1) {
+            let outcome = sample.salvage(false, flip(8 * page * PAGE_BYTES + bit));
+            assert!(outcome.lost <= 1, "page {page}, bit {bit}: {outcome:?}");
+        }
+    }
+}
