@@ -65,6 +65,7 @@ pub struct Forced {
     entries: Vec<Entry>,
     /// Whether the member is not listed in its own data.
     adds_member: bool,
+    dropped: u64,
 }
 
 impl Forced {
@@ -72,6 +73,12 @@ impl Forced {
     #[must_use]
     pub fn commit(&self) -> u64 {
         self.hard_state.commit
+    }
+
+    /// How many entries at the end of the old log are dropped, because the files do not show them as committed.
+    #[must_use]
+    pub fn dropped(&self) -> u64 {
+        self.dropped
     }
 
     /// Writes the changes to the log. Must be called when nothing else can refuse the start, because afterwards the
@@ -132,6 +139,7 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError>
     let later = entries.iter().filter(|entry| is_lone_voter && entry.index > commit);
     let kept = later.take_while(|entry| entry.entry_type == EntryType::Normal).last();
     let commit = kept.map_or(commit, |entry| entry.index);
+    let dropped = last - commit;
     entries.retain(|entry| entry.index <= commit);
     let last = entries.last().map_or(snapshot.index, |entry| entry.index);
     let as_entry = |(change, index): (ConfChange, u64)| Entry {
@@ -145,7 +153,7 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError>
     hard_state.commit = last + forced.len() as u64;
     entries.extend(forced.iter().cloned());
     let adds_member = !members.contains_key(&cluster.local_id());
-    Ok(Forced { hard_state: *hard_state, entries: forced, adds_member })
+    Ok(Forced { hard_state: *hard_state, entries: forced, adds_member, dropped })
 }
 
 /// The members once these entries are applied. An addition that apply will refuse counts, too, which only leads to a needless removal.

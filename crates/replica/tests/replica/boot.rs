@@ -291,7 +291,8 @@ fn a_forced_lone_voter_keeps_the_writes_that_its_files_do_not_show_as_committed(
     for (change, kept) in [(None, 3), (update, 1)] {
         let disk = survivor(&[member(LOCAL)], change, 1);
         let loaded = restart(open(&disk), &Start::Forced).expect("a member");
-        assert_eq!(loaded.forced.expect("changes").commit(), kept);
+        let forced = loaded.forced.expect("changes");
+        assert_eq!((forced.commit(), forced.dropped()), (kept, 3 - kept));
     }
 }
 
