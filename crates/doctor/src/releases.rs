@@ -9,8 +9,7 @@ use metrics::Readings;
 
 use crate::facts::Failure;
 
-const DISABLE: &str =
-    "If authentication was turned on by mistake, `etcdctl auth disable` also lets you go on.";
+const DISABLE: &str = "If authentication was turned on by mistake, `etcdctl auth disable` as the user root also lets you go on.";
 const STOP_ALL: &str =
     "With all members stopped, any release from 3.4 on will do: see docs/tasks/move-stopped.md.";
 
