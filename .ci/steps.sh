@@ -13,7 +13,7 @@ readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # `tests` would have to wait for a step that has locked cargo's folder before it.
 readonly DEFAULT=(
     "${CHECKS[@]}" build tests
-    chart-sample conformance-sample manual runner twins-sample suite-sample cases-sample peers faults-sample raft-scripts lint clippy keep
+    twins-sample chart-sample conformance-sample manual runner suite-sample cases-sample peers faults-sample raft-scripts lint clippy keep
 )
 
 # The parts of --all, each a job of the workflow. Those with steps that compute come last, so that these can run beside the others.
@@ -325,7 +325,7 @@ step_suite_sample() { "$debug/suite" --ours "$debug/etcd" --etcdctl ours common 
 step faults-sample 10m 'a leader is killed under load' --needs build --totals 'faults: ' --waits
 step_faults_sample() { "$debug/faults" --ours "$debug/etcd" --story kill-leader; }
 
-step twins-sample 10m 'four kinds of burst at a round trip of 200 ms, beside etcd' --needs build --totals 'twins: ' --waits
+step twins-sample 10m 'four kinds of burst at a round trip of 200 ms, beside etcd' --needs build --totals 'twins: ' --busy
 step_twins_sample() { "$debug/twins" --ours "$debug/etcd" --cell continents --burst={locks,times-to-live,watchers,many-streams}; }
 
 # The long suites.

@@ -165,12 +165,12 @@ pub(crate) struct Burst {
 }
 
 impl Burst {
-    /// About the time for which the burst keeps the processors busy with one cluster. Renewals are paced, but while leases are
-    /// granted on many streams, the clusters with members of etcd together could take more than a short lease allows.
+    /// About the time for which the burst keeps the processors busy with one cluster. Renewals are paced, but on many streams
+    /// two processors carry only those of two clusters. With more, even a follower of etcd lets short leases end.
     pub(crate) fn busy_time(self) -> Duration {
         match self.kind {
             Kind::Calls(_) | Kind::Watchers => Duration::from_millis(self.count as u64),
-            Kind::ManyStreams => Duration::from_millis(2500),
+            Kind::ManyStreams => Duration::from_millis(4500),
             Kind::OneStream => Duration::ZERO,
         }
     }
