@@ -57,6 +57,9 @@ func (r *run) planVisit() {
 func (r *run) offer(dice *rand.Rand, request proto.Message) ([]byte, error) {
 	receivers := r.receivers(root, request)
 	for _, i := range dice.Perm(len(receivers)) {
+		if err := r.catchUp(); err != nil {
+			return nil, err
+		}
 		response, err := r.command(receivers[i], request)
 		if err == nil {
 			return response, nil
@@ -67,6 +70,17 @@ func (r *run) offer(dice *rand.Rand, request proto.Message) ([]byte, error) {
 		}
 	}
 	return nil, nil
+}
+
+// catchUp waits until each founder, and so the leader, has applied the changes that were offered before. Until then raft drops
+// another change, and etcd never answers it. A member of etcd may refuse a change only when it applies it, ahead of the leader.
+func (r *run) catchUp() error {
+	for _, m := range r.founders {
+		if err := r.readAlarms(m, &state{sections: map[string][]string{}}); err != nil && !isRefusal(err) {
+			return err
+		}
+	}
+	return nil
 }
 
 func (r *run) add(dice *rand.Rand, guest *member) error {
