@@ -5,6 +5,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -17,7 +18,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/client-go/kubernetes"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/serializer"
+	"k8s.io/client-go/gentype"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 )
@@ -30,6 +33,10 @@ const (
 	// patience is the time limit for one request, including retries.
 	patience = 2 * time.Minute
 )
+
+// errStale ends the run at once, because another attempt would hide it. The API server answers gets from its cache, which is
+// only as fresh as the watches and the reports of progress that etcd sends.
+var errStale = errors.New("a get lacks an acknowledged write")
 
 func main() {
 	server := flag.String("server", "", "URL of the kube-apiserver")
@@ -49,14 +56,25 @@ func main() {
 }
 
 func run(config *rest.Config, count int) error {
-	client, err := kubernetes.NewForConfig(config)
+	// The usual client has all groups of the API, which take long to compile and to lint.
+	scheme := runtime.NewScheme()
+	if err := corev1.AddToScheme(scheme); err != nil {
+		return err
+	}
+	config.APIPath = "/api"
+	config.GroupVersion = &corev1.SchemeGroupVersion
+	config.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
+	client, err := rest.RESTClientFor(config)
 	if err != nil {
 		return err
 	}
-	objects := client.CoreV1().ConfigMaps(namespace)
+	objects := gentype.NewClientWithList("configmaps", client, runtime.NewParameterCodec(scheme), namespace,
+		func() *corev1.ConfigMap { return &corev1.ConfigMap{} },
+		func() *corev1.ConfigMapList { return &corev1.ConfigMapList{} },
+		gentype.PrefersProtobuf[*corev1.ConfigMap]())
 
 	seen := newWitness()
-	source := cache.NewListWatchFromClient(client.CoreV1().RESTClient(), "configmaps", namespace, fields.Everything())
+	source := cache.NewListWatchFromClient(client, "configmaps", namespace, fields.Everything())
 	_, informer := cache.NewInformerWithOptions(cache.InformerOptions{ListerWatcher: source, ObjectType: &corev1.ConfigMap{}, Handler: seen})
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -84,11 +102,14 @@ func run(config *rest.Config, count int) error {
 		err = each(count, func(i int) error {
 			err := again(func(ctx context.Context) error {
 				object, err := objects.Get(ctx, name(i), metav1.GetOptions{})
+				if apierrors.IsNotFound(err) {
+					return fmt.Errorf("%w: %w", errStale, err)
+				}
 				if err != nil {
 					return err
 				}
 				if was, _ := strconv.Atoi(object.Data["round"]); was != round-1 && was != round {
-					return fmt.Errorf("%s is at round %d in round %d: a lost update", object.Name, was, round)
+					return fmt.Errorf("%w: %s is at round %d in round %d", errStale, object.Name, was, round)
 				}
 				object.Data["round"] = strconv.Itoa(round)
 				_, err = objects.Update(ctx, object, metav1.UpdateOptions{})
@@ -155,7 +176,7 @@ func again(request func(context.Context) error) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		err := request(ctx)
 		cancel()
-		if err == nil || time.Now().After(deadline) {
+		if err == nil || errors.Is(err, errStale) || time.Now().After(deadline) {
 			return err
 		}
 		time.Sleep(20 * time.Millisecond)
