@@ -289,12 +289,11 @@ step_chart() {
     "$debug/chart" --ours "$target/release/etcd"
 }
 
-step kube 45m 'real API servers with quotas, a full database, moves and takeovers' --needs 'build release' --totals 'kube: ' \
-    --waits --ignores "$DOCUMENTS $(other_tests tests/kube)"
+# Its first run compiles the API server, which would starve a step with deadlines.
+step kube 90m "Kubernetes' storage tests, and API servers with quotas, moves and takeovers" --needs 'build release' --totals 'kube: ' \
+    --busy --ignores "$DOCUMENTS $(other_tests tests/kube)"
 step_kube() {
     from_debian curl
-    # Without micromamba, the test compiles the API server.
-    from_conda kubernetes-server 1.34.3 || true
     "$debug/kube" --ours "$target/release/etcd"
 }
 

@@ -9,10 +9,10 @@ use harness::certificates::Certificates;
 use harness::server::Member;
 
 use crate::apiserver::{ApiServer, TOKEN};
-use crate::{Setup, go_build};
+use crate::{Setup, go};
 
 pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
-    let program = go_build("objects", "./cmd/objects")?;
+    let program = go::build("objects", "./cmd/objects")?;
     let certificates = &setup.certificates;
     let member = |name: &str| {
         let member = Member::named(name, work.join(name)).secured();

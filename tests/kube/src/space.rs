@@ -3,18 +3,17 @@
 use std::path::Path;
 use std::time::Duration;
 
-use harness::server::{Member, http_page};
+use harness::server::http_page;
 use harness::{Cluster, Wait};
 
 use crate::Setup;
-use crate::apiserver::{ApiServer, PATIENCE, Response};
+use crate::apiserver::PATIENCE;
+use crate::rig::{MAP_BYTES, MAPS, found, map, start, success};
 
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 /// A pod on a node is deleted gracefully, which begins with an update.
 const POD: &str =
     r#"{"metadata":{"name":"p"},"spec":{"nodeName":"n","containers":[{"name":"c","image":"i"}]}}"#;
-const MAP_BYTES: usize = 200_000;
 const QUOTA_BYTES: usize = 32_000_000;
 /// The history of this many maps fills a fifth of the quota.
 const MAPS_PER_RETENTION: u32 = 32;
@@ -23,8 +22,8 @@ const RETENTION: Duration = Duration::from_secs(2);
 /// Two API servers share a cluster. One fills its quota, is refused, deletes and recovers; the other sees no error.
 pub(crate) fn tenants(setup: &Setup, work: &Path) -> Result<(), String> {
     let cluster = found(setup, work, &["--prefix-quotas=/tenants/* bytes=3MB".to_owned()])?;
-    let greedy = start(setup, &cluster, "--etcd-prefix=/tenants/greedy", &work.join("greedy"))?;
-    let modest = start(setup, &cluster, "--etcd-prefix=/tenants/modest", &work.join("modest"))?;
+    let greedy = start(setup, &cluster, &["--etcd-prefix=/tenants/greedy"], &work.join("greedy"))?;
+    let modest = start(setup, &cluster, &["--etcd-prefix=/tenants/modest"], &work.join("modest"))?;
     success(greedy.request("POST", PODS, POD)?)?;
     let mut refusals = 0;
     for number in 0..25 {
@@ -54,7 +53,8 @@ pub(crate) fn auto_free(setup: &Setup, work: &Path) -> Result<(), String> {
         format!("--auto-free-retention={RETENTION:?}"),
     ];
     let cluster = found(setup, work, &flags)?;
-    let server = start(setup, &cluster, "--etcd-compaction-interval=0", &work.join("apiserver"))?;
+    let server =
+        start(setup, &cluster, &["--etcd-compaction-interval=0"], &work.join("apiserver"))?;
     for number in 0..COUNT {
         success(server.request("POST", MAPS, &map(number, 0, MAP_BYTES))?)?;
     }
@@ -73,28 +73,6 @@ pub(crate) fn auto_free(setup: &Setup, work: &Path) -> Result<(), String> {
         if found == COUNT { Ok(()) } else { Err(format!("{found} maps have it")) }
     })?;
     expect_no_alarm(&cluster)
-}
-
-fn found(setup: &Setup, work: &Path, flags: &[String]) -> Result<Cluster, String> {
-    let members = ["n1", "n2", "n3"].map(|name| Member::named(name, work.join(name)));
-    Cluster::found(&setup.ours, members, flags)
-}
-
-fn start(setup: &Setup, cluster: &Cluster, flag: &str, work: &Path) -> Result<ApiServer, String> {
-    let urls: Vec<_> = cluster.servers().map(|server| server.member.client_url()).collect();
-    let server = ApiServer::start(&setup.apiserver, &setup.certificates, &urls, &[flag], work)?;
-    let namespace = || success(server.request("GET", "/api/v1/namespaces/default", "")?);
-    Wait::new(PATIENCE).until("the default namespace", namespace)?;
-    Ok(server)
-}
-
-fn map(number: usize, round: usize, bytes: usize) -> String {
-    let padding = ".".repeat(bytes);
-    format!(r#"{{"metadata":{{"name":"m{number}"}},"data":{{"d":"round {round}{padding}"}}}}"#)
-}
-
-fn success(Response { status, body }: Response) -> Result<String, String> {
-    if (200..300).contains(&status) { Ok(body) } else { Err(format!("status {status}: {body}")) }
 }
 
 /// A member keeps the series of an alarm that has ended.

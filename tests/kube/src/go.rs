@@ -1,0 +1,38 @@
+//! Builds programs with the Go modules that `conformance/kube` names.
+//!
+//! All of them are compiled with Go's default flags, so they share their compiled packages with each other and with `.ci/lint`.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use harness::process;
+
+const LIMIT: Duration = Duration::from_secs(4 * 3600);
+
+/// Builds a package, and returns the program.
+pub(crate) fn build(name: &str, package: &str) -> Result<PathBuf, String> {
+    go(&["build"], name, package)
+}
+
+/// Builds the tests of a package, and returns the program.
+pub(crate) fn build_tests(name: &str, package: &str) -> Result<PathBuf, String> {
+    // Vet would analyse all dependencies.
+    go(&["test", "-c", "-vet=off"], name, package)
+}
+
+fn go(words: &[&str], name: &str, package: &str) -> Result<PathBuf, String> {
+    let folder = harness::root().join("target/conformance/kube");
+    fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
+    let what = format!("go {} {package}", words.join(" "));
+    eprintln!("kube: {what}; the first time takes many minutes");
+    let mut go = Command::new("go");
+    go.current_dir(harness::root().join("conformance/kube"));
+    // An older Go then fetches the release that the module names.
+    go.env("GOTOOLCHAIN", "auto");
+    // Linking is quicker without the data for debuggers.
+    go.args(words).arg("-ldflags=-w").arg("-o").arg(folder.join(name)).arg(package);
+    process::run(&mut go, b"", LIMIT)?.success(&what)?;
+    Ok(folder.join(name))
+}
