@@ -20,7 +20,7 @@ readonly DEFAULT=(
 readonly PARTS=(tests timed kubernetes conformance suites compilers simulator)
 readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
 readonly PART_TIMED=(release cost robustness suite twins)
-readonly PART_KUBERNETES=(chart kube dist)
+readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring})
 readonly PART_SUITES=(known-bugs faults cases manual peers runner raft-scripts)
 readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver)
@@ -287,6 +287,14 @@ step chart 75m 'the Helm chart and the recipe for kubeadm, on a real Kubernetes'
 step_chart() {
     install_for_chart
     "$debug/chart" --ours "$target/release/etcd"
+}
+
+step kubeadm 60m 'the recipe for kubeadm on three nodes, with a join and an upgrade' --needs 'build release' --totals 'chart: ' \
+    --busy --ignores "$BACKGROUND $(other_tests tests/chart dist) charts"
+step_kubeadm() {
+    install_for_chart
+    if [[ -w /sys/fs/cgroup/memory ]]; then from_conda kubernetes 1.34.0 kubernetes-{client,node,server}=1.34.0 cni-plugins=1.3.0 || true; fi
+    "$debug/chart" --ours "$target/release/etcd" --upgrade-to "$tools/kubernetes-1.34.3/bin"
 }
 
 # Its first run compiles the API server, which would starve a step with deadlines.

@@ -29,7 +29,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   suite [...]         etcd's own tests, with etcdctl, against clusters of ours and of ours and 3.6
   faults [...]        members as processes, against kills, pauses, cut and slow links, and failing disks
   twins [...]         the same story on etcd, on ours and on both mixtures, over long links and on slow disks
-  kube [...]          a kube-apiserver on three members of ours; its build takes many minutes
+  kube [...]          Kubernetes' storage tests and API server on members of ours; their build takes many minutes
   robustness [...]    etcd's robustness suite against our server built with failpoints
   cluster [--learner] three members on this machine, those of Procfile, and a learner beside them
   dist [...]          release archives, Debian packages and crates; `dist --help` has the options

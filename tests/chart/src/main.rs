@@ -1,10 +1,12 @@
-//! `cargo xtask chart`: tests the Helm chart and the recipe for kubeadm on a real Kubernetes of one node.
+//! `cargo xtask chart`: tests the Helm chart and the recipe for kubeadm on a real Kubernetes.
 //!
-//! [`node`] starts that node in namespaces of its own, and runs this program on it once for each of the [`stories`].
+//! [`node`] starts one node in namespaces of its own, and runs this program on it once for each of the [`stories`].
+//! [`control_planes`] starts several.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
 mod clients;
+mod control_planes;
 mod issuer;
 mod namespace;
 mod node;
@@ -13,18 +15,20 @@ mod values;
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
-use harness::{Outcome, our_binary, our_tool, run_both, run_parallel, wait_for};
+use harness::{Outcome, our_binary, our_tool, process, run_both, run_parallel, wait_for};
 use lexopt::prelude::{Long, ValueExt as _};
 
 use crate::node::Node;
 use crate::stories::{kubeadm, reboot};
 
-const USAGE: &str = "usage: cargo xtask chart [--ours PATH] [--bitnami PATH] [--only STORY]...
-  --bitnami  Bitnami's chart, which the story `takeover` then installs instead of a small likeness
-  --only     objects, rollouts, scaling, mistakes, single, manual, secure, takeover, kubeadm or reboot";
+const USAGE: &str = "usage: cargo xtask chart [--ours PATH] [--bitnami PATH] [--only STORY]... [--upgrade-to FOLDER]
+  --bitnami     Bitnami's chart, which the story `takeover` then installs instead of a small likeness
+  --only        objects, rollouts, scaling, mistakes, single, manual, secure, takeover, kubeadm or reboot
+  --upgrade-to  instead of these stories, runs the recipe for kubeadm on three nodes, and upgrades them from the
+                Kubernetes on the path to the one in this folder";
 /// The time limit for each command, and for each condition that a story waits for.
 const PATIENCE: Duration = Duration::from_secs(600);
 /// How many stories run at a time. They mostly wait for names to leave the cache.
@@ -37,6 +41,7 @@ struct Options {
     ours: Option<PathBuf>,
     bitnami: Option<PathBuf>,
     only: Vec<String>,
+    upgrade_to: Option<PathBuf>,
     /// The part to perform, in the process on the node.
     inside: Option<String>,
 }
@@ -64,6 +69,7 @@ fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error
             Long("ours") => options.ours = Some(args.value()?.into()),
             Long("bitnami") => options.bitnami = Some(args.value()?.into()),
             Long("only") => options.only.push(args.value()?.string()?),
+            Long("upgrade-to") => options.upgrade_to = Some(args.value()?.into()),
             Long("inside") => options.inside = Some(args.value()?.string()?),
             _ => return Err(arg.unexpected()),
         }
@@ -90,6 +96,9 @@ fn tell_stories(options: &Options, outcome: &mut Outcome) -> Result {
     let ours = our_binary(options.ours.clone())?;
     for tool in ["etcdctl", "etcdutl"] {
         our_tool(tool, &ours, options.ours.is_some())?;
+    }
+    if let Some(newer) = &options.upgrade_to {
+        return control_planes::tell(&ours, newer, outcome);
     }
     // The node has no network, so all that the stories need is built or installed first.
     if options.has("secure") {
@@ -125,6 +134,16 @@ fn tell_stories(options: &Options, outcome: &mut Outcome) -> Result {
         outcome.case(kubeadm::PUT_BACK, perform(kubeadm::PUT_BACK));
     }
     Ok(())
+}
+
+/// Runs a shell with these commands. Returns their output, or as an error all that they have printed.
+fn attempt(commands: &str, shell: &mut Command) -> std::result::Result<String, String> {
+    let output = process::run(shell, b"", PATIENCE)?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    match output.code {
+        0 => Ok(output.text()),
+        code => Err(format!("{commands}: exit {code}: {}{errors}", output.text())),
+    }
 }
 
 /// Fails a story unless `text` contains `part`.

@@ -1,18 +1,18 @@
 //! A namespace, as an operator on the node sees it: through a shell with Helm and kubectl.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
-use std::{env, fs};
 
 use harness::page::Page;
-use harness::{process, wait_for};
+use harness::wait_for;
 use serde_json::{Value, json};
 
 use crate::issuer::Issuer;
-use crate::{PATIENCE, Result, node};
+use crate::{PATIENCE, Result, attempt, node};
 
 /// The repository of the image with our programs, as the manual names it.
 pub(crate) const IMAGE: &str = "registry.example.com/quorate/etcd";
@@ -56,7 +56,7 @@ impl Namespace {
 
     /// A shell that ends at the first command that fails. Our programs are on its path.
     pub(crate) fn command(&self, commands: &str) -> Command {
-        let path = format!("{}:{}", self.programs.display(), env::var("PATH").unwrap_or_default());
+        let path = node::path_with(&self.programs);
         let mut bash = Command::new("bash");
         bash.args(["-eo", "pipefail", "-c", commands]).current_dir(&self.folder);
         bash.env("PATH", path).env("KUBECONFIG", self.folder.join("kubeconfig"));
@@ -65,12 +65,7 @@ impl Namespace {
 
     /// Runs commands. Returns their output, or as an error all that they have printed.
     fn attempt(&self, commands: &str) -> std::result::Result<String, String> {
-        let output = process::run(&mut self.command(commands), b"", PATIENCE)?;
-        let errors = String::from_utf8_lossy(&output.stderr);
-        match output.code {
-            0 => Ok(output.text()),
-            code => Err(format!("{commands}: exit {code}: {}{errors}", output.text())),
-        }
+        attempt(commands, &mut self.command(commands))
     }
 
     /// Runs commands, which must succeed.

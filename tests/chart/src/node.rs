@@ -1,4 +1,4 @@
-//! The node of `node.sh`, as this program sees it from outside.
+//! A node of `node.sh`, as this program sees it from outside.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,17 +8,22 @@ use harness::process;
 
 use crate::{Options, PATIENCE, Result};
 
-/// The address at which pods reach programs on the node.
+/// The address of the first node, at which pods reach its programs.
 pub(crate) const ADDRESS: &str = "10.99.0.1";
 
-/// A node that runs. When this is dropped, its logs are kept in `target/chart/logs`, and the rest is deleted.
+/// A node that runs. When this is dropped, its logs are kept below `target/chart/logs`, and the rest is deleted.
 pub(crate) struct Node {
+    name: String,
     ours: PathBuf,
+    /// The server in the node's image of etcd, if it has one.
+    etcd: PathBuf,
 }
 
-/// The folder of the node's files. On the node, nothing else of the machine can be written.
-fn state() -> PathBuf {
-    env::var_os("STATE").filter(|_| is_inside()).map_or_else(|| work().join("node"), Into::into)
+const FIRST: &str = "node";
+
+/// The folder of a node's files. On the node, nothing else of the machine can be written.
+fn state(name: &str) -> PathBuf {
+    env::var_os("STATE").filter(|_| is_inside()).map_or_else(|| work().join(name), Into::into)
 }
 
 fn is_inside() -> bool {
@@ -31,13 +36,19 @@ fn work() -> PathBuf {
 
 /// The working directory of a story.
 pub(crate) fn folder(story: &str) -> PathBuf {
-    state().join("log/stories").join(story)
+    state(FIRST).join("log/stories").join(story)
 }
 
-fn script(verb: &str) -> Command {
+fn script(name: &str, verb: &str) -> Command {
     let mut command = Command::new("bash");
-    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/node.sh")).arg(verb).env("STATE", state());
+    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/node.sh")).arg(verb);
+    command.env("STATE", state(name));
     command
+}
+
+/// The path of this process, with a folder before it.
+pub(crate) fn path_with(folder: &Path) -> String {
+    format!("{}:{}", folder.display(), env::var("PATH").unwrap_or_default())
 }
 
 fn run(command: &mut Command) -> std::result::Result<(), String> {
@@ -50,29 +61,65 @@ fn run(command: &mut Command) -> std::result::Result<(), String> {
 impl Node {
     /// Fails with the reason if this machine cannot run the node.
     pub(crate) fn check() -> std::result::Result<(), String> {
-        process::run(&mut script("check"), b"", PATIENCE)?.success("node.sh").map(drop)
+        process::run(&mut script(FIRST, "check"), b"", PATIENCE)?.success("node.sh").map(drop)
     }
 
-    /// Lays out the image with the programs beside `ours`, and starts the node. `kubeadm` configures the etcd of its API server.
+    /// Lays out the image with the programs beside `ours`, and starts the first node. `kubeadm` has further settings of its cluster.
     pub(crate) fn start(ours: &Path, etcd: Option<&Path>, kubeadm: &str) -> Result<Self> {
-        // A run that was killed has left its node.
-        if state().exists() {
-            run(&mut script("down"))?;
+        // A run that was killed has left its nodes.
+        for entry in fs::read_dir(work()).into_iter().flatten() {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if name.starts_with(FIRST) {
+                run(&mut script(&name, "down"))?;
+            }
         }
+        // There may be none from an earlier run.
+        let _ = fs::remove_dir_all(work().join("logs"));
+        fs::create_dir_all(work().join("logs"))?;
         let programs = ours.parent().ok_or("the server has no folder")?;
         let built = env::current_exe()?.with_file_name("dist");
         let mut dist = if built.exists() { Command::new(built) } else { xtask_dist() };
         process::succeed(dist.arg("--binaries").arg(programs).arg("image"), PATIENCE)?;
-        let node = Self { ours: fs::canonicalize(ours)? };
-        let mut up = script("up");
-        up.env("DIST", harness::target_dir().join("dist")).env("KUBEADM", kubeadm);
-        run(up.env("ETCD", etcd.unwrap_or(Path::new(""))))?;
+        let etcd = etcd.map(Path::to_owned).unwrap_or_default();
+        let node = Self { name: FIRST.to_owned(), ours: fs::canonicalize(ours)?, etcd };
+        run(node.with_images("up").env("KUBEADM", kubeadm))?;
         Ok(node)
+    }
+
+    /// Starts a further control plane node for the cluster of this one. Its address ends with `number`.
+    pub(crate) fn join(&self, number: u8) -> Result<Self> {
+        let name = format!("{FIRST}{number}");
+        let node = Self { name, ours: self.ours.clone(), etcd: self.etcd.clone() };
+        run(node.with_images("join").arg(state(&self.name)).arg(number.to_string()))?;
+        Ok(node)
+    }
+
+    fn with_images(&self, verb: &str) -> Command {
+        let mut command = script(&self.name, verb);
+        command.env("DIST", harness::target_dir().join("dist")).env("ETCD", &self.etcd);
+        command
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Gives the node the images of the Kubernetes whose programs are in this folder.
+    pub(crate) fn add_images(&self, programs: &Path) -> std::result::Result<(), String> {
+        run(script(&self.name, "images").env("PATH", path_with(programs)))
+    }
+
+    /// A shell on the node that ends at the first command that fails. Our programs are on its path.
+    pub(crate) fn command(&self, commands: &str) -> Command {
+        let mut bash = script(&self.name, "run");
+        bash.args(["bash", "-eo", "pipefail", "-c", commands]);
+        bash.env("PATH", path_with(self.ours.parent().unwrap_or(&self.ours)));
+        bash
     }
 
     /// Runs this program on the node, for one story or a part of one.
     pub(crate) fn perform(&self, part: &str, options: &Options) -> std::result::Result<(), String> {
-        let mut inside = script("run");
+        let mut inside = script(&self.name, "run");
         inside.arg(env::current_exe().map_err(|error| error.to_string())?);
         inside.args(["--inside", part, "--ours"]).arg(&self.ours);
         if let Some(chart) = &options.bitnami {
@@ -81,9 +128,8 @@ impl Node {
         run(&mut inside)
     }
 
-    #[expect(clippy::unused_self, reason = "only a node that runs can reboot")]
     pub(crate) fn reboot(&self) -> std::result::Result<(), String> {
-        run(&mut script("reboot"))
+        run(&mut script(&self.name, "reboot"))
     }
 }
 
@@ -95,12 +141,10 @@ fn xtask_dist() -> Command {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        let logs = work().join("logs");
-        // There may be none from an earlier run.
-        let _ = fs::remove_dir_all(&logs);
+        let logs = work().join("logs").join(&self.name);
         let mut copy = Command::new("cp");
-        copy.arg("--recursive").arg(state().join("log")).arg(logs);
-        if let Err(why) = run(&mut copy).and(run(&mut script("down"))) {
+        copy.arg("--recursive").arg(state(&self.name).join("log")).arg(logs);
+        if let Err(why) = run(&mut copy).and(run(&mut script(&self.name, "down"))) {
             println!("!! The node was not cleaned up: {why}");
         }
     }

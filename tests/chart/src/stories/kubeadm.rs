@@ -7,7 +7,9 @@ use crate::{Options, Result, expect_text};
 
 pub(crate) const REPLACE: &str = "kubeadm: replace";
 pub(crate) const PUT_BACK: &str = "kubeadm: put back";
-const PAGE: &str = "tasks/recipes.md";
+pub(crate) const PAGE: &str = "tasks/recipes.md";
+/// The image of etcd for which the page tells its reader to put in their own.
+pub(crate) const SHOWN_IMAGE: &str = "registry.k8s.io/etcd:3.6.5-0";
 
 /// The section `etcd` for `kubeadm init`: with etcd's image, or as the recipe has it for a new cluster.
 pub(crate) fn first_etcd(is_replaced_later: bool) -> Result<String> {
@@ -19,6 +21,11 @@ pub(crate) fn first_etcd(is_replaced_later: bool) -> Result<String> {
     Ok(recipe[recipe.find("etcd:").ok_or("the recipe has no section etcd")?..].to_owned())
 }
 
+/// The image that a node has for this release of etcd.
+pub(crate) fn image_of(release: &str) -> String {
+    format!("registry.example.com/etcd:{release}-0")
+}
+
 pub(super) fn replace(it: &Namespace, _: &mut Page, _: &Options) -> Result {
     it.shell("kubectl create configmap by-etcd")?;
     it.follow(&mut Page::open(PAGE)?, "Replace a member", &[])?;
@@ -27,7 +34,8 @@ pub(super) fn replace(it: &Namespace, _: &mut Page, _: &Options) -> Result {
 }
 
 pub(super) fn put_back(it: &Namespace, _: &mut Page, _: &Options) -> Result {
-    it.follow(&mut Page::open(PAGE)?, "Put etcd back", &[])?;
+    let image = image_of(harness::tools::LAST_RELEASE);
+    it.follow(&mut Page::open(PAGE)?, "Put etcd back", &[(SHOWN_IMAGE, &image)])?;
     expect_text(&metrics(it)?, r#"server_go_version="go"#)?;
     it.shell("kubectl get configmap by-etcd by-quorate && kubectl create configmap last").map(drop)
 }
