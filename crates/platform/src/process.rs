@@ -104,8 +104,8 @@ pub fn process_scope() -> Option<String> {
 /// Whether a process in [`process_scope`] is neither stopped nor dead, and when it was started, in ticks since the boot.
 #[must_use]
 pub fn process_state(process: u32) -> Option<(bool, u64)> {
-    let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
+    let stat = stat_after_name(process)?;
+    let mut fields = stat.split_whitespace();
     let is_running = !matches!(fields.next()?, "T" | "Z" | "X");
     Some((is_running, fields.nth(18)?.parse().ok()?))
 }
@@ -113,13 +113,14 @@ pub fn process_state(process: u32) -> Option<(bool, u64)> {
 /// The processes whose parent is one of these. Only Linux tells.
 #[must_use]
 pub fn children_of(parents: &[u32]) -> Vec<u32> {
-    let parent_of = |process: u32| -> Option<u32> {
-        // The name of the program, in parentheses, may be any bytes.
-        let stat = fs::read(format!("/proc/{process}/stat")).ok()?;
-        let stat = String::from_utf8_lossy(&stat);
-        stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
-    };
+    let parent_of = |id| stat_after_name(id)?.split_whitespace().nth(1)?.parse::<u32>().ok();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let processes = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     processes.filter(|id| parent_of(*id).is_some_and(|parent| parents.contains(&parent))).collect()
+}
+
+/// The fields that Linux shows for a process after the name of its program. That name is in parentheses, and may be any bytes.
+fn stat_after_name(process: u32) -> Option<String> {
+    let stat = fs::read(format!("/proc/{process}/stat")).ok()?;
+    Some(String::from_utf8_lossy(&stat).rsplit_once(')')?.1.to_owned())
 }
