@@ -61,12 +61,14 @@ pub fn is_due_under_alarm(op: OpRef<'_>, version: Option<Version>) -> bool {
 }
 
 /// Whether a transaction that is not read-only must be prepared. `is_restricted` says that its user may lack a permission.
-/// `version` returns the cluster's version, which most transactions do not need.
+/// Most transactions need neither `version`, which returns the cluster's version, nor `may_have_3_7_0`, which says what that
+/// version does not show: whether a member may run the one release of etcd 3.7 in which nested puts are free.
 #[must_use]
 pub fn is_due_for_txn(
     txn: &pb::TxnRequest,
     is_restricted: bool,
     version: impl Fn() -> Option<Version>,
+    may_have_3_7_0: impl Fn() -> bool,
 ) -> bool {
     txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
         Some(Request::RequestRange(range)) if range.revision != 0 || is_restricted => {
@@ -77,8 +79,8 @@ pub fn is_due_for_txn(
         }
         Some(Request::RequestTxn(_)) => {
             let version = version();
-            (NESTED_UNCHECKED.concerns(version) || NESTED_PUT_IS_FREE.concerns(version))
-                && !known_bug!("txn-rules")
+            let is_old = NESTED_UNCHECKED.concerns(version) || NESTED_PUT_IS_FREE.concerns(version);
+            (is_old || may_have_3_7_0()) && !known_bug!("txn-rules")
         }
         _ => false,
     })

@@ -133,7 +133,7 @@ fn a_transaction_has_the_same_answer_and_the_same_effect_on_old_members() {
             let mut member = new();
             let expected = plain.apply_as_app(OpRef::Txn(&message));
             // The front door may not have heard of the alarm yet.
-            let proposed = match is_due_for_txn(&txn, has_auth, || OLD) {
+            let proposed = match is_due_for_txn(&txn, has_auth, || OLD, || false) {
                 true => member.prepare(OpRef::Txn(&message)),
                 false => Ok(message.clone()),
             };
@@ -269,9 +269,23 @@ fn a_leader_ends_no_lease_under_corrupt() {
 #[test]
 fn usual_transactions_and_clusters_of_this_version_need_no_preparation() {
     let update = txn_text::txn("if mod(a)=3 then put a 1 lease=7 else get a");
-    assert!(!is_due_for_txn(&update, false, || unreachable!("the version does not matter")));
+    assert!(!is_due_for_txn(
+        &update,
+        false,
+        || unreachable!("no version"),
+        || unreachable!("no release")
+    ));
     for op in OPS {
         let txn = txn_text::txn(&format!("then put a 1 ; {op}"));
-        assert!(!is_due_for_txn(&txn, true, || Some(Version::new(3, 7, 0))), "{op}");
+        let is_due = |may_have_3_7_0| {
+            is_due_for_txn(&txn, true, || Some(Version::new(3, 7, 0)), || may_have_3_7_0)
+        };
+        assert!(!is_due(false), "{op}");
+        // Only nested transactions concern that release.
+        let is_nested = matches!(
+            txn.success[1].request,
+            Some(api::etcdserverpb::request_op::Request::RequestTxn(_))
+        );
+        assert_eq!(is_due(true), is_nested, "{op}");
     }
 }

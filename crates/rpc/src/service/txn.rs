@@ -12,7 +12,7 @@ use api::wire::DecodeError;
 use api::{Error, error::transport};
 use apply::{OpOutcome, TxnOutcome, precautions, txn_response};
 use bytes::Bytes;
-use cluster::releases::{Condition, NESTED_PUT_IS_FREE};
+use cluster::releases::Condition;
 use mvcc::quota::Verdict;
 use pb::request_op::Request;
 use platform::Yielder;
@@ -60,8 +60,7 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         let attachment = attachment.with(claim);
         let is_restricted = reactor.users.is_restricted(call.credentials);
         let version = || reactor.link.state.cluster().version();
-        if precautions::is_due_for_txn(&txn, is_restricted, version) || is_due_at_3_7(reactor, &txn)
-        {
+        if precautions::is_due_for_txn(&txn, is_restricted, version, || may_have_3_7_0(reactor)) {
             return ask::prepare(reactor, call, OpRef::Txn(request), attachment);
         }
         return ask::propose_with(reactor, call, OpRef::Txn(request), attachment);
@@ -74,18 +73,11 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     ask::read_holding(reactor, call, request.len() + parts, ReadOp::Txn(Box::new(txn)))
 }
 
-/// Whether a transaction needs its [`precautions`] for a member of etcd 3.7.0, which the cluster's version does not show.
-/// A member that is away may return with that release. It counts only under an alarm, so that other clusters pay nothing.
-fn is_due_at_3_7(reactor: &ReactorState, txn: &pb::TxnRequest) -> bool {
-    let mut ops = txn.success.iter().chain(&txn.failure);
-    if !ops.any(|op| matches!(op.request, Some(Request::RequestTxn(_)))) {
-        return false;
-    }
+/// Whether a member of a cluster at version 3.7 may run etcd 3.7.0. One that is away may return with that release. It counts
+/// only under an alarm, so that other clusters pay nothing.
+fn may_have_3_7_0(reactor: &ReactorState) -> bool {
     let state = &reactor.link.state;
     let cluster = state.cluster();
-    if NESTED_PUT_IS_FREE.concerns(cluster.version()) {
-        return false;
-    }
     let releases = state.peer_releases();
     let is_away = |id: u64| {
         let is_connected = state.active_since.read().contains_key(&id);
