@@ -15,14 +15,21 @@ use crate::node::{ADDRESS, Node, path_with};
 use crate::stories::kubeadm::{PAGE, SHOWN_IMAGE, image_of};
 use crate::{PATIENCE, Result, attempt, ensure, expect_text};
 
-/// Creates objects through the API server of each possible node in turn, and lists those that were acknowledged.
+/// Creates objects through the API server of each possible node, and lists those that were acknowledged.
 const WRITER: &str = r#"cd /etc/kubernetes/pki
-    for ((n = 0; ; n++)); do
-        curl -sf -m 10 --connect-timeout 0.5 -o /dev/null --cacert ca.crt --cert apiserver-kubelet-client.crt --key apiserver-kubelet-client.key \
-            --json '{"metadata": {"name": "w'$n'"}}' https://10.99.0.$((n % 4 + 1)):6443/api/v1/namespaces/default/configmaps &&
-            echo configmap/w$n >>/var/log/acknowledged
-        sleep 0.2
-    done"#;
+    for node in 1 2 3 4; do
+        for ((n = 0; ; n++)); do
+            curl -sf -m 10 -o /dev/null --cacert ca.crt --cert apiserver-kubelet-client.crt --key apiserver-kubelet-client.key \
+                --json '{"metadata": {"name": "w'$node-$n'"}}' https://10.99.0.$node:6443/api/v1/namespaces/default/configmaps &&
+                echo configmap/w$node-$n >>/var/log/acknowledged
+            sleep 1
+        done &
+    done
+    wait"#;
+/// Prints the language and the role of a node's member, and the cluster's version.
+const FACTS: &str = "cd /etc/kubernetes/pki/etcd
+    curl -sSf http://127.0.0.1:2381/metrics | grep -E '^etcd_server_(go_version|is_learner)'
+    curl -sSf --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key https://127.0.0.1:2379/version";
 const ETCDCTL: &str = "cd /etc/kubernetes/pki/etcd; etcdctl --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key -w json";
 /// The section `etcd` of a cluster that has kubeadm's defaults.
 const DEFAULT_SECTION: &str = "etcd:\n  local:\n    dataDir: /var/lib/etcd\n";
@@ -54,7 +61,8 @@ pub(crate) fn tell(ours: &Path, newer: &Path, outcome: &mut Outcome) -> Result {
     let pinned = pinned_release()?;
     let etcd = harness::tools::folders()?.release(&pinned)?;
     let first = Node::start(ours, Some(&etcd), &format!("controlPlaneEndpoint: {ADDRESS}:6443"))?;
-    let _writer = KillOnDrop::spawn(first.command(WRITER).stdin(Stdio::null()))?;
+    let _writer =
+        KillOnDrop::spawn(first.command(WRITER).stdin(Stdio::null()).stderr(Stdio::null()))?;
     let mut cluster = Cluster { nodes: vec![first], pinned, newer: newer.to_owned(), written: 0 };
     for (name, stage, language) in STAGES {
         let begun = Instant::now();
@@ -166,10 +174,10 @@ impl Cluster {
     fn check(&mut self, language: &str) -> Result {
         let held = self.pinned.rsplit_once('.').ok_or("the release has no patch number")?.0;
         for node in &self.nodes {
-            let metrics = shell(node, "curl -sSf http://127.0.0.1:2381/metrics | grep ^etcd_")?;
-            expect_text(&metrics, &format!(r#"server_go_version="{language}"#))?;
-            expect_text(&metrics, &format!(r#"{{cluster_version="{held}"}} 1"#))?;
-            expect_text(&metrics, "etcd_server_is_learner 0")?;
+            let facts = shell(node, FACTS)?;
+            expect_text(&facts, &format!(r#"server_go_version="{language}"#))?;
+            expect_text(&facts, &format!(r#""etcdcluster":"{held}.0""#))?;
+            expect_text(&facts, "etcd_server_is_learner 0")?;
         }
         let wait = || Wait::new(PATIENCE).every(Duration::from_secs(1));
         // The API servers compact, and members hash alike only after the same compaction.

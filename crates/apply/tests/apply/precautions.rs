@@ -282,10 +282,7 @@ fn usual_transactions_and_clusters_of_this_version_need_no_preparation() {
         };
         assert!(!is_due(false), "{op}");
         // Only nested transactions concern that release.
-        let is_nested = matches!(
-            txn.success[1].request,
-            Some(api::etcdserverpb::request_op::Request::RequestTxn(_))
-        );
+        let is_nested = matches!(txn.success[1].request, Some(Request::RequestTxn(_)));
         assert_eq!(is_due(true), is_nested, "{op}");
     }
 }
