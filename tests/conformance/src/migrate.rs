@@ -22,7 +22,7 @@ use crate::story::{Kind, RELEASE_35, folder_of_34};
 type Story = fn(&mut Trial<'_>) -> Result<(), String>;
 
 /// The name, the server of the founders, and the story.
-const STORIES: [(&str, Kind, Story); 20] = [
+const STORIES: [(&str, Kind, Story); 21] = [
     ("kubernetes 3.5.18", Kind::Pinned("3.5.18"), kubernetes::there_and_back),
     ("kubernetes 3.5.21", Kind::Pinned("3.5.21"), kubernetes::there_and_back),
     ("kubernetes 3.6.0", Kind::Pinned("3.6.0"), kubernetes::there_and_back),
@@ -36,6 +36,7 @@ const STORIES: [(&str, Kind, Story); 20] = [
     ("3.6 and back", Kind::Etcd36, journey::there_and_back),
     ("closing", Kind::Etcd36, journey::close_the_way_back),
     ("leader of 3.7", Kind::Etcd37, journey::hold_under_a_leader_of_etcd),
+    ("joined", Kind::Etcd36, releases::only_joined_members),
     ("unsafe release", Kind::Etcd351, releases::run),
     ("mistakes", Kind::Etcd35, mistakes::run),
     ("difference", Kind::Etcd35, shadows::planted_difference),

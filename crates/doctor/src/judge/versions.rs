@@ -44,7 +44,11 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
     let Some(metrics) = newest.metrics(sheet) else { return };
     let Some(version) = metrics.texts("etcd_cluster_version", "cluster_version").next() else {
-        return sheet.fail_for(newest.member, "it reports no version of the cluster");
+        // If etcd 3.5 or 3.6 has joined by a snapshot, it lacks this metric until it restarts. It cannot hold a version.
+        if metrics.is_quorate() != Some(false) {
+            sheet.fail_for(newest.member, "it reports no version of the cluster");
+        }
+        return;
     };
     let are_all_newer = cluster.seen.len() == cluster.members.len()
         && releases().all(|(_, release)| minor(release) > minor(version));

@@ -1,7 +1,7 @@
 //! A cluster with a release of etcd that is not safe beside ours: the refusals, the ways on, and the differences that follow.
 
 use harness::process;
-use harness::server::free_port;
+use harness::server::{free_port, http_page};
 
 use super::trial::{ALLOW, PATIENCE, SHORT, Trial, WAIT, expect};
 use crate::story::{Kind, ensure};
@@ -101,6 +101,37 @@ fn old_learner(trial: &mut Trial<'_>) -> Result<(), String> {
     let texts = ["FAILED  users and roles", "only on n5: revision 3", "runbooks.md"];
     let result = expect(&trial.run(&["migrate", "plan", ALLOW])?, 1, &texts);
     trial.case("the plan finds different revisions of users and roles", result);
+    Ok(())
+}
+
+/// Tools that replace whole machines leave only members that have got the cluster's version in a snapshot.
+pub(super) fn only_joined_members(trial: &mut Trial<'_>) -> Result<(), String> {
+    trial.allows_unsafe_release = false;
+    trial.found(1)?;
+    trial.replace(0, trial.kind, &["--snapshot-count=1", "--snapshot-catchup-entries=1"])?;
+    for _ in 0..5 {
+        trial.succeed(&["put", "k", "v"])?;
+    }
+    let founder = trial.id("n1")?;
+    let url = format!("--peer-urls={}", trial.add_node("n2").peer_url());
+    WAIT.until("addition", || trial.succeed(&["member", "add", "n2", "--learner", &url]))?;
+    trial.launch(1, trial.kind, &["--initial-cluster-state=existing"])?;
+    let id = WAIT.until("learner", || trial.id("n2"))?;
+    WAIT.until("promotion", || trial.succeed(&["member", "promote", &id]))?;
+    // The answer may be lost, because the founder ends.
+    WAIT.until("removal", || {
+        let removal = through_n2(trial, &["member", "remove", &founder]);
+        ensure(trial.members()?.lines().count() == 1, || format!("{removal:?}"))
+    })?;
+    trial.cluster.kill(0);
+    let member = trial.cluster.member(1);
+    let page = http_page(member.client_port, "/metrics", PATIENCE).map_err(|it| it.to_string())?;
+    ensure(!page.contains("etcd_cluster_version{"), || "n2 has the metric".to_owned())?;
+    let result = plan(trial, &[], 0, &["--max-cluster-version=3.6"]);
+    trial.case("the plan knows the version", result);
+    let doctor = trial.run(&["doctor", "--skip=disk,network"])?;
+    let result = ensure(doctor.code < 2, || doctor.text());
+    trial.case("the doctor completes its checks", result);
     Ok(())
 }
 

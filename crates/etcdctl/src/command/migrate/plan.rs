@@ -247,7 +247,12 @@ async fn identify(node: &Node) -> Result<(Server, Option<Version>), String> {
         Some(false) => Server::Etcd { release: node.status.version.clone() },
         None => return Err(unknown("they are not those of a member")),
     };
-    Ok((server, version_in(&readings, "etcd_cluster_version")))
+    let version = match version_in(&readings, "etcd_cluster_version") {
+        // If etcd 3.5 or 3.6 has joined by a snapshot, it lacks this metric until it restarts.
+        None => node.cluster_version().await,
+        known => known,
+    };
+    Ok((server, version))
 }
 
 /// The highest cluster version that the metric `name` reports.

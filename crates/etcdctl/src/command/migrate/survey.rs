@@ -155,6 +155,18 @@ impl Node {
         crate::metrics::read(self.client.http(&self.metrics_url, "/metrics", None).await)
     }
 
+    /// The cluster's version as the page `/version` shows it. The port for gRPC or that for metrics may lack this page.
+    pub(super) async fn cluster_version(&self) -> Option<Version> {
+        for url in [&self.endpoint, &self.metrics_url] {
+            let Ok(page) = self.client.http(url, "/version", None).await else { continue };
+            let page: serde_json::Value = serde_json::from_slice(&page.body).unwrap_or_default();
+            if let Some(version) = page["etcdcluster"].as_str() {
+                return Version::parse(version);
+            }
+        }
+        None
+    }
+
     /// A sentence about the member, if it has keys that a move would drop.
     pub(super) async fn v2_keys(&self) -> Option<String> {
         doctor::v2_keys(&self.client, &self.name(), &self.endpoint, &self.status.version).await
