@@ -12,7 +12,7 @@ use harness::{Outcome, Wait};
 use serde_json::{Value, json};
 
 use crate::node::{ADDRESS, Node, path_with};
-use crate::stories::kubeadm::{PAGE, SHOWN_IMAGE, image_of};
+use crate::stories::kubeadm::{PAGE, back_to};
 use crate::{PATIENCE, Result, attempt, ensure, expect_text};
 
 /// Creates objects through the API server of each possible node, and lists those that were acknowledged.
@@ -146,7 +146,7 @@ impl Cluster {
 
     fn put_back(&mut self) -> Result {
         self.configure(DEFAULT_SECTION)?;
-        self.follow("Put etcd back", &[(SHOWN_IMAGE, &image_of(&self.pinned))])
+        self.follow("Put etcd back", &back_to(&self.pinned))
     }
 
     /// Runs the commands below a heading of the recipe on one node after the other.

@@ -8,8 +8,6 @@ use crate::{Options, Result, expect_text};
 pub(crate) const REPLACE: &str = "kubeadm: replace";
 pub(crate) const PUT_BACK: &str = "kubeadm: put back";
 pub(crate) const PAGE: &str = "tasks/recipes.md";
-/// The image of etcd for which the page tells its reader to put in their own.
-pub(crate) const SHOWN_IMAGE: &str = "registry.k8s.io/etcd:3.6.5-0";
 
 /// The section `etcd` for `kubeadm init`: with etcd's image, or as the recipe has it for a new cluster.
 pub(crate) fn first_etcd(is_replaced_later: bool) -> Result<String> {
@@ -21,9 +19,9 @@ pub(crate) fn first_etcd(is_replaced_later: bool) -> Result<String> {
     Ok(recipe[recipe.find("etcd:").ok_or("the recipe has no section etcd")?..].to_owned())
 }
 
-/// The image that a node has for this release of etcd.
-pub(crate) fn image_of(release: &str) -> String {
-    format!("registry.example.com/etcd:{release}-0")
+/// What a reader changes in the page to go back to the nodes' image of this release of etcd.
+pub(crate) fn back_to(release: &str) -> [(&str, &str); 2] {
+    [("3.6.5", release), ("registry.k8s.io", "registry.example.com")]
 }
 
 pub(super) fn replace(it: &Namespace, _: &mut Page, _: &Options) -> Result {
@@ -34,8 +32,7 @@ pub(super) fn replace(it: &Namespace, _: &mut Page, _: &Options) -> Result {
 }
 
 pub(super) fn put_back(it: &Namespace, _: &mut Page, _: &Options) -> Result {
-    let image = image_of(harness::tools::LAST_RELEASE);
-    it.follow(&mut Page::open(PAGE)?, "Put etcd back", &[(SHOWN_IMAGE, &image)])?;
+    it.follow(&mut Page::open(PAGE)?, "Put etcd back", &back_to(harness::tools::LAST_RELEASE))?;
     expect_text(&metrics(it)?, r#"server_go_version="go"#)?;
     it.shell("kubectl get configmap by-etcd by-quorate && kubectl create configmap last").map(drop)
 }
