@@ -36,7 +36,7 @@ const DEFAULT_SECTION: &str = "etcd:\n  local:\n    dataDir: /var/lib/etcd\n";
 
 type Stage = fn(&mut Cluster) -> Result;
 
-/// Each stage has the language of the members after it.
+/// The name of each stage, its work, and the language that the members' metrics must name afterwards: Go for etcd, Rust for quorate.
 const STAGES: [(&str, Stage, &str); 5] = [
     ("found", Cluster::grow, "go"),
     ("replace", Cluster::replace, "rust"),
