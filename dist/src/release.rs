@@ -49,11 +49,16 @@ impl Release {
     /// Writes the checksums of all files in [`Self::out`], including those of earlier runs for other parts.
     pub(crate) fn write_checksums(&self) -> Result {
         let mut names = files::list(&self.out)?;
-        names.retain(|name| name != CHECKSUMS);
+        names.retain(|name| needs_checksum(name));
         let sums = output(tool("sha256sum", &self.out).args(names))?;
         print!("dist: in {}:\n{sums}", self.out.display());
         files::write(&self.out.join(CHECKSUMS), &sums)
     }
+}
+
+/// Cargo builds the profile `dist` in the folder of the finished files, and leaves hidden files of its own there.
+fn needs_checksum(name: &str) -> bool {
+    name != CHECKSUMS && !name.starts_with('.')
 }
 
 /// Describes the last commit in one of git's formats.
@@ -75,7 +80,15 @@ fn web_url(remote: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::web_url;
+    use super::{needs_checksum, web_url};
+
+    #[test]
+    fn only_the_files_of_a_release_get_a_checksum() {
+        assert!(needs_checksum("etcd-v3.7.5-linux-amd64.tar.gz"));
+        for name in ["SHA256SUMS", ".cargo-lock", ".cargo-artifact-lock"] {
+            assert!(!needs_checksum(name), "{name}");
+        }
+    }
 
     #[test]
     fn packages_name_neither_tokens_nor_local_paths() {
