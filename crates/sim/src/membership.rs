@@ -1,5 +1,7 @@
 //! Changes the members of the cluster during a run.
 
+use std::time::Duration;
+
 use api::etcdserverpb::AlarmRequest;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::internal::{InternalRequestRef, OpRef};
@@ -163,7 +165,7 @@ impl World {
         self.after(delay, Action::PromoteLearner(learner, tries - 1));
     }
 
-    /// Proposes a change if it passes the checks that etcd makes. Returns whether it did.
+    /// Proposes a change if it passes the server's checks. Returns whether it did.
     pub fn propose_change(
         &mut self,
         site: usize,
@@ -186,7 +188,8 @@ impl World {
         let Some(process) = &mut self.sites[site].process else { return false };
         let connected =
             |id: u64| if active.contains(&id) { Connected::Long } else { Connected::No };
-        if process.applier.cluster().check_reconfiguration(&change, connected).is_err() {
+        // The connections always count as steady, which admits the most changes.
+        if process.applier.cluster().check_change(&change, connected, Duration::MAX).is_err() {
             return false;
         }
         self.trace.say(self.now, || format!("m{site} is asked for {change:?}"));

@@ -1,5 +1,7 @@
 //! Changes of the membership, and those that are refused.
 
+use std::time::Duration;
+
 use backend::Backend;
 use cluster::{
     Attributes, Cluster, ConfChangeError, Connected, Member, MembershipChange,
@@ -309,6 +311,35 @@ fn a_change_that_endangers_the_quorum_is_not_proposed() {
             |id: u64| if active.contains(&id) { Connected::Long } else { Connected::No };
         let found = cluster.check_reconfiguration(&change, connected);
         assert_eq!(found, expected, "{change_type:?} {id} of {voters}, {started} started");
+    }
+}
+
+#[test]
+fn the_present_quorum_is_enough_for_a_learner_once_the_connections_are_steady() {
+    for voters in 1..=7 {
+        let mut backend = backend();
+        let mut all: Vec<Member> = (1..=voters).map(|id| member(id, "n")).collect();
+        all.push(learner(9));
+        let mut cluster = cluster_of(&all, &mut backend);
+        cluster.set_ids(1, 1);
+        for active in 1..=voters {
+            // The connected learner is no part of the quorum.
+            let connected =
+                |id: u64| if id <= active || id == 9 { Connected::Long } else { Connected::No };
+            let add = |change_type| ConfChange { change_type, node_id: 8, ..ConfChange::default() };
+            let changes =
+                [add(ConfChangeType::AddLearnerNode), add(ConfChangeType::AddNode), remove(1)];
+            for change in changes {
+                let after = |millis| {
+                    cluster.check_change(&change, connected, Duration::from_millis(millis))
+                };
+                let as_etcd = cluster.check_reconfiguration(&change, connected);
+                let is_learner = change.change_type == ConfChangeType::AddLearnerNode;
+                let settled = if is_learner && 2 * active > voters { Ok(()) } else { as_etcd };
+                assert_eq!(after(11_999), as_etcd, "{change:?} with {active} of {voters}");
+                assert_eq!(after(12_000), settled, "{change:?} with {active} of {voters}");
+            }
+        }
     }
 }
 
