@@ -201,6 +201,7 @@ impl Replica {
         if leadership.leader.is_some() && self.reads.are_waiting() {
             out.push(Effect::ReadDelayed(ReadDelay::LeaderChanged));
         }
+        // DIFF(etcd): etcd fails the waiting reads with "leader changed".
         self.reads.reissue();
         self.demote(out);
         let is_leader = leader == self.options.id;
