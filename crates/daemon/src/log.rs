@@ -3,16 +3,25 @@
 //! `{"level":"info","ts":"2026-11-21T11:35:00.123456Z","caller":"server/member.rs:10","msg":"…", …}`
 //!
 //! Times are in the time zone of `TZ`, or of the system.
+//!
+//! A thread that logs only queues its line, and never waits for an output.
+//!
+//! DIFF(etcd): etcd writes each line at once, so an output that blocks freezes it.
 
 mod bus_error;
 mod fields;
 mod journal;
+mod queue;
 mod rotate;
 mod sink;
 mod subscriber;
+mod writers;
 
-use std::io;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use tracing::Level;
 
@@ -21,12 +30,20 @@ pub use fields::List;
 pub use journal::Journal;
 pub use rotate::{RotatedFile, Rotation};
 
-use sink::Sink;
+use queue::Timeouts;
 use subscriber::Log;
+use writers::Writers;
 
 /// The `tracing` target of events that show received header fields. They are written only with
 /// [`LogOptions::http2_debug`].
 pub const HTTP2_FIELDS_TARGET: &str = "http2";
+
+/// Nothing waits longer than this for an output that takes nothing.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeouts after a shutdown, when waiting for a slow reader harms no client.
+const FLUSH: Timeouts = Timeouts { stall: STALL_TIMEOUT, total: Duration::from_secs(30) };
+/// The timeouts of a process that may have failed, and whose other threads still run.
+const BRIEF_FLUSH: Timeouts = Timeouts { stall: STALL_TIMEOUT, total: Duration::from_secs(5) };
 
 /// Where lines are written, in which format, and from which level on.
 #[derive(Debug)]
@@ -91,6 +108,9 @@ pub fn parse_level(text: &str) -> Option<Level> {
 
 /// Sends all lines of the process to the outputs of `options`.
 ///
+/// Lines are written in the background, and dropped if an output is far behind. They are flushed when `main` returns, and
+/// at [`std::process::exit`]. Call [`flush`] before the process ends in any other way.
+///
 /// # Errors
 /// If a file can't be opened, or the process has a log already.
 pub fn init(options: &LogOptions) -> io::Result<()> {
@@ -102,23 +122,63 @@ pub fn init(options: &LogOptions) -> io::Result<()> {
 /// # Errors
 /// As [`init`].
 pub fn init_with_journal(options: &LogOptions, journal: Option<Journal>) -> io::Result<()> {
-    let mut sinks = options.outputs.iter().map(Sink::open).collect::<io::Result<Vec<_>>>()?;
-    sinks.extend(journal.map(Sink::Journal));
-    tracing::subscriber::set_global_default(Log::new(options, sinks)).map_err(io::Error::other)
+    extern "C" fn flush_at_exit() {
+        flush_briefly();
+    }
+    let log = Log::new(options, Writers::start(options, journal)?);
+    tracing::subscriber::set_global_default(log).map_err(io::Error::other)?;
+    platform::at_exit(flush_at_exit)
+}
+
+/// Waits until all earlier lines are written, if the log is that of [`init`]. It gives up on an output that takes nothing
+/// for 3 seconds, and after 30 seconds in any case.
+pub fn flush() {
+    with_log(|log| log.writers.flush(FLUSH));
+}
+
+/// Like [`flush`], for a process that must end soon. It waits for at most 5 seconds.
+pub fn flush_briefly() {
+    with_log(|log| log.writers.flush(BRIEF_FLUSH));
+}
+
+/// Prints the last line of a program that fails to standard error, after the lines of its log if it has one. Unlike
+/// `eprintln!`, this gives up if nobody reads them.
+pub fn print_error(text: &str) {
+    let print = |writers: &Writers| {
+        writers.push_plain(text);
+        writers.flush(BRIEF_FLUSH);
+    };
+    if with_log(|log| print(&log.writers)).is_some() {
+        return;
+    }
+    match Writers::start(&LogOptions::default(), None) {
+        Ok(writers) => print(&writers),
+        // No thread can be started, which is probably what the text says.
+        Err(_) => drop(writeln!(io::stderr(), "{text}")),
+    }
+}
+
+/// The counter of lines that were dropped, or that an output has refused. A line counts once for each output that lacks it.
+/// It stays 0 unless the log is that of [`init`].
+#[must_use]
+pub fn dropped_lines() -> Arc<AtomicU64> {
+    with_log(|log| Arc::clone(&log.writers.dropped)).unwrap_or_default()
+}
+
+/// Calls `action` if the log is that of [`init`].
+fn with_log<T>(action: impl Fn(&Log) -> T) -> Option<T> {
+    tracing::dispatcher::get_default(|log| log.downcast_ref().map(&action))
 }
 
 /// The least severe level that is written, if the log is that of [`init`]; otherwise the default.
 #[must_use]
 pub fn level() -> Level {
-    let level = tracing::dispatcher::get_default(|log| log.downcast_ref().map(Log::level));
-    level.unwrap_or(LogOptions::default().level)
+    with_log(Log::level).unwrap_or(LogOptions::default().level)
 }
 
 /// Changes the least severe level that is written, if the log is that of [`init`].
 pub fn set_level(level: Level) {
-    tracing::dispatcher::get_default(|log| {
-        log.downcast_ref().map(|log: &Log| log.set_level(level))
-    });
+    with_log(|log| log.set_level(level));
     // Each place that logs remembers whether its lines are wanted.
     tracing::callsite::rebuild_interest_cache();
 }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::thread;
 
 /// Reports that this process serves clients.
 pub fn ready() {
@@ -15,8 +16,21 @@ pub fn stopping() {
     report("STOPPING=1");
 }
 
-fn report(state: &str) {
-    if let Some(Err(err)) = Manager::find().map(|manager| manager.send(state, Delivery::Required)) {
+/// Sends a state without waiting. If the manager's queue is full, a thread waits for room, because a service whose
+/// `READY=1` is lost gets killed.
+fn report(state: &'static str) {
+    let Some(manager) = Manager::find() else { return };
+    match manager.send(state, Delivery::Optional) {
+        Err(err) if err.kind() == io::ErrorKind::WouldBlock => {
+            let send = move || warn_if_failed(manager.send(state, Delivery::Required));
+            warn_if_failed(thread::Builder::new().name("systemd".to_owned()).spawn(send).map(drop));
+        }
+        sent => warn_if_failed(sent),
+    }
+}
+
+fn warn_if_failed(sent: io::Result<()>) {
+    if let Err(err) = sent {
         tracing::warn!(error = %err, "failed to notify systemd");
     }
 }

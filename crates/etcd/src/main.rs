@@ -175,7 +175,8 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     let notices = events.clone();
     let (to_settings, settings_requests) = mpsc::sync_channel(live_settings::REQUESTS_MAX);
     let reloads = to_settings.clone();
-    thread::spawn(move || forward_signals(signals, &events, &reloads));
+    let exit = immediate_exit.clone();
+    thread::spawn(move || forward_signals(signals, &exit, &events, &reloads));
     let exit = immediate_exit.clone();
     let notify = move |notice| {
         // The member may serve before its launch has returned.
@@ -215,10 +216,10 @@ fn prepare_process(
     program: &str,
     options: &mut Options,
 ) -> Option<(Signals, ImmediateExit, Option<Arc<Restarter>>)> {
-    // This comes first, because a restart holds signals back until then, and opening the log may block.
+    // This comes first, because a restart holds signals back until then, and opening the log may take seconds.
     let caught = signals::catch(options.file.is_some());
     if let Err(err) = open_log(program, options) {
-        eprintln!("cannot open the log: {err}");
+        daemon::log::print_error(&format!("cannot open the log: {err}"));
         return None;
     }
     let (signals, exit) = match caught {
@@ -247,6 +248,7 @@ fn prepare_process(
 /// Passes each signal to the thread that handles it. A fatal one ends the process at once.
 fn forward_signals(
     mut signals: Signals,
+    immediate_exit: &ImmediateExit,
     events: &Sender<Event>,
     reloads: &SyncSender<SettingsCall>,
 ) {
@@ -261,7 +263,10 @@ fn forward_signals(
             let _ = reloads.try_send(SettingsCall::signal());
             continue;
         }
-        // The main thread receives the first signal and stops the member.
+        if immediate_exit.is_starting() {
+            signal.raise();
+        }
+        // The main thread receives the first signal and stops the member. Later ones have no effect.
         let _ = events.send(Event::Signal(signal));
     }
 }
@@ -284,7 +289,7 @@ fn serve(member: Member, events: &Receiver<Event>) -> ExitCode {
                 info!(signal = signal.name(), "received signal; shutting down");
                 systemd::stopping();
                 member.stop();
-                return signal.raise();
+                signal.raise();
             }
             Ok(Event::Member(MemberNotice::Removed)) | Err(RecvTimeoutError::Disconnected) => {
                 systemd::stopping();

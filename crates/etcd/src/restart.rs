@@ -86,10 +86,11 @@ impl Restarter {
     /// Restarts the program, or ends it. The lines in the log begin with `feature`.
     pub(crate) fn restart(&self, feature: &str) -> ! {
         let current = self.current();
+        // From `enable` on, a signal ends the process without a flush.
+        daemon::log::flush_briefly();
         if let Some(signal) = self.exit.enable() {
             warn!(signal = signal.name(), "{feature}: ending instead of a restart");
-            let _ = signal.raise();
-            process::exit(0);
+            signal.raise();
         }
         let error = self.replace_program(&current, feature);
         error!(level = "fatal", error, "{feature}: failed to restart");
@@ -104,6 +105,7 @@ impl Restarter {
             return format!("{count} restarts in a row have not helped; see the errors above");
         }
         warn!("{feature}: restarting");
+        daemon::log::flush_briefly();
         let rows = current.values.0.iter().map(to_row).collect();
         let handover: Handover =
             (rows, self.file.clone(), current.directory, self.pipes.piped_files());

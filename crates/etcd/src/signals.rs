@@ -1,15 +1,14 @@
 //! Handles signals as etcd, a Go program, does.
 //!
-//! SIGTERM and SIGINT stop the member gracefully. While the member is still starting there is nothing to stop, so they
-//! end the process at once, and so does a second signal. Most other signals are ignored, as in Go programs; they may be
-//! sent to a whole process group, or by mistake.
+//! SIGTERM and SIGINT stop the member gracefully, and further ones do not cut that short. While the member is still
+//! starting there is nothing to stop, so they end the process at once. Most other signals are ignored, as in Go programs;
+//! they may be sent to a whole process group, or by mistake.
 //!
 //! DIFF(etcd): with a configuration file, SIGHUP reads it again. It ends etcd.
 
 use std::io;
-use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Once};
 
 use platform::signals::FAULT;
 use signal_hook::consts::{
@@ -36,23 +35,28 @@ pub(crate) struct Signals(iterator::Signals);
 /// Whether SIGTERM and SIGINT end the process at once.
 #[derive(Clone, Debug)]
 pub(crate) struct ImmediateExit {
-    is_enabled: Arc<AtomicBool>,
-    /// Keeps later calls from disabling it again.
-    disabling: Arc<Once>,
+    /// During the start, the thread that waits for signals ends the process, so that it can flush the log.
+    is_starting: Arc<AtomicBool>,
+    /// During a restart, the signal handler ends the process, because that thread may not run again.
+    is_restarting: Arc<AtomicBool>,
     /// The last of the two signals that has arrived, or 0.
     received: Arc<AtomicUsize>,
 }
 
 impl ImmediateExit {
-    /// Called when a member is running, which has to be stopped gracefully. Only the first call counts.
+    /// Called when a member is running, which has to be stopped gracefully.
     pub(crate) fn disable(&self) {
-        self.disabling.call_once(|| self.is_enabled.store(false, Ordering::Relaxed));
+        self.is_starting.store(false, Ordering::SeqCst);
+    }
+
+    /// Whether no member runs yet.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.is_starting.load(Ordering::SeqCst)
     }
 
     /// Called before a restart, which would forget a signal that has been caught. Returns one that has arrived already.
     pub(crate) fn enable(&self) -> Option<Signal> {
-        self.disable();
-        self.is_enabled.store(true, Ordering::SeqCst);
+        self.is_restarting.store(true, Ordering::SeqCst);
         let received = self.received.load(Ordering::SeqCst);
         (received != 0).then_some(Signal(received as i32))
     }
@@ -60,28 +64,27 @@ impl ImmediateExit {
 
 /// Installs the handlers for all signals. SIGHUP ends the process unless it `reloads` its settings.
 pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
-    let is_immediate = Arc::new(AtomicBool::new(true));
+    // This comes first, so that no signal finds only the handlers below, and is lost.
+    let awaited = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
+    let signals = iterator::Signals::new(awaited)?;
+    let is_restarting = Arc::new(AtomicBool::new(false));
     let received = Arc::new(AtomicUsize::new(0));
     for signal in [SIGINT, SIGTERM] {
         // This comes first, so that a signal is either seen by `enable` or finds the flag set.
         flag::register_usize(signal, Arc::clone(&received), signal as usize)?;
-        // In this order, the first signal after the start sets the flag, and only the second one finds it set.
         if is_first_process() {
-            flag::register_conditional_shutdown(signal, 0, Arc::clone(&is_immediate))?;
+            flag::register_conditional_shutdown(signal, 0, Arc::clone(&is_restarting))?;
         } else {
-            flag::register_conditional_default(signal, Arc::clone(&is_immediate))?;
+            flag::register_conditional_default(signal, Arc::clone(&is_restarting))?;
         }
-        flag::register(signal, Arc::clone(&is_immediate))?;
     }
     let is_noticed = Arc::new(AtomicBool::new(false));
     for signal in IGNORED.into_iter().chain(platform::signals::ignored()) {
         flag::register(signal, Arc::clone(&is_noticed))?;
     }
-    let awaited = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
-    let signals = iterator::Signals::new(awaited)?;
     platform::Program::accept_signals();
-    let disabling = Arc::new(Once::new());
-    Ok((Signals(signals), ImmediateExit { is_enabled: is_immediate, disabling, received }))
+    let is_starting = Arc::new(AtomicBool::new(true));
+    Ok((Signals(signals), ImmediateExit { is_starting, is_restarting, received }))
 }
 
 impl Signals {
@@ -115,10 +118,11 @@ impl Signal {
 
     /// Ends the process with the signal's default action, so that the parent process sees the signal. The first process
     /// of a container exits with code 0, as in etcd.
-    pub(crate) fn raise(self) -> ExitCode {
+    pub(crate) fn raise(self) -> ! {
+        daemon::log::flush_briefly();
         if !is_first_process() {
             let _ = emulate_default_handler(self.0);
         }
-        ExitCode::SUCCESS
+        std::process::exit(0)
     }
 }

@@ -8,6 +8,7 @@ mod calls;
 mod expiry;
 mod family;
 mod go;
+mod log;
 mod member;
 mod process;
 pub mod quotas;
@@ -17,6 +18,7 @@ pub mod text;
 
 pub use calls::{CallCounters, call_labels};
 pub use expiry::ExpiryCollector;
+pub use log::LogCollector;
 pub use member::Metrics;
 pub use process::ProcessCollector;
 pub use readings::{Readings, Tail};

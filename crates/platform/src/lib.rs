@@ -21,6 +21,8 @@ mod cached_read;
 mod clock;
 mod copies;
 pub mod default_host;
+#[cfg(unix)]
+mod exit;
 mod files;
 mod heap;
 mod layered;
@@ -48,6 +50,8 @@ use std::path::Path;
 pub use bus_error::{BusError, BusErrors};
 pub use cached_read::CachedRead;
 pub use clock::{Clock, OsClock, uptime};
+#[cfg(unix)]
+pub use exit::at_exit;
 pub use files::{
     CreateMode, Inode, is_disk_full, keep_new_files_private, keep_owner, open_folder,
     open_without_waiting,

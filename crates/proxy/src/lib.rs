@@ -25,9 +25,12 @@ use flags::Mode;
 pub fn main(arguments: &[String]) -> ExitCode {
     match flags::interpret(arguments) {
         Outcome::Run(mode, input) => match run(mode, &input) {
-            Ok(()) => ExitCode::SUCCESS,
+            Ok(()) => {
+                daemon::log::flush();
+                ExitCode::SUCCESS
+            }
             Err(error) => {
-                output::stderr(&format!("{error}\n"));
+                daemon::log::print_error(&error);
                 ExitCode::FAILURE
             }
         },

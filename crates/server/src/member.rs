@@ -302,7 +302,7 @@ impl Member {
     }
 
     /// Stops the member: accepts no more connections, answers open calls, hands leadership over, and writes everything
-    /// that is in memory to disk.
+    /// that is in memory to disk. It then [flushes the log](crate::log::flush).
     pub fn stop(self) {
         self.start_report.end();
         announce::stop(&self.reconfigurer.config, "closing etcd server");
@@ -310,5 +310,6 @@ impl Member {
         self.threads.stop();
         announce::stop(&self.reconfigurer.config, "closed etcd server");
         info!("stopped");
+        daemon::log::flush();
     }
 }

@@ -5,7 +5,7 @@
 /// `{"level":"info","ts":"2026-11-21T11:35:00.123456Z","caller":"server/member.rs:10","msg":"…", …}`
 pub mod log {
     pub use daemon::log::{
-        Format, Journal, List, LogOptions, Output, Rotation, init, init_with_journal, level,
+        Format, Journal, List, LogOptions, Output, Rotation, flush, init, init_with_journal, level,
         parse_level, report_bus_errors, set_level,
     };
 }

@@ -14,7 +14,7 @@ pub(crate) mod sync;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 
-use metrics::Metrics;
+use metrics::{LogCollector, Metrics};
 use platform::{OsClock, Resources};
 use replica::Event;
 use rpc::{Inbox, SharedTask, State};
@@ -92,6 +92,7 @@ fn new_metrics(config: &Config, member_id: u64) -> Metrics {
     let metrics = Metrics::new();
     let quota = config.quota().map_or(0, |bytes| bytes as i64);
     metrics.describe(member_id, ETCD_VERSION, GO_VERSION, quota);
+    metrics.show(vec![Box::new(LogCollector::new(daemon::log::dropped_lines()))]);
     if config.extensive_metrics {
         metrics.measure_calls();
     }

@@ -26,6 +26,7 @@ pub fn report_bus_errors() -> io::Result<()> {
             Err(_) => return,
         };
         error!(level = "fatal", signal = "bus error", cause, advice, "received signal; exiting immediately");
+        super::flush_briefly();
         // Dropping `errors` lets the signal end the process.
     })?;
     Ok(())

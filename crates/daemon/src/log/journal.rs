@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::net::{SendFlags, SocketAddrUnix};
 
-use super::sink::Line;
+use super::queue::Line;
 
 /// systemd's journal, as a place for log lines.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl Journal {
         Ok(Self { socket, address, identifier: identifier.to_owned() })
     }
 
-    pub(super) fn write(&self, line: &Line<'_>) -> io::Result<()> {
+    pub(super) fn write(&self, line: &Line) -> io::Result<()> {
         let entry = self.entry(line);
         match rustix::net::sendto(&self.socket, &entry, SendFlags::empty(), &self.address) {
             #[cfg(target_os = "linux")]
@@ -44,7 +44,7 @@ impl Journal {
     }
 
     /// Encodes etcd's fields. Each value follows its length, so that a line break in it can't begin another field.
-    fn entry(&self, line: &Line<'_>) -> Vec<u8> {
+    fn entry(&self, line: &Line) -> Vec<u8> {
         let priority = match line.level {
             "debug" => "7",
             "info" => "6",
@@ -56,7 +56,7 @@ impl Journal {
             ("PRIORITY", priority),
             ("PACKAGE", line.caller.rsplit_once('/').map_or(".", |(folder, _)| folder)),
             ("SYSLOG_IDENTIFIER", &self.identifier),
-            ("MESSAGE", line.text),
+            ("MESSAGE", &line.text),
         ];
         let encode = |(name, value): (&str, &str)| {
             let len = (value.len() as u64).to_le_bytes();

@@ -1,26 +1,22 @@
-//! The places to which log lines are written.
+//! The streams and files to which log lines are written. Every call here may block.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write as _};
+use std::fs::OpenOptions;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
+use std::sync::Arc;
 
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::Errno;
+
+use super::Output;
+use super::queue::Line;
 use super::rotate::RotatedFile;
-use super::{Journal, Output};
 
-/// A formatted line, and those parts of it that the journal keeps as fields.
-pub(super) struct Line<'a> {
-    pub(super) text: &'a str,
-    pub(super) level: &'a str,
-    pub(super) caller: &'a str,
-}
-
-/// An open [`Output`], or the journal.
+/// An open [`Output`].
 pub(super) enum Sink {
-    Stderr,
-    Stdout,
-    File(File),
+    Stream(Stream),
     RotatedFile(RotatedFile),
-    Journal(Journal),
 }
 
 impl Sink {
@@ -29,11 +25,11 @@ impl Sink {
             io::Error::new(err.kind(), format!("{}: {err}", path.display()))
         };
         match output {
-            Output::Stderr => Ok(Self::Stderr),
-            Output::Stdout => Ok(Self::Stdout),
+            Output::Stderr => Ok(Self::stream(io::stderr())),
+            Output::Stdout => Ok(Self::stream(io::stdout())),
             Output::File(path) => {
                 let file = OpenOptions::new().create(true).append(true).open(path);
-                file.map(Self::File).map_err(|err| cannot_open(path, err))
+                file.map(Self::stream).map_err(|err| cannot_open(path, err))
             }
             Output::RotatedFile(path, rotation) => {
                 let file = RotatedFile::open(path, rotation);
@@ -42,14 +38,61 @@ impl Sink {
         }
     }
 
-    pub(super) fn write(&mut self, line: &Line<'_>) -> io::Result<()> {
-        let text = line.text.as_bytes();
-        match self {
-            Self::Stderr => io::stderr().lock().write_all(text),
-            Self::Stdout => io::stdout().lock().write_all(text),
-            Self::File(file) => file.write_all(text),
-            Self::RotatedFile(file) => file.write(text),
-            Self::Journal(journal) => journal.write(line).or_else(|_| Self::Stderr.write(line)),
+    pub(super) fn stream(target: impl AsFd + 'static) -> Self {
+        Self::Stream(Stream { target: Box::new(target), is_torn: false })
+    }
+
+    /// Writes lines, and returns how many of them the output has taken completely.
+    pub(super) fn write(&mut self, lines: &[Arc<Line>]) -> usize {
+        let text: String = lines.iter().map(|line| &*line.text).collect();
+        let mut bytes = match self {
+            Self::Stream(stream) => stream.write(text.as_bytes()),
+            Self::RotatedFile(file) => file.write(text.as_bytes()).map_or(0, |()| text.len()),
+        };
+        for (complete, line) in lines.iter().enumerate() {
+            if bytes < line.text.len() {
+                return complete;
+            }
+            bytes -= line.text.len();
+        }
+        lines.len()
+    }
+}
+
+/// A file descriptor. It is written directly, so that a blocked write does not hold the lock of [`io::stderr`].
+pub(super) struct Stream {
+    target: Box<dyn AsFd>,
+    /// A failed write has left half a line, which must not spoil the next one.
+    is_torn: bool,
+}
+
+impl Stream {
+    /// Returns how many bytes were written.
+    fn write(&mut self, text: &[u8]) -> usize {
+        let fd = self.target.as_fd();
+        if self.is_torn && write_until_error(fd, b"\n") == 0 {
+            return 0;
+        }
+        let written = write_until_error(fd, text);
+        self.is_torn = written > 0 && text[written - 1] != b'\n';
+        written
+    }
+}
+
+/// Returns how many bytes were written.
+fn write_until_error(fd: BorrowedFd<'_>, text: &[u8]) -> usize {
+    let mut written = 0;
+    while written < text.len() {
+        match rustix::io::write(fd, &text[written..]) {
+            Ok(count @ 1..) => written += count,
+            Err(Errno::INTR) => {}
+            // The parent process may have made the descriptor non-blocking.
+            Err(Errno::AGAIN) => match poll(&mut [PollFd::new(&fd, PollFlags::OUT)], None) {
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(_) => break,
+            },
+            Ok(_) | Err(_) => break,
         }
     }
+    written
 }

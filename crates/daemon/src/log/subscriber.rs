@@ -1,7 +1,5 @@
 //! Makes a log line of each event.
 
-use std::io::{self, Write as _};
-
 use gotext::log_time;
 use gotext::zap::{self, Spacing};
 use jiff::Timestamp;
@@ -11,27 +9,27 @@ use tracing::span;
 use tracing::{Event, Level, Metadata, Subscriber};
 
 use super::fields::Fields;
-use super::sink::{Line, Sink};
+use super::queue::Line;
+use super::writers::Writers;
 use super::{Format, HTTP2_FIELDS_TARGET, LogOptions};
 
-/// Writes the events of `tracing` to all sinks.
+/// Queues the events of `tracing` for all outputs.
 pub(super) struct Log {
     level: Mutex<Level>,
     format: Format,
     http2_debug: bool,
     zone: TimeZone,
-    /// One lock for all, so that lines have the same order everywhere.
-    sinks: Mutex<Vec<Sink>>,
+    pub(super) writers: Writers,
 }
 
 impl Log {
-    pub(super) fn new(options: &LogOptions, sinks: Vec<Sink>) -> Self {
+    pub(super) fn new(options: &LogOptions, writers: Writers) -> Self {
         Self {
             level: Mutex::new(options.level),
             format: options.format,
             http2_debug: options.http2_debug,
             zone: TimeZone::system(),
-            sinks: Mutex::new(sinks),
+            writers,
         }
     }
 
@@ -69,7 +67,7 @@ impl Subscriber for Log {
         let metadata = event.metadata();
         if metadata.target() == HTTP2_FIELDS_TARGET {
             let ts = self.zone.to_datetime(now).strftime("%Y/%m/%d %H:%M:%S");
-            let _ = writeln!(io::stderr().lock(), "{ts} {}", fields.message);
+            self.writers.push_plain(&format!("{ts} {}", fields.message));
             return;
         }
         let level = fields.level.take().unwrap_or_else(|| level_name(*metadata.level()));
@@ -87,10 +85,7 @@ impl Subscriber for Log {
             Format::Console => line.to_console(Spacing::Compact),
         };
         text.push('\n');
-        for sink in &mut *self.sinks.lock() {
-            // A log that can't be written must not stop the member.
-            let _ = sink.write(&Line { text: &text, level, caller: &caller });
-        }
+        self.writers.push(Line { text: text.into(), level, caller });
     }
 
     fn enter(&self, _: &span::Id) {}

@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 
 use api::Code;
 use api::service::{METHODS, Rpc};
-use metrics::{ExpiryCollector, ProcessCollector, call_labels, text};
+use metrics::{ExpiryCollector, LogCollector, ProcessCollector, call_labels, text};
 use prometheus::core::Collector;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
@@ -39,6 +39,8 @@ impl Metrics {
         let registry = Registry::new();
         let process = ProcessCollector::new();
         process.and_then(|process| registry.register(Box::new(process))).expect("valid names");
+        let log = LogCollector::new(daemon::log::dropped_lines());
+        registry.register(Box::new(log)).expect("a unique name");
         let total = |prefix: &str, name: &str, what: &str| {
             Opts::new(format!("{prefix}_{name}_total"), format!("Total number of {what}"))
         };

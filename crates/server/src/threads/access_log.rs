@@ -2,12 +2,13 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use daemon::log::RotatedFile;
 use metrics::Metrics;
+use parking_lot::Mutex;
 use rpc::{AccessLog, Lines};
 use tracing::{info, warn};
 
@@ -22,12 +23,16 @@ const WRITE_BYTES: usize = 64 << 10;
 const BUFFER_BYTES_KEPT: usize = 8 << 20;
 /// How often the warning about lost lines is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a shutdown checks whether the disk has stalled.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The running thread.
 #[derive(Debug)]
 pub(crate) struct AccessLogWriter {
     pub(crate) queue: Arc<AccessLog>,
     stop: Sender<()>,
+    /// Disconnects when the thread ends. The lock only keeps a member `Sync`.
+    ended: Mutex<Receiver<()>>,
     thread: JoinHandle<()>,
 }
 
@@ -35,9 +40,11 @@ impl AccessLogWriter {
     pub(crate) fn start(file: RotatedFile, metrics: &Metrics) -> Result<Self, LaunchError> {
         let queue = Arc::new(AccessLog::default());
         let (stop, stopped) = mpsc::channel();
+        let (running, ended) = mpsc::channel();
         let source = Arc::clone(&queue);
         let dropped_lines = metrics.count_dropped_access_lines();
         let thread = start_thread("access-log", move || {
+            let _running = running;
             let mut output = Output::new(file);
             let mut lines = Lines::default();
             let write = |file: &mut RotatedFile, part: &[u8]| {
@@ -62,12 +69,19 @@ impl AccessLogWriter {
                 }
             }
         })?;
-        Ok(Self { queue, stop, thread })
+        Ok(Self { queue, stop, ended: Mutex::new(ended), thread })
     }
 
-    /// Writes the lines that are left.
+    /// Writes the lines that are left, unless the disk has stalled.
     pub(crate) fn stop(self) {
         drop(self.stop);
+        let ended = self.ended.into_inner();
+        while ended.recv_timeout(STALL_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            if self.queue.is_stalled() {
+                warn!("the access log has stalled; stopping without its last lines");
+                return;
+            }
+        }
         join(self.thread);
     }
 }

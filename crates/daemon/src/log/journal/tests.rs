@@ -6,7 +6,8 @@ use std::os::unix::net::UnixDatagram;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 
 use super::Journal;
-use crate::log::{Format, Log, LogOptions, Sink};
+use crate::log::tests::{PATIENT, flush_with};
+use crate::log::{Format, Log, LogOptions, Writers};
 
 /// Receives an entry as journald does: in a datagram, or in a file that comes with an empty one.
 fn receive_entry(socket: &UnixDatagram) -> Vec<String> {
@@ -39,12 +40,15 @@ fn the_journal_gets_lines_of_any_length_also_after_its_restart() {
         UnixDatagram::bind(&path).expect("a socket")
     };
     let _first = listen();
-    let sink = Sink::Journal(Journal::open(&path, "etcd").expect("a journal"));
-    let options = LogOptions { format: Format::Console, ..LogOptions::default() };
-    let _log = tracing::subscriber::set_default(Log::new(&options, vec![sink]));
+    let journal = Journal::open(&path, "etcd").expect("a journal");
+    let options =
+        LogOptions { format: Format::Console, outputs: Vec::new(), ..LogOptions::default() };
+    let writers = Writers::start(&options, Some(journal)).expect("threads");
+    let _log = tracing::subscriber::set_default(Log::new(&options, writers));
     for text in ["a\nPRIORITY=0".to_owned(), "b".repeat(1 << 20)] {
         let socket = listen();
         tracing::warn!("{text}");
+        flush_with(PATIENT);
         let mut fields = receive_entry(&socket);
         let message = fields.pop().expect("a message");
         assert!(message.starts_with("MESSAGE=") && message.ends_with(&format!("\t{text}\n")));

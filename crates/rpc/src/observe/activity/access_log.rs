@@ -168,6 +168,12 @@ impl AccessLog {
         self.queue.lock().progress_at = Instant::now();
     }
 
+    /// Whether the writer has made no progress for so long that its disk counts as stalled.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.queue.lock().is_stalled()
+    }
+
     /// Logs a change of the settings, or an attempt. Each of `settings` is a name, or `name=value`.
     pub fn record_settings(&self, requester: &Requester, settings: &[String], status: &Status) {
         self.record("Settings/Change", requester, status, Certainty::Known, |line| {

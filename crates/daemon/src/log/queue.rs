@@ -1,0 +1,147 @@
+//! The bounded queue between the threads that log and the thread that writes to one output.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+/// While this much text waits, further lines are dropped. It is about 40,000 lines.
+pub(super) const QUEUE_BYTES_MAX: usize = 8 << 20;
+/// The most text in a batch of several lines. Linux does not mix such a write to a pipe with those of other writers.
+const BATCH_BYTES_MAX: usize = 4096;
+/// The capacity, in lines, that a queue keeps after a burst.
+const CAPACITY_KEPT: usize = 256;
+
+/// A formatted line, and those parts of it that the journal keeps as fields.
+pub(super) struct Line {
+    pub(super) text: Box<str>,
+    pub(super) level: &'static str,
+    pub(super) caller: String,
+}
+
+impl Line {
+    /// A text that is not in the log's format. This adds the line break.
+    pub(super) fn plain(text: &str) -> Arc<Self> {
+        Arc::new(Self { text: format!("{text}\n").into(), level: "info", caller: String::new() })
+    }
+
+    /// Whether the line says why the process ends.
+    fn is_fatal(&self) -> bool {
+        matches!(self.level, "fatal" | "panic")
+    }
+}
+
+/// How long a flush waits.
+#[derive(Clone, Copy)]
+pub(super) struct Timeouts {
+    /// For an output that takes nothing.
+    pub(super) stall: Duration,
+    /// For an output that keeps taking lines.
+    pub(super) total: Duration,
+}
+
+/// The lines that wait for one output. Its lock is never held during a write.
+pub(super) struct Queue {
+    state: Mutex<State>,
+    filled: Condvar,
+    progressed: Condvar,
+    dropped: Arc<AtomicU64>,
+}
+
+#[derive(Default)]
+struct State {
+    lines: VecDeque<Arc<Line>>,
+    bytes: usize,
+    /// How many lines were ever queued.
+    accepted: u64,
+    /// How many of those were written, or refused by the output.
+    finished: u64,
+    finished_at: Option<Instant>,
+    /// A flush has timed out, and the output has taken nothing since. The next flush need not wait again.
+    is_stalled: bool,
+    is_closed: bool,
+}
+
+impl Queue {
+    /// An empty queue, which counts its lost lines in `dropped`.
+    pub(super) fn new(dropped: Arc<AtomicU64>) -> Self {
+        Self {
+            state: Mutex::default(),
+            filled: Condvar::new(),
+            progressed: Condvar::new(),
+            dropped,
+        }
+    }
+
+    /// Queues a line, or drops it if the queue is full. A fatal line always has room.
+    pub(super) fn push(&self, line: &Arc<Line>) {
+        let mut state = self.state.lock();
+        if state.bytes >= QUEUE_BYTES_MAX && !line.is_fatal() {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        state.bytes += line.text.len();
+        state.accepted += 1;
+        state.lines.push_back(Arc::clone(line));
+        drop(state);
+        self.filled.notify_one();
+    }
+
+    /// Waits for lines, and takes the oldest ones. Returns `None` once the queue is closed and empty.
+    pub(super) fn next_batch(&self) -> Option<Vec<Arc<Line>>> {
+        let mut state = self.state.lock();
+        while state.lines.is_empty() {
+            if state.is_closed {
+                return None;
+            }
+            state.lines.shrink_to(CAPACITY_KEPT);
+            self.filled.wait(&mut state);
+        }
+        let mut count = 0;
+        let mut bytes = 0;
+        for line in &state.lines {
+            if count > 0 && bytes + line.text.len() > BATCH_BYTES_MAX {
+                break;
+            }
+            count += 1;
+            bytes += line.text.len();
+        }
+        state.bytes -= bytes;
+        Some(state.lines.drain(..count).collect())
+    }
+
+    /// Notes that the writer is done with `count` lines, of which the output has taken `written`.
+    pub(super) fn finish(&self, count: usize, written: usize) {
+        self.dropped.fetch_add((count - written) as u64, Ordering::Relaxed);
+        let mut state = self.state.lock();
+        state.finished += count as u64;
+        state.finished_at = Some(Instant::now());
+        state.is_stalled = false;
+        drop(state);
+        self.progressed.notify_all();
+    }
+
+    /// Waits until the writer is done with the lines that are queued now. The timeouts count from `begun`, so that those
+    /// of several queues do not add up.
+    pub(super) fn flush(&self, begun: Instant, timeouts: Timeouts) {
+        let mut state = self.state.lock();
+        let target = state.accepted;
+        while state.finished < target && !state.is_stalled {
+            let quiet_since = state.finished_at.unwrap_or(begun).max(begun);
+            let deadline = (quiet_since + timeouts.stall).min(begun + timeouts.total);
+            if Instant::now() >= deadline {
+                state.is_stalled = true;
+                return;
+            }
+            self.progressed.wait_until(&mut state, deadline);
+        }
+    }
+
+    /// Lets the writer end after the last line.
+    pub(super) fn close(&self) {
+        self.state.lock().is_closed = true;
+        self.filled.notify_one();
+    }
+}
