@@ -6,9 +6,6 @@ use raft::{ConfChange, ConfChangeType};
 
 use crate::{Cluster, Member, is_majority};
 
-/// A voter that has been away for less than this may just be restarting, or the network may be about to recover.
-const SETTLING_TIME: Duration = Duration::from_secs(12);
-
 /// Why a change is refused before it is proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReconfigurationError {
@@ -53,28 +50,7 @@ impl Cluster {
 
     /// Makes the checks of `--strict-reconfig-check` before a change is proposed: no change
     /// may endanger the quorum. `connected` returns the state of this member's connection
-    /// to another one, and `steady_for` is the time since such a connection was last made or lost.
-    ///
-    /// # Errors
-    /// See [`ReconfigurationError`].
-    pub fn check_change(
-        &self,
-        change: &ConfChange,
-        connected: impl Fn(u64) -> Connected,
-        steady_for: Duration,
-    ) -> Result<(), ReconfigurationError> {
-        // DIFF(etcd): etcd counts a new learner as a voter that is down, so it never adds one while one of three voters is down.
-        // A learner leaves the quorum as it is, so the present quorum is enough once the cluster has settled.
-        if change.change_type == ConfChangeType::AddLearnerNode
-            && steady_for >= SETTLING_TIME
-            && is_majority(self.active_voters(&connected), self.voters().count())
-        {
-            return Ok(());
-        }
-        self.check_reconfiguration(change, connected)
-    }
-
-    /// Makes etcd's part of [`Cluster::check_change`].
+    /// to another one.
     ///
     /// # Errors
     /// See [`ReconfigurationError`].
@@ -90,16 +66,18 @@ impl Cluster {
         let healthy = |is_healthy: bool| {
             if is_healthy { Ok(()) } else { Err(ReconfigurationError::Unhealthy) }
         };
+        let is_active = |id: u64| id == self.local_id || connected(id) == Connected::Long;
         let voters = self.voters().count();
-        let active = || self.active_voters(&connected);
+        let active = || self.voters().filter(|member| is_active(member.id)).count();
         match change.change_type {
             ConfChangeType::AddNode if self.member(id).is_some() => {
                 enough(self.is_ready_to_promote())
             }
-            ConfChangeType::AddNode | ConfChangeType::AddLearnerNode => {
-                if change.change_type == ConfChangeType::AddNode {
-                    enough(self.is_ready_to_add_voter())?;
-                }
+            // DIFF(etcd): etcd counts a new learner as a voter that is down, so it adds none while
+            // one of three voters is down. A learner does not change the quorum.
+            ConfChangeType::AddLearnerNode => healthy(voters == 1 || is_majority(active(), voters)),
+            ConfChangeType::AddNode => {
+                enough(self.is_ready_to_add_voter())?;
                 // The new member counts as not active. A single voter may always get a second member.
                 healthy(voters == 1 || active() > voters.div_ceil(2))
             }
@@ -115,9 +93,18 @@ impl Cluster {
         }
     }
 
-    fn active_voters(&self, connected: impl Fn(u64) -> Connected) -> usize {
-        let is_active = |id: u64| id == self.local_id || connected(id) == Connected::Long;
-        self.voters().filter(|member| is_active(member.id)).count()
+    /// Makes the checks of [`Cluster::check_reconfiguration`], and ignores the duration.
+    ///
+    /// # Errors
+    /// See [`ReconfigurationError`].
+    #[deprecated(note = "use `check_reconfiguration`")]
+    pub fn check_change(
+        &self,
+        change: &ConfChange,
+        connected: impl Fn(u64) -> Connected,
+        _steady_for: Duration,
+    ) -> Result<(), ReconfigurationError> {
+        self.check_reconfiguration(change, connected)
     }
 
     fn count_voters(&self, counts: impl Fn(&Member) -> bool) -> (usize, usize) {

@@ -1,7 +1,5 @@
 //! Changes the members of the cluster during a run.
 
-use std::time::Duration;
-
 use api::etcdserverpb::AlarmRequest;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::internal::{InternalRequestRef, OpRef};
@@ -188,8 +186,7 @@ impl World {
         let Some(process) = &mut self.sites[site].process else { return false };
         let connected =
             |id: u64| if active.contains(&id) { Connected::Long } else { Connected::No };
-        // The connections always count as steady, which admits the most changes.
-        if process.applier.cluster().check_change(&change, connected, Duration::MAX).is_err() {
+        if process.applier.cluster().check_reconfiguration(&change, connected).is_err() {
             return false;
         }
         self.trace.say(self.now, || format!("m{site} is asked for {change:?}"));

@@ -1,7 +1,5 @@
 //! Changes of the membership, and those that are refused.
 
-use std::time::Duration;
-
 use backend::Backend;
 use cluster::{
     Attributes, Cluster, ConfChangeError, Connected, Member, MembershipChange,
@@ -274,7 +272,7 @@ fn a_change_that_endangers_the_quorum_is_not_proposed() {
     // The number of voters, how many of them have started, the members that are connected to member
     // 1, the change, the member that it is about, and the result.
     type Case<'a> = (u64, u64, &'a [u64], ConfChangeType, u64, Result<(), ReconfigurationError>);
-    let cases: [Case<'_>; 18] = [
+    let cases: [Case<'_>; 23] = [
         (1, 1, &[], new, 7, Ok(())),
         (3, 3, &[2, 3], new, 7, Ok(())),
         // The connected members must be a quorum after the change, in which the new member counts
@@ -286,9 +284,15 @@ fn a_change_that_endangers_the_quorum_is_not_proposed() {
         (4, 4, &[2], new, 7, Err(Unhealthy)),
         (5, 5, &[2, 3, 4], new, 7, Ok(())),
         (5, 5, &[2, 3], new, 7, Err(Unhealthy)),
-        // The same is required for a learner, but it does not matter how many members have started.
+        // A learner needs only the present quorum, and it does not matter how many members have started.
         (3, 1, &[2, 3], new_learner, 7, Ok(())),
-        (3, 1, &[2], new_learner, 7, Err(Unhealthy)),
+        (3, 1, &[2], new_learner, 7, Ok(())),
+        (3, 3, &[], new_learner, 7, Err(Unhealthy)),
+        (2, 2, &[], new_learner, 7, Err(Unhealthy)),
+        (4, 4, &[2], new_learner, 7, Err(Unhealthy)),
+        (5, 5, &[2, 3], new_learner, 7, Ok(())),
+        // A connected learner is no part of that quorum.
+        (5, 5, &[2, 9], new_learner, 7, Err(Unhealthy)),
         (2, 1, &[2], new, 7, Err(NotEnoughStarted)),
         (1, 1, &[], removed, 1, Err(NotEnoughStarted)),
         (3, 3, &[2, 3], removed, 3, Ok(())),
@@ -311,35 +315,6 @@ fn a_change_that_endangers_the_quorum_is_not_proposed() {
             |id: u64| if active.contains(&id) { Connected::Long } else { Connected::No };
         let found = cluster.check_reconfiguration(&change, connected);
         assert_eq!(found, expected, "{change_type:?} {id} of {voters}, {started} started");
-    }
-}
-
-#[test]
-fn the_present_quorum_is_enough_for_a_learner_once_the_connections_are_steady() {
-    for voters in 1..=7 {
-        let mut backend = backend();
-        let mut all: Vec<Member> = (1..=voters).map(|id| member(id, "n")).collect();
-        all.push(learner(9));
-        let mut cluster = cluster_of(&all, &mut backend);
-        cluster.set_ids(1, 1);
-        for active in 1..=voters {
-            // The connected learner is no part of the quorum.
-            let connected =
-                |id: u64| if id <= active || id == 9 { Connected::Long } else { Connected::No };
-            let add = |change_type| ConfChange { change_type, node_id: 8, ..ConfChange::default() };
-            let changes =
-                [add(ConfChangeType::AddLearnerNode), add(ConfChangeType::AddNode), remove(1)];
-            for change in changes {
-                let after = |millis| {
-                    cluster.check_change(&change, connected, Duration::from_millis(millis))
-                };
-                let as_etcd = cluster.check_reconfiguration(&change, connected);
-                let is_learner = change.change_type == ConfChangeType::AddLearnerNode;
-                let settled = if is_learner && 2 * active > voters { Ok(()) } else { as_etcd };
-                assert_eq!(after(11_999), as_etcd, "{change:?} with {active} of {voters}");
-                assert_eq!(after(12_000), settled, "{change:?} with {active} of {voters}");
-            }
-        }
     }
 }
 

@@ -58,8 +58,6 @@ pub struct State {
     pub cluster: RwLock<Arc<Cluster>>,
     /// When the connection to each other member was established. Members without a connection are not listed.
     pub active_since: RwLock<BTreeMap<u64, Instant>>,
-    /// When `active_since` last changed, or when this member started.
-    pub(crate) steady_since: RwLock<Instant>,
     peer_releases: PeerReleases,
     standby: Option<Arc<Standby>>,
     is_superseded: AtomicBool,
@@ -114,7 +112,6 @@ impl State {
             alarms: RwLock::default(),
             cluster: RwLock::default(),
             active_since: RwLock::default(),
-            steady_since: RwLock::new(Instant::now()),
             peer_releases: PeerReleases::default(),
             standby: None,
             is_superseded: AtomicBool::new(false),
@@ -159,17 +156,6 @@ impl State {
     #[doc(hidden)]
     pub fn set_superseded(&self, is_superseded: bool) {
         self.is_superseded.store(is_superseded, Ordering::Release);
-    }
-
-    /// Publishes [`State::active_since`] as of `now`, if it has changed. Only the server calls this.
-    #[doc(hidden)]
-    pub fn set_connections(&self, active_since: BTreeMap<u64, Instant>, now: Instant) {
-        if *self.active_since.read() != active_since {
-            // The time changes first, so that a reader of the new connections never takes them for steady.
-            *self.steady_since.write() = now;
-            *self.active_since.write() = active_since;
-            self.peer_releases.notify();
-        }
     }
 
     /// What decides now which calls are served.

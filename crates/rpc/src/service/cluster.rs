@@ -282,8 +282,7 @@ fn check(state: &State, change: &ConfChange) -> std::result::Result<(), Error> {
         Some(since) if now.duration_since(*since) > HEALTH_INTERVAL => Connected::Long,
         Some(_) => Connected::Lately,
     };
-    let steady_for = now.duration_since(*state.steady_since.read());
-    let checked = state.cluster().check_change(change, connected, steady_for);
+    let checked = state.cluster().check_reconfiguration(change, connected);
     checked.map_err(|error| match error {
         ReconfigurationError::NotEnoughStarted => Error::MemberNotEnoughStarted,
         ReconfigurationError::Unhealthy => Error::Unhealthy,

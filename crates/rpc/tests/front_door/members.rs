@@ -151,17 +151,9 @@ async fn voters_must_be_connected_for_a_while() {
 }
 
 #[tokio::test]
-async fn a_learner_is_added_when_one_of_three_voters_has_been_down_for_a_while() {
+async fn only_a_learner_is_added_while_one_of_three_voters_is_down() {
     let (member, client) = cluster_of(3).await;
-    let since = long_ago();
-    let connect = |id: u64, now| member.state.set_connections([(id, since)].into(), now);
-    // The loss lies ahead, so that it is recent however slowly this test runs.
-    let soon = std::time::Instant::now() + std::time::Duration::from_secs(3_600);
-    connect(3, soon);
-    assert_eq!(add(&client, &["http://a:1"], true).await.error(), UNHEALTHY);
-    connect(2, since);
-    // The same connections are no change.
-    connect(2, soon);
+    member.state.active_since.write().remove(&3);
     assert_eq!(add(&client, &["http://a:1"], false).await.error(), UNHEALTHY);
     let added: pb::MemberAddResponse = add(&client, &["http://a:1"], true).await.ok();
     assert!(added.member.expect("the member").is_learner);

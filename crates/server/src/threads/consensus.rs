@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Sender};
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gotext::std_duration;
 use metrics::Metrics;
@@ -289,7 +289,10 @@ impl<C: Clock> Consensus<C> {
             .members()
             .filter_map(|member| Some((member.id, self.peers.transport.active_since(member.id)?)))
             .collect();
-        self.state.set_connections(active_since, Instant::now());
+        if *self.state.active_since.read() != active_since {
+            *self.state.active_since.write() = active_since;
+            self.state.peer_releases().notify();
+        }
     }
 
     async fn dispatch(&mut self, effects: &mut Vec<Effect>, observer: &mut Observer) {
