@@ -156,6 +156,12 @@ impl Leases {
         }
     }
 
+    /// Whether the first extension still counts ticks. If they paused because the other members
+    /// were removed, each later tick would extend all leases again.
+    pub(crate) fn needs_ticks(&self) -> bool {
+        self.extension_ticks > 0
+    }
+
     /// Whether the applied index matters to a lease.
     #[inline]
     pub(crate) fn awaits_applied(&self) -> bool {

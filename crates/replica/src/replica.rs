@@ -147,6 +147,7 @@ impl Replica {
             || self.reads.are_waiting()
             || !self.writes.is_idle()
             || self.former_leader_ticks > 0
+            || self.leases.as_ref().is_some_and(|leases| leases.needs_ticks())
     }
 
     /// The last index that apply has been given as an entry, or has reported.

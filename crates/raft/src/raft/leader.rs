@@ -454,9 +454,7 @@ impl<S: Storage> Raft<S> {
         }
         if let Some(count) = count {
             self.read_only.receive_ack(m.from, count);
-            for (request, index) in self.read_only.advance(&self.trk.config.voters) {
-                self.answer_read(request, index);
-            }
+            self.answer_confirmed_reads();
         }
         Ok(())
     }

@@ -61,6 +61,11 @@ impl<S: Storage> Raft<S> {
             });
         }
         self.abort_transfer_unless_voter();
+        if known_bugs::known_bug!("reads-await-removed-voter") {
+            return conf_state;
+        }
+        // DIFF(etcd): etcd waits for the next heartbeat response, which a last member never gets.
+        self.answer_confirmed_reads();
         conf_state
     }
 }

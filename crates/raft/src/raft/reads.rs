@@ -63,7 +63,14 @@ impl<S: Storage> Raft<S> {
         m.term == self.term && self.trk.config.voters.vote_result(is_witness) == VoteResult::Won
     }
 
-    pub(super) fn answer_read(&mut self, m: Message, index: u64) {
+    /// Answers the reads that a quorum of the current voters has confirmed.
+    pub(super) fn answer_confirmed_reads(&mut self) {
+        for (request, index) in self.read_only.advance(&self.trk.config.voters) {
+            self.answer_read(request, index);
+        }
+    }
+
+    fn answer_read(&mut self, m: Message, index: u64) {
         let is_lost = known_bugs::known_bug!("R10") && self.trk.is_singleton();
         if m.from != NONE && m.from != self.config.id && !is_lost {
             return self.send(Message {

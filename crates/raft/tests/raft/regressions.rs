@@ -272,3 +272,30 @@ fn a_member_without_a_term_refuses_a_pre_vote() {
     let (messages, _) = settle(&mut node);
     assert!(messages.iter().any(|m| m.msg_type == MessageType::PreVoteResp && m.reject));
 }
+
+#[test]
+fn a_waiting_read_is_answered_when_a_smaller_quorum_has_confirmed_it() {
+    use raft::ConfChangeType::{AddLearnerNode, RemoveNode};
+    for (count, change_type) in (2..=6).flat_map(|it| [(it, RemoveNode), (it, AddLearnerNode)]) {
+        let voters: Vec<u64> = (1..=count).collect();
+        let mut node = node(Config::new(1), &voters, &[]);
+        node.campaign().expect("a voter");
+        settle(&mut node);
+        for from in 2..=count {
+            node.step(message(MessageType::VoteResp, from, 2)).expect("a vote");
+        }
+        (2..=count).for_each(|from| acknowledge(&mut node, from, 11));
+        node.read_index(Bytes::from_static(b"read"));
+        let context = settle(&mut node).0.remove(0).context;
+        // One response is missing for a quorum.
+        for from in 2..=count / 2 {
+            let response = message(MessageType::HeartbeatResp, from, 2);
+            node.step(Message { context: context.clone(), ..response }).expect("a response");
+        }
+        assert_eq!(settle(&mut node).1, []);
+        let change = raft::ConfChange { change_type, node_id: count, ..Default::default() };
+        node.apply_conf_change(&change.to_v2()).expect("a valid change");
+        let has_smaller_quorum = count % 2 == 0;
+        assert_eq!(settle(&mut node).1.len(), usize::from(has_smaller_quorum), "{change:?}");
+    }
+}

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use raft::ConfChangeType;
 use replica::INFLIGHT_MESSAGES_MAX;
 
 use super::bulk::WINDOW_MAX;
@@ -23,6 +25,9 @@ const TTL_TICKS: u64 = 40;
 const SETTLED_TICKS: u64 = 600;
 /// What a burst may take besides its round trips and syncs.
 const WORK_TIME: u64 = 300 * MS;
+
+/// The keep-alives in each tick while the last follower is removed.
+const KEEP_ALIVES_PER_TICK: u64 = 64;
 
 /// How long a member may let each kind of burst wait for the network and the disks.
 struct Bounds {
@@ -70,7 +75,36 @@ impl World {
             if follower.is_some() && !distance.takes_batches {
                 self.count_fault("served at a distance without batches");
             }
+            self.check_last_voter(&Bounds::new(distance, true));
         }
+    }
+
+    /// Removes all members but the leader, which must go on serving. During the last removal,
+    /// keep-alives of a revoked lease wait for a quorum.
+    fn check_last_voter(&mut self, bounds: &Bounds) {
+        let Some(leader) = self.leader() else { return };
+        let Some(&revoked) = self.clients.leases.keys().last() else { return };
+        let tick = self.plan.settings.tick.as_nanos() as u64;
+        let mut others: Vec<usize> =
+            self.members().into_iter().filter(|it| *it != leader).collect();
+        others.sort_by_key(|site| self.is_voter(*site));
+        for site in others.iter().copied() {
+            let id = self.sites[site].identity.metadata.node_id;
+            if !self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new()) {
+                return;
+            }
+            if others.last() == Some(&site) {
+                for _ in 0..2 * KEEP_ALIVES_PER_TICK {
+                    self.call_out_of_turn(FIRST_CLIENT, leader, &Op::KeepAlive(revoked), 10 * tick);
+                    self.run_until(self.now + tick / KEEP_ALIVES_PER_TICK);
+                }
+            }
+            let end = self.now + SETTLED_TICKS * tick;
+            self.step_until(end, "remove a member", |world| !world.members().contains(&site));
+            self.await_calm();
+        }
+        self.check_bursts(leader, bounds);
+        self.count_fault("served by the last voter");
     }
 
     /// Restarts all members with the flags that an operator would choose for the distance.

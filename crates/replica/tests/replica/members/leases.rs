@@ -165,6 +165,14 @@ impl Leader {
         Some(out.lease_requests.pop().map_or(applied, Event::LeaseRequests))
     }
 
+    fn remove_followers(&mut self) {
+        let index = self.replica.applied();
+        let change_type = ConfChangeType::RemoveNode;
+        let removal = |node_id| ConfChange { change_type, node_id, ..ConfChange::default() };
+        let conf_changes = [2, 3].map(|id| (index, removal(id).to_v2())).into();
+        self.run(Event::Applied { index, conf_changes, snapshot: None });
+    }
+
     fn resume_apply(&mut self) {
         self.is_apply_stalled = false;
         self.run(Event::Tick);
@@ -489,4 +497,30 @@ fn a_new_leader_counts_from_the_last_checkpoint_of_the_log() {
     leader.resume_apply();
     assert_eq!(leader.remaining(1), 999);
     assert_eq!(leader.lease(2), None);
+}
+
+#[test]
+fn the_last_voter_answers_what_has_waited_for_the_removed_ones() {
+    let mut leader = Leader::new();
+    leader.followers.clear();
+    for _ in 0..100 {
+        assert_eq!(leader.renew(1), None);
+    }
+    leader.remove_followers();
+    assert_eq!(leader.answers.len(), 100);
+    leader.propose([grant(1, 5)]);
+    assert_eq!(leader.renew(1), renewed(5));
+}
+
+#[test]
+fn a_new_leader_that_is_left_alone_does_not_extend_its_leases_later() {
+    let mut leader = Leader::elected(vec![grant(1, 60)], Vec::new(), &[2, 3]);
+    leader.resume_apply();
+    leader.remove_followers();
+    while leader.replica.needs_ticks() {
+        leader.wait(0.1);
+    }
+    leader.now += Duration::from_secs(30);
+    leader.run(Event::Tick);
+    assert!(leader.remaining(1) <= 30);
 }
