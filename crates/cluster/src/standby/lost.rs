@@ -1,6 +1,6 @@
 //! What the members of the old cluster can prove about the writes that a takeover has lost.
 //!
-//! A member has all acknowledged writes after a linearizable read, unless a forced start has dropped the end of its log. Such a start
+//! A member has all acknowledged writes after a linearizable read, unless it was forced before they had reached it. Such a start
 //! removes all other members, and an id is never used again. So a list that still has the source of the takeover rules it out.
 
 /// A member of the old cluster that has answered.
@@ -24,7 +24,7 @@ pub enum Doubt {
     NoQuorum(String),
     /// The member may have been started with `--force-new-cluster`.
     #[error(
-        "{0} no longer lists the standby that took over, as after --force-new-cluster. That flag drops the end of the log, so this list may miss writes. Start a majority of the old voters on their original data directories, or read those with `etcdutl dump-logs DATA_DIR`"
+        "{0} no longer lists the standby that took over, as after --force-new-cluster. A forced member can lack writes of the other voters, so this list may miss writes. Start a majority of the old voters on their original data directories, or read those with `etcdutl dump-logs DATA_DIR`"
     )]
     Forced(String),
     /// The member has only this revision, which is below the kept one.

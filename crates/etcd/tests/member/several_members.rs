@@ -318,13 +318,10 @@ fn a_lagging_member_gets_large_entries_from_the_files_of_the_log() {
 
 #[test]
 fn force_new_cluster_restarts_one_member_alone() {
-    let mut cluster = Cluster::start("alone", 3, &[]);
+    let mut cluster = Cluster::start("alone", 3, &["--backend-batch-interval=1h"]);
+    // Neither the WAL nor the database shows this last entry as committed.
     cluster.put(0, "k");
-    // The log shows that an entry is committed only together with the next one. As in etcd, entries
-    // not known to be committed are dropped.
-    cluster.put(0, "next");
     let id = cluster.id(0);
-    assert_eq!(cluster.agree(), 2);
     for number in 0..3 {
         drop(cluster.take(number).kill());
     }

@@ -1,6 +1,12 @@
 //! `--force-new-cluster`: one member forms a new cluster alone, with the data that it has.
 //!
-//! That works only for a member which is a voter once the committed entries are applied, or which its log does not list yet.
+//! All entries of its WAL become committed. The commit index on disk lags behind, so any of them
+//! may have been acknowledged. The others were in doubt for their clients, and a new leader would
+//! commit them, too.
+//!
+//! DIFF(etcd): etcd drops the entries after the commit index.
+//!
+//! That works only for a member which is a voter after these entries, or which they do not list yet.
 //!
 //! DIFF(etcd): for any other member etcd changes the log, too, and then panics at each start because no voter is left.
 
@@ -9,6 +15,7 @@ use std::collections::BTreeMap;
 use backend::Backend;
 use bytes::Bytes;
 use cluster::{Cluster, Member};
+use known_bugs::known_bug;
 use platform::Disk;
 use raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
 use raft::{ConfChange, Entry, EntryType, HardState};
@@ -65,7 +72,7 @@ pub struct Forced {
     entries: Vec<Entry>,
     /// Whether the member is not listed in its own data.
     adds_member: bool,
-    dropped: u64,
+    uncommitted: u64,
 }
 
 impl Forced {
@@ -75,10 +82,10 @@ impl Forced {
         self.hard_state.commit
     }
 
-    /// How many entries at the end of the old log are dropped, because the files do not show them as committed.
+    /// How many entries are kept although the files did not show them as committed.
     #[must_use]
-    pub fn dropped(&self) -> u64 {
-        self.dropped
+    pub fn uncommitted(&self) -> u64 {
+        self.uncommitted
     }
 
     /// Writes the changes to the log. Must be called when nothing else can refuse the start, because afterwards the
@@ -122,7 +129,8 @@ fn read_state<D: Disk>(files: &Files<D>) -> Option<State> {
     State::restore(&mut backend, &snapshotter, &record, replay).ok()?
 }
 
-/// Drops uncommitted entries, and appends committed entries that remove all other members. Only `state` changes here, not the log.
+/// Commits all entries, and further ones that remove the other members. Only `state` changes here,
+/// not the WAL.
 pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError> {
     let State { cluster, hard_state, snapshot, entries, applied, .. } = state;
     let commit = hard_state.commit.max(*applied);
@@ -130,18 +138,17 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError>
     if commit > last {
         return Err(ForceError::CommitBeyondLog { commit, last });
     }
-    let unapplied = entries.iter().filter(|entry| *applied < entry.index && entry.index <= commit);
-    let members = members_after(cluster, unapplied)?;
-    // DIFF(etcd): etcd drops these entries, too. But a lone voter has committed all that it has stored, up to a change of the members,
-    // and has answered for it. Its files show that only with its next write, or with the next commit of its database.
-    let is_lone_voter = members.values().all(|it| it.is_learner != (it.id == cluster.local_id()))
-        && members.contains_key(&cluster.local_id());
-    let later = entries.iter().filter(|entry| is_lone_voter && entry.index > commit);
-    let kept = later.take_while(|entry| entry.entry_type == EntryType::Normal).last();
-    let commit = kept.map_or(commit, |entry| entry.index);
-    let dropped = last - commit;
-    entries.retain(|entry| entry.index <= commit);
-    let last = entries.last().map_or(snapshot.index, |entry| entry.index);
+    if known_bug!("force-drops-wal-tail") {
+        entries.retain(|entry| entry.index <= commit);
+    }
+    let first_changed = cancel_removal(cluster.local_id(), entries, commit);
+    let members = members_after(cluster, entries.iter().filter(|entry| entry.index > *applied))?;
+    let last = entries.last().map_or(*snapshot, Entry::id);
+    // A torn write can keep the entries of a new term without the hard state that follows them.
+    if last.term > hard_state.term {
+        hard_state.term = last.term;
+        hard_state.vote = raft::NONE;
+    }
     let as_entry = |(change, index): (ConfChange, u64)| Entry {
         term: hard_state.term,
         index,
@@ -149,11 +156,33 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError>
         data: change.encode_to_vec().into(),
     };
     let changes = removals(&members, cluster.local_id())?;
-    let forced: Vec<Entry> = changes.into_iter().zip(last + 1..).map(as_entry).collect();
-    hard_state.commit = last + forced.len() as u64;
-    entries.extend(forced.iter().cloned());
-    let adds_member = !members.contains_key(&cluster.local_id());
-    Ok(Forced { hard_state: *hard_state, entries: forced, adds_member, dropped })
+    let new_commit = last.index + changes.len() as u64;
+    entries.extend(changes.into_iter().zip(last.index + 1..).map(as_entry));
+    hard_state.commit = new_commit;
+    Ok(Forced {
+        hard_state: *hard_state,
+        entries: entries[first_changed..].to_vec(),
+        adds_member: !members.contains_key(&cluster.local_id()),
+        uncommitted: last.index - commit,
+    })
+}
+
+/// Empties the entries after `commit` that would remove the member which is to survive. Returns
+/// how many entries at the beginning are unchanged.
+fn cancel_removal(local: u64, entries: &mut [Entry], commit: u64) -> usize {
+    let mut unchanged = entries.len();
+    for (position, entry) in entries.iter_mut().enumerate() {
+        if entry.index > commit
+            && entry.entry_type == EntryType::ConfChange
+            && let Ok(change) = ConfChange::decode(entry.data.clone())
+            && change.change_type == RemoveNode
+            && change.node_id == local
+        {
+            *entry = Entry { term: entry.term, index: entry.index, ..Entry::default() };
+            unchanged = unchanged.min(position);
+        }
+    }
+    unchanged
 }
 
 /// The members once these entries are applied. An addition that apply will refuse counts, too, which only leads to a needless removal.

@@ -262,14 +262,14 @@ fn contents(disk: &MemDisk) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
-fn a_forced_start_drops_uncommitted_entries_and_leaves_only_its_member() {
+fn a_forced_start_leaves_only_its_member() {
     use ConfChangeType::{AddNode, RemoveNode};
     for (members, change, expected) in [
-        (vec![member(LOCAL), member(2)], None, vec![(3, RemoveNode, 2)]),
-        (vec![member(2)], None, vec![(3, AddNode, LOCAL), (4, RemoveNode, 2)]),
+        (vec![member(LOCAL), member(2)], None, vec![(4, RemoveNode, 2)]),
+        (vec![member(2)], None, vec![(4, AddNode, LOCAL), (5, RemoveNode, 2)]),
         // The promotion is committed, but not applied.
-        (vec![learner(LOCAL), member(2)], Some(AddNode), vec![(3, RemoveNode, 2)]),
-        // Apply refuses to remove the last voter, which keeps its third entry.
+        (vec![learner(LOCAL), member(2)], Some(AddNode), vec![(4, RemoveNode, 2)]),
+        // Apply refuses to remove the last voter.
         (vec![member(LOCAL), learner(2)], Some(RemoveNode), vec![(4, RemoveNode, 2)]),
     ] {
         let disk = survivor(&members, change, 2);
@@ -277,7 +277,7 @@ fn a_forced_start_drops_uncommitted_entries_and_leaves_only_its_member() {
         let loaded = restart(open(&disk), &Start::Forced).expect("a member");
         let Boot::Restart { entries, .. } = loaded.boot else { panic!("begins") };
         assert_eq!(loaded.forced.expect("changes").commit(), entries.len() as u64);
-        let changes = entries[expected[0].0 as usize - 1..].iter().map(|entry| {
+        let changes = entries[3..].iter().map(|entry| {
             let change = ConfChange::decode(entry.data.clone()).expect("a change");
             (entry.index, change.change_type, change.node_id)
         });
@@ -286,25 +286,52 @@ fn a_forced_start_drops_uncommitted_entries_and_leaves_only_its_member() {
 }
 
 #[test]
-fn a_forced_lone_voter_keeps_the_writes_that_its_files_do_not_show_as_committed() {
-    let update = Some(ConfChangeType::UpdateNode);
-    for (change, kept) in [(None, 3), (update, 1)] {
-        let disk = survivor(&[member(LOCAL)], change, 1);
-        let loaded = restart(open(&disk), &Start::Forced).expect("a member");
+fn a_forced_start_keeps_every_write_of_the_wal() {
+    use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
+    let change = |change_type, node_id| {
+        Some(ConfChange { change_type, node_id, context: member(node_id).to_json().into(), id: 0 })
+    };
+    let write = |index| Entry { data: "a write".into(), ..entry(index, None) };
+    for (members, change, removed) in [
+        (vec![member(LOCAL)], None, vec![]),
+        (vec![member(LOCAL)], change(AddLearnerNode, 2), vec![2]),
+        (vec![member(LOCAL), member(2), member(3)], None, vec![2, 3]),
+        (vec![member(LOCAL), member(2)], change(AddNode, 3), vec![2, 3]),
+        (vec![member(LOCAL), member(2)], change(UpdateNode, LOCAL), vec![2]),
+        (vec![member(LOCAL), member(2)], change(RemoveNode, 2), vec![2]),
+        (vec![member(LOCAL), member(2)], change(RemoveNode, LOCAL), vec![2]),
+        (vec![learner(LOCAL), member(2)], change(AddNode, LOCAL), vec![2]),
+    ] {
+        // The hard state has neither the commit index nor the term of the last write.
+        let logged = [write(1), write(2), entry(3, change), Entry { term: 2, ..write(4) }];
+        let mut fixture = Fixture::new(&members, 1);
+        fixture.entries(&logged, 1);
+        let disk = fixture.stop();
+        let mut loaded = restart(open(&disk), &Start::Forced).expect("a member");
         let forced = loaded.forced.expect("changes");
-        assert_eq!((forced.commit(), forced.dropped()), (kept, 3 - kept));
+        assert_eq!(forced.uncommitted(), 3);
+        forced.write(&mut loaded.storage.log).expect("no fault");
+
+        let crashed = disk.crashed_with(Survival::Nothing, |_| 0);
+        let again = restart(open(&crashed), &Start::Ordinary).expect("a member");
+        let Boot::Restart { entries, hard_state, .. } = again.boot else { panic!("begins") };
+        assert_eq!([&entries[1], &entries[3]], [&logged[1], &logged[3]]);
+        let committed = EntryId { term: hard_state.term, index: hard_state.commit };
+        assert_eq!(committed, EntryId { term: 2, index: entries.len() as u64 });
+        let changes = entries.into_iter().filter(|it| it.entry_type == EntryType::ConfChange);
+        let changes = changes.map(|it| ConfChange::decode(it.data).expect("a change"));
+        let removals = changes.filter(|it| it.change_type == RemoveNode);
+        assert_eq!(removals.map(|it| it.node_id).collect::<Vec<_>>(), removed);
     }
 }
 
 #[test]
 fn a_forced_start_that_could_not_serve_is_refused_before_any_file_changes() {
-    use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
+    use ConfChangeType::{AddLearnerNode, RemoveNode};
     let local = Member { peer_urls: vec!["http://localhost:2380".to_owned()], ..member(2) };
     let gap = "adjusted commit index 4 exceeds the last WAL entry index 3";
     for (members, change, commit, reason) in [
         (vec![learner(LOCAL), member(2)], None, 2, "another learner"),
-        // The promotion is not committed.
-        (vec![learner(LOCAL), member(2)], Some(AddNode), 1, "another learner"),
         (vec![member(2)], Some(AddLearnerNode), 2, "another learner"),
         (vec![member(LOCAL), member(2)], Some(RemoveNode), 2, "was removed"),
         (vec![local], None, 2, "has not received the data"),

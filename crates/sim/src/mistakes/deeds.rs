@@ -67,10 +67,15 @@ impl World {
         }
     }
 
-    /// Only the operator forces a new cluster.
+    /// Only the operator forces a new cluster, and that keeps all acknowledged writes of the WAL.
     pub(super) fn judge_force(&mut self, site: usize, restarts_itself: bool) {
         if restarts_itself {
             self.blame(site, "forces a new cluster when it restarts itself".to_owned());
+        }
+        let logged = &self.sites[site].machine.logged_before_force;
+        let lost = &(logged & &self.operator.receipts.acknowledged()) - &self.served_by(site);
+        if !lost.is_empty() {
+            self.blame(site, format!("drops the acknowledged writes {lost:?} in a forced start"));
         }
     }
 

@@ -51,6 +51,8 @@ pub struct Machine {
     /// Whether `--force-new-cluster` is in the configuration, and whether the process was started with it.
     pub(crate) says_force: bool,
     pub(super) runs_forced: bool,
+    /// The writes that the WAL had before the last forced start.
+    pub(super) logged_before_force: Writes,
     /// Whether the next start is a restart by self-healing, and not by the supervisor.
     pub(super) restarts_itself: bool,
     /// No process starts before this time.

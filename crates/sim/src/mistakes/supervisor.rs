@@ -45,7 +45,11 @@ impl World {
         let is_founder = !place.machine.says_existing && !is_successor;
         place.identity.founders = initial.members().filter(|_| is_founder).cloned().collect();
         if volume::has_log(&place.disk) {
-            return Ok(matches!(start, Start::Forced));
+            let is_forced = matches!(start, Start::Forced);
+            if is_forced {
+                place.machine.logged_before_force = volume::logged(&place.disk);
+            }
+            return Ok(is_forced);
         }
         if is_successor {
             place.machine.facts.is_copied = true;

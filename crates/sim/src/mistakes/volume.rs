@@ -60,13 +60,23 @@ pub(super) fn in_use(disk: &MemDisk) -> Writes {
 /// The writes that a member would serve from its files: those in the database, and the committed ones in the log.
 pub(super) fn committed(disk: &MemDisk) -> Writes {
     let mut writes = marks_in(disk, [DATABASE.into()].into_iter());
-    let dir = Path::new(WAL_DIR);
-    let record = wal::valid_snapshots(disk, dir).ok().and_then(|mut records| records.pop());
-    if let Some(Ok(log)) = record.map(|record| wal::open_for_read(disk, dir, &record)) {
+    if let Some(log) = read_wal(disk) {
         let entries = log.entries.iter().filter(|entry| entry.index <= log.hard_state.commit);
         writes.extend(entries.flat_map(|entry| find_marks(&entry.data)).map(|mark| mark.write));
     }
     writes
+}
+
+/// The writes in the entries after the last snapshot, whether they are committed or not.
+pub(super) fn logged(disk: &MemDisk) -> Writes {
+    let entries = read_wal(disk).into_iter().flat_map(|log| log.entries);
+    entries.flat_map(|entry| find_marks(&entry.data)).map(|mark| mark.write).collect()
+}
+
+fn read_wal(disk: &MemDisk) -> Option<wal::Replay> {
+    let dir = Path::new(WAL_DIR);
+    let record = wal::valid_snapshots(disk, dir).ok()?.pop()?;
+    wal::open_for_read(disk, dir, &record).ok()
 }
 
 /// Whether the database has a damaged page. Unlike a read through the member's own handle, this does not tell its monitor.

@@ -32,16 +32,11 @@ pub(super) fn resume<D: Disk>(
     let commit = state.hard_state.commit;
     let loaded = opened.resume(state, start).map_err(|err| launch_error(err, db))?;
     if let Some(forced) = &loaded.forced {
-        if forced.dropped() > 0 {
-            warn!(
-                "number-of-entries" = forced.dropped(),
-                "discarding uncommitted WAL entries; if this member was killed while it had a leader, acknowledged writes can be among them. `etcdutl dump-logs` shows them in a copy of the data directory from before this start"
-            );
-        }
         info!(
             "cluster-id" = format!("{:x}", loaded.cluster.id()),
             "local-member-id" = format!("{:x}", loaded.member_id),
             "commit-index" = forced.commit(),
+            "kept-uncommitted-entries" = forced.uncommitted(),
             "forcing restart member"
         );
     }
