@@ -5,6 +5,7 @@
 
 mod destination;
 mod set_aside;
+mod unapplied;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -38,6 +39,7 @@ pub(crate) fn run(input: &Input) -> Result {
     log::info("restoring snapshot", &fields);
     let backup = Backup::open(path, input.bool("skip-hash-check"), restore.timeout)?;
     refuse_newer_release(&Reader::of_file(backup.database.clone()))?;
+    unapplied::warn(path, &backup.database);
     restore.write(|db_path| backup.copy_to(db_path))?;
     log::info("restored snapshot", &fields);
     Ok(())

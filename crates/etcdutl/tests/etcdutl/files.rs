@@ -3,6 +3,7 @@
 mod inspection;
 mod logs;
 mod metrics;
+mod page_size;
 mod repair;
 mod set_aside;
 mod verify;

@@ -1,0 +1,36 @@
+//! Warns if a database is restored from a data directory whose WAL has later writes.
+//!
+//! The restore does not apply them. Other members may be restored from a copy of the same file,
+//! without the WAL, and all must begin with the same data.
+
+use std::path::Path;
+
+use backend::{Bucket, CONSISTENT_INDEX_KEY};
+use platform::OsDisk;
+use raft::{Entry, EntryType};
+
+use crate::{database, log};
+
+const ADVICE: &str = "to keep them, start etcd with --force-new-cluster on a copy of that data \
+                      directory, stop it with SIGTERM, and restore the copy's member/snap/db";
+
+pub(super) fn warn(path: &Path, database: &bolt::ReadTx) {
+    let requests = count(path, database).unwrap_or(0);
+    if requests > 0 {
+        log::warn(
+            "the WAL beside this database has later writes, which are not restored",
+            &[("entries", requests.into()), ("advice", ADVICE.into())],
+        );
+    }
+}
+
+/// The number of requests that only the WAL has. `None` if no WAL continues the database.
+fn count(path: &Path, file: &bolt::ReadTx) -> Option<usize> {
+    let path = path.canonicalize().ok()?;
+    let data_dir = path.ancestors().find(|dir| database::db_path(dir) == path)?;
+    let row = file.get(Bucket::Meta.name(), CONSISTENT_INDEX_KEY).ok()??;
+    let applied = u64::from_be_bytes(*row.first_chunk()?);
+    let (log, _) = wal::read_until_damage(&OsDisk, &database::wal_dir(data_dir), applied).ok()?;
+    let is_request = |it: &&Entry| it.entry_type == EntryType::Normal && !it.data.is_empty();
+    Some(log.entries.iter().filter(is_request).count())
+}
