@@ -18,7 +18,7 @@ pub(super) struct Holdings {
     pub(super) revision: i64,
     /// The hash at that revision, if all pages are intact.
     pub(super) hash: Option<KvHash>,
-    /// Whether the log has committed requests that the database lacks, and that the hash therefore does not cover.
+    /// Whether the log has requests that the database lacks, and that the hash therefore does not cover.
     pub(super) has_unapplied: bool,
     /// The log, if it can be read to its end and has all entries of the history. Then the member has forgotten
     /// no vote and no entry that it has acknowledged.
@@ -116,7 +116,7 @@ pub(super) fn add_missing_stamp<D: Disk>(
 }
 
 /// Adds the committed entries after this one, if the log reaches back to it. Returns the log's cluster id or 0, and whether
-/// any of them is a request.
+/// a request follows. One beyond the commit index counts, too, because it may be acknowledged.
 fn record_log<D: Disk>(history: &mut History, files: &Files<D>, after: EntryId) -> (u64, bool) {
     history.jump_to(after);
     let read = wal::read_until_damage(&files.disk, &files.wal_dir, after.index);
@@ -128,9 +128,10 @@ fn record_log<D: Disk>(history: &mut History, files: &Files<D>, after: EntryId) 
     if snapshot.is_some_and(|it| it.index > after.index && !leads_to(it)) {
         return (log.metadata.cluster_id, false);
     }
+    let has_requests = log.entries.iter().any(|entry| !entry.data.is_empty());
     log.entries.retain(|entry| entry.index <= log.hard_state.commit);
     history.record(&log.entries);
-    (log.metadata.cluster_id, log.entries.iter().any(|entry| !entry.data.is_empty()))
+    (log.metadata.cluster_id, has_requests)
 }
 
 /// The last entry that a database has applied.
@@ -149,17 +150,33 @@ mod tests {
 
     use super::*;
 
+    fn empty_wal() -> (Files<MemDisk>, wal::Wal<MemDisk>) {
+        let member_dir = "/member".into();
+        let wal_dir = "/member/wal".into();
+        let files = Files { disk: MemDisk::new(), member_dir, wal_dir };
+        files.disk.create_dir_all(&files.member_dir, 0o700).expect("a folder");
+        let options = wal::Options { segment_bytes: 4096, ..wal::Options::default() };
+        let ids = wal::Metadata { node_id: 1, cluster_id: 7 };
+        let log =
+            wal::Wal::create(files.disk.clone(), &files.wal_dir, &ids, options).expect("a log");
+        (files, log)
+    }
+
+    #[test]
+    fn a_request_beyond_the_commit_index_is_unapplied() {
+        for data in ["", "a write"] {
+            let (files, mut log) = empty_wal();
+            let entry = Entry { term: 1, index: 1, data: data.into(), ..Entry::default() };
+            log.save(&HardState { term: 1, vote: 0, commit: 0 }, &[entry], true).expect("saved");
+            let holdings = Holdings::read(&files, &History::default()).expect("no fault");
+            assert_eq!(holdings.expect("a WAL").has_unapplied, !data.is_empty());
+        }
+    }
+
     #[test]
     fn entries_count_only_if_they_lead_to_the_last_snapshot() {
         for (index, term, expected) in [(2, 2, 2), (2, 3, 1), (5, 3, 1)] {
-            let member_dir = "/member".into();
-            let wal_dir = "/member/wal".into();
-            let files = Files { disk: MemDisk::new(), member_dir, wal_dir };
-            files.disk.create_dir_all(&files.member_dir, 0o700).expect("a folder");
-            let options = wal::Options { segment_bytes: 4096, ..wal::Options::default() };
-            let ids = wal::Metadata { node_id: 1, cluster_id: 7 };
-            let mut log =
-                wal::Wal::create(files.disk.clone(), &files.wal_dir, &ids, options).expect("a log");
+            let (files, mut log) = empty_wal();
             let entries = [1, 2].map(|index| Entry { term: index, index, ..Entry::default() });
             log.save(&HardState { term: 2, vote: 0, commit: 1 }, &entries, true).expect("saved");
             let conf_state = Some(raft::ConfState::default());
