@@ -83,6 +83,8 @@ pub struct Backend {
     unfinished_bytes: usize,
     /// Whether the open batch removes revisions, as a compaction does.
     removes_revisions: bool,
+    /// Whether it removes a member, which etcd commits at once.
+    removes_member: bool,
     /// The bytes of the rows that the commit must write again, because they share pages with removed ones.
     rewritten_bytes: usize,
     /// When [`Backend::wants_commit`] first found writes in the open batch.
@@ -111,6 +113,7 @@ pub struct Writer<'a> {
     pending: &'a mut usize,
     pending_bytes: &'a mut usize,
     removes_revisions: &'a mut bool,
+    removes_member: &'a mut bool,
     is_hurried: &'a mut bool,
 }
 
@@ -150,6 +153,7 @@ impl Backend {
             frozen_bytes: 0,
             unfinished_bytes: 0,
             removes_revisions: false,
+            removes_member: false,
             rewritten_bytes: 0,
             pending_since: None,
             small_wait: Duration::ZERO,
@@ -189,6 +193,7 @@ impl Backend {
             pending: &mut self.pending,
             pending_bytes: &mut self.pending_bytes,
             removes_revisions: &mut self.removes_revisions,
+            removes_member: &mut self.removes_member,
             is_hurried: &mut self.is_hurried,
         }
     }
@@ -290,6 +295,7 @@ impl Backend {
         }
         let since = *self.pending_since.get_or_insert(now);
         self.removes_revisions
+            || self.removes_member
             || self.pending >= self.options.batch_limit
             || self.pending_bytes >= BATCH_BYTES_MAX
             || now.saturating_sub(since) >= self.wait()
@@ -337,6 +343,7 @@ impl Backend {
         self.pending_since = None;
         self.is_hurried = false;
         self.removes_revisions = false;
+        self.removes_member = false;
         self.rewritten_bytes = 0;
         self.frozen_bytes = std::mem::take(&mut self.pending_bytes);
         self.batches += 1;
@@ -417,6 +424,7 @@ impl Writer<'_> {
     pub fn delete(&mut self, bucket: Bucket, key: &[u8]) {
         self.count(bucket);
         *self.removes_revisions |= bucket == Bucket::Key;
+        *self.removes_member |= bucket == Bucket::Members;
         self.layers.open.rows_mut(bucket).set(key, None);
     }
 
