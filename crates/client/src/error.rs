@@ -163,6 +163,9 @@ impl Error {
     /// Whether the call may have taken effect although it failed: the request was sent, and no response says what
     /// became of it. If this is false, a write can be repeated without the risk that it takes effect twice.
     ///
+    /// There are two exceptions, in which an applied write gets the same error as a refused one: the write has filled the
+    /// database's quota, or its response exceeds the size limit.
+    ///
     /// For a call that only reads, the result has no meaning.
     ///
     /// ```

@@ -123,13 +123,18 @@ impl Client {
     }
 
     /// Sends an operation, and repeats it as long as the response is older than what the handle has already returned.
-    /// That happens only to reads, since a write creates a new revision.
+    /// A write is never repeated. Its response is older only if the cluster was restored or replaced.
     async fn send_in_order(&self, op: Op) -> Result<OpResponse> {
         let Some(order) = self.order() else { return Ok(self.send(op).await?.0) };
         let asked = order.load(Ordering::Relaxed);
+        let is_write = match &op {
+            Op::Get(_) => false,
+            Op::Put(_) | Op::Delete(_) => true,
+            Op::Txn(txn) => writes(&txn.request),
+        };
         for _ in 0..ORDER_ROUNDS * self.endpoints().len().max(1) {
             let (response, revision) = self.send(op.clone()).await?;
-            if Self::is_in_order(order, asked, revision) {
+            if Self::is_in_order(order, asked, revision) || is_write {
                 return Ok(response);
             }
             tokio::time::sleep(ORDER_WAIT).await;

@@ -117,6 +117,12 @@ fn ordered_reads_never_return_an_older_revision() {
             "etcdclient: no cluster members have a revision higher than the previously received \
              revision"
         );
+        // Writes take effect there all the same, so they must not be repeated.
+        ordered.put("k", "put").await.expect("put");
+        ordered.txn().then(Put::new("k", "txn")).await.expect("txn");
+        let deleted = ordered.delete("k").await.expect("delete");
+        assert_eq!(deleted.deleted, 1);
+        assert_eq!(deleted.header.expect("a header").revision, 4);
     });
 }
 
