@@ -13,9 +13,11 @@ mod keepalive;
 mod metadata;
 mod reader;
 mod response;
+mod retries;
 
 pub use gzip::compress;
 pub use head::{Head, Refusal, accept, is_grpc};
 pub use keepalive::{Keepalive, KeepaliveAction, KeepalivePolicy};
 pub use reader::{MessageReader, ReceivedFrame, check_end, missing_request};
 pub use response::{StatusFields, TRAILERS_OK, content_type, head_fields};
+pub use retries::{deadline_error, is_context_error, may_write};

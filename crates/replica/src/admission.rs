@@ -132,6 +132,24 @@ pub enum Stage {
     Sent,
 }
 
+impl Stage {
+    /// The error for a write that times out at this stage.
+    ///
+    /// clientv3 retries a write after "context deadline exceeded" unless its own timer has fired, which a member cannot know.
+    /// So a write that was sent never gets that error, not even after its client's deadline.
+    #[must_use]
+    pub fn timeout_error(self) -> Error {
+        if known_bug!("retriable-timeout") {
+            return Error::ContextDeadlineExceeded;
+        }
+        match self {
+            Self::QueueTimeout => Error::TooManyRequests,
+            Self::Unsent => Error::ContextDeadlineExceeded,
+            Self::Sent => Error::Timeout,
+        }
+    }
+}
+
 /// A write that ends without a result.
 #[derive(Debug)]
 pub struct Ended<C> {

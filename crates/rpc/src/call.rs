@@ -58,7 +58,8 @@ impl CallInfo {
             key,
             rpc: head.rpc,
             begun: now,
-            deadline: head.timeout.and_then(|timeout| now.checked_add(timeout)),
+            // `now` is the start of the turn. The client may have sent the call much later, if the process was paused since.
+            deadline: head.timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
             requires_leader: head.requires_leader,
             is_congested: false,
             credentials,
@@ -81,5 +82,24 @@ impl CallInfo {
     pub(crate) fn wait_deadline(&self, limits: &Limits, now: Instant) -> Instant {
         let timeout = now + limits.request_timeout();
         self.deadline.map_or(timeout, |deadline| deadline.min(timeout))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_deadline_does_not_count_from_before_the_call_was_sent() {
+        let timeout = Duration::from_millis(400);
+        let sent = Instant::now();
+        let turn = sent - timeout;
+        let connection = ConnectionKey { index: 0, generation: 0 };
+        let key = CallKey { connection, stream: StreamId(1) };
+        let head = Head { timeout: Some(timeout), ..Head::new(Rpc::KvPut) };
+        let call = CallInfo::new(key, &head, CredentialsId::NONE, Flow::default(), turn);
+        assert!(call.deadline >= Some(sent + timeout));
     }
 }

@@ -212,13 +212,13 @@ impl Exchanges {
     }
 
     /// Ends a request because requests hold too much memory, and returns its aborted task. `ResourceExhausted` is only
-    /// for a request that cannot have taken effect.
+    /// for a request that cannot have taken effect. Others get `Unavailable`, after which clients do not retry a put.
     pub(super) fn end(&mut self, stream: StreamId, cause: &'static str) -> Option<AbortHandle> {
         let request = self.remove(stream)?;
         if request.ending == Ending::Reset {
             self.http2.reset(stream, ErrorCode::ENHANCE_YOUR_CALM);
         } else {
-            let code = if request.has_begun { Code::Canceled } else { Code::ResourceExhausted };
+            let code = if request.has_begun { Code::Unavailable } else { Code::ResourceExhausted };
             let content_type = (request.ending == Ending::Head).then(|| content_type(false));
             send_status(&mut self.http2, stream, content_type, &Status::fixed(code, cause));
         }
@@ -530,6 +530,8 @@ mod tests {
             let exchange = Exchange::new(&all, stream);
             let head = Head::new(api::service::Rpc::Watch);
             if has_responded {
+                all.borrow_mut().on_data(stream, &[0; 5], false);
+                assert!(exchange.poll_message(&head, Waker::noop()).is_ready());
                 exchange.send_frames(&head, vec![0; 5]);
             }
             all.borrow_mut().end(stream, "the cause");
@@ -539,14 +541,18 @@ mod tests {
             let answered = take(all.borrow_mut().http2.output());
             let mut input = &answered[..];
             let mut causes = Vec::new();
+            let mut codes = Vec::new();
             while let Some(event) = client.receive(0, &mut input).expect("valid") {
                 if let Event::Headers { head: fields, .. }
                 | Event::Trailers { trailers: fields, .. } = event
                 {
+                    codes.extend(fields.get(Name::GrpcStatus).map(<[u8]>::to_vec));
                     causes.extend(fields.get(Name::GrpcMessage).map(<[u8]>::to_vec));
                 }
             }
             assert_eq!(causes, [b"the cause"]);
+            let code = if has_responded { "14" } else { "8" };
+            assert_eq!(codes, [code.as_bytes()]);
         }
     }
 }

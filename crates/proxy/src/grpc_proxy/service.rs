@@ -8,6 +8,7 @@ use api::service::Rpc;
 use api::{Code, Error, Status};
 use bytes::Bytes;
 use client::relay::Retry;
+use grpc::server::{deadline_error, is_context_error, may_write};
 
 use super::call::{Call, decode, encode};
 use super::{Proxy, streams, watch};
@@ -28,7 +29,7 @@ pub(super) async fn serve(proxy: Rc<Proxy>, call: Call) {
     let status = tokio::select! {
         biased;
         result = dispatch(&proxy, &call) => result.err().unwrap_or(Status::OK),
-        () = deadline => Error::ContextDeadlineExceeded.into(),
+        () = deadline => deadline_error(call.head.rpc).into(),
     };
     call.finish(&status);
 }
@@ -53,7 +54,7 @@ async fn dispatch(proxy: &Proxy, call: &Call) -> Result<(), Status> {
             let outage_wait = call.head.timeout.map_or(OUTAGE_WAIT, |timeout| timeout * 4 / 5);
             let response = tokio::select! {
                 biased;
-                response = unary(proxy, call) => response?,
+                response = unary(proxy, call) => response.map_err(|status| status_for_client(call.head.rpc, status))?,
                 status = members.outage(outage_wait) => return Err(status),
             };
             members.on_response(&response);
@@ -74,7 +75,8 @@ async fn unary(proxy: &Proxy, call: &Call) -> Result<Bytes, Status> {
             // The connection to the member keeps a copy until it is sent.
             let _copy = call.charge(request.len())?;
             let relay = proxy.members.for_calls(caller);
-            let response = Box::pin(relay.unary(rpc, retry(rpc), request)).await?;
+            let retry = if may_write(rpc) { Retry::IfUnsent } else { Retry::IfUnavailable };
+            let response = Box::pin(relay.unary(rpc, retry, request)).await?;
             proxy.kv.after_call(rpc);
             match rpc {
                 Rpc::LeaseTimeToLive => keep_own_keys(response, &proxy.members.namespace),
@@ -84,27 +86,15 @@ async fn unary(proxy: &Proxy, call: &Call) -> Result<Bytes, Status> {
     }
 }
 
-/// A method is sent to a second member only if it does no harm when both carry it out.
-fn retry(rpc: Rpc) -> Retry {
-    match rpc {
-        Rpc::LeaseGrant
-        | Rpc::LeaseRevoke
-        | Rpc::LeaseTimeToLive
-        | Rpc::LeaseLeases
-        | Rpc::ClusterMemberList
-        | Rpc::MaintenanceAlarm
-        | Rpc::MaintenanceStatus
-        | Rpc::MaintenanceHash
-        | Rpc::MaintenanceHashKv
-        | Rpc::Authenticate
-        | Rpc::AuthStatus
-        | Rpc::AuthUserGet
-        | Rpc::AuthUserList
-        | Rpc::AuthRoleGet
-        | Rpc::AuthRoleList
-        | Rpc::ElectionLeader => Retry::IfUnavailable,
-        _ => Retry::IfUnsent,
+/// Changes the code of an upstream failure after which the client would retry a write that may have taken effect. For example, a
+/// load balancer in front of the member may reset the stream with CANCEL.
+fn status_for_client(rpc: Rpc, status: Status) -> Status {
+    // The proxy sends no deadline, so a member answers this only if it has found no leader to propose the write to.
+    let is_unproposed = status == Error::ContextDeadlineExceeded.into();
+    if may_write(rpc) && is_context_error(status.code) && !is_unproposed {
+        return Status { code: Code::Unavailable, ..status };
     }
+    status
 }
 
 /// Limits the keys of a lease to those in the namespace, without their prefix.
@@ -113,4 +103,21 @@ fn keep_own_keys(response: Bytes, namespace: &[u8]) -> Result<Bytes, Status> {
     let own = response.keys.iter().filter(|key| key.starts_with(namespace));
     response.keys = own.map(|key| key.slice(namespace.len()..)).collect();
     Ok(encode(&response))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_upstream_failure_invites_a_retry_only_of_a_call_without_effect() {
+        for code in [Code::Canceled, Code::DeadlineExceeded] {
+            let status = Status::fixed(code, "the load balancer has given up");
+            assert_eq!(status_for_client(Rpc::KvPut, status.clone()).code, Code::Unavailable);
+            assert_eq!(status_for_client(Rpc::KvRange, status).code, code);
+        }
+        for refusal in [Error::ContextDeadlineExceeded, Error::InvalidAuthToken] {
+            assert_eq!(status_for_client(Rpc::KvPut, refusal.into()), refusal.into());
+        }
+    }
 }

@@ -9,7 +9,7 @@ use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::support::{Result, run, start};
+use crate::support::{Link, Result, proxy, run, start};
 
 const GRPC: Field<'static> = Field::indexed("content-type", b"application/grpc");
 const GZIP: Field<'static> = Field::indexed("grpc-encoding", b"gzip");
@@ -191,6 +191,29 @@ fn a_client_without_calls_must_not_keep_pinging() {
                 _ => None,
             });
             assert_eq!(code.await?, http2::ErrorCode::ENHANCE_YOUR_CALM, "at {address}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn only_a_read_ends_with_a_context_error_at_its_deadline() {
+    const TIMED_OUT: &str = "14 etcdserver: request timed out";
+    run(async |setup| {
+        let link = Link::new(&setup.member, true).await?;
+        let (address, client) = proxy(&link.address, &[]).await?;
+        client.put("k", "connected").await?;
+        link.hold();
+        let fields = [GRPC, Field::literal("grpc-timeout", b"20m")];
+        for (rpc, expected) in [
+            (Rpc::KvRange, "4 context deadline exceeded"),
+            (Rpc::KvPut, TIMED_OUT),
+            (Rpc::KvDeleteRange, TIMED_OUT),
+            (Rpc::AuthRoleAdd, TIMED_OUT),
+            (Rpc::LockUnlock, TIMED_OUT),
+        ] {
+            let response = request(&address, "POST", rpc, &fields, RANGE_OF_K).await?;
+            assert_eq!(response.fields[2..].join(" "), expected, "{rpc:?}");
         }
         Ok(())
     });

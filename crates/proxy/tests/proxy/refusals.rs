@@ -58,6 +58,37 @@ fn a_refused_call_reaches_the_member_once() {
 }
 
 #[test]
+fn a_write_whose_response_is_lost_is_not_sent_to_another_endpoint() {
+    run(async |setup| {
+        for rpc in [Rpc::KvPut, Rpc::LeaseGrant, Rpc::LeaseRevoke] {
+            let first = Link::new(&setup.member, true).await?;
+            let second = Link::new(&setup.member, false).await?;
+            let (_, client) = proxy(&format!("{},{}", first.address, second.address), &[]).await?;
+            client.get("connected").await?;
+            first.hold();
+            let request = if rpc == Rpc::KvPut { REQUEST } else { Bytes::from_static(b"\x08\x7f") };
+            let relay = Relay::new(&client, None, false);
+            let fail_over = async {
+                eventually(async || Ok(started(setup, rpc.method().name).await? > 0)).await?;
+                first.set_up(false);
+                second.set_up(true);
+                Result::Ok(())
+            };
+            let (result, failed_over) =
+                tokio::join!(relay.unary(rpc, Retry::IfUnsent, request), fail_over);
+            failed_over?;
+            assert_eq!(
+                result.map_err(|status| status.code),
+                Err(api::Code::Unavailable),
+                "{rpc:?}"
+            );
+            assert_eq!(started(setup, rpc.method().name).await?, 1, "{rpc:?}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn an_observer_continues_at_another_endpoint() {
     run(async |setup| {
         let links = [Link::new(&setup.member, true).await?, Link::new(&setup.member, false).await?];

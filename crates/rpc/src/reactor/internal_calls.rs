@@ -366,8 +366,12 @@ impl CallOwner for InternalCalls {
         call.pass_response(&mut reactor.frame);
     }
 
-    fn finish(&mut self, key: CallKey, status: Status, reactor: &mut ReactorState) {
+    fn finish(&mut self, key: CallKey, mut status: Status, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get(&key) else { return };
+        // Only the gateway's calls have deadlines here. They end with 504 as in etcd, because in HTTP it is 503 that invites a retry.
+        if call.info.is_late(reactor.now) && status == Error::Timeout.into() {
+            status = Error::ContextDeadlineExceeded.into();
+        }
         if status.code != Code::Ok {
             let _ = call.responses.send(Err(status.clone()));
         }

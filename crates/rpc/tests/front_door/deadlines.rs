@@ -2,6 +2,8 @@
 //! gives them up. Later results are not sent as answers, and nothing of the calls is left over.
 
 use api::etcdserverpb as pb;
+use api::service::Rpc;
+use api::v3electionpb::{LeaderKey, ResignRequest};
 use pb::watch_request::RequestUnion;
 
 use crate::client::{Client, End, PUT, RANGE, TXN, WATCH, frame, get, metrics};
@@ -9,6 +11,7 @@ use crate::member::Member;
 use crate::pages::page;
 
 const LATE: &str = "4 context deadline exceeded";
+const TIMED_OUT: &str = "14 etcdserver: request timed out";
 pub(crate) const SOON: [(&str, &str); 1] = [("grpc-timeout", "50m")];
 
 /// The number of ranges that were not read to their end.
@@ -70,7 +73,8 @@ async fn what_consensus_says_too_late_is_no_answer() {
         client.call_with(TXN, &SOON, frame(&txn)),
         client.call_with(PUT, &SOON, frame(&put)),
     );
-    for answer in [range, stream, read_only, written] {
+    assert_eq!(written.error(), TIMED_OUT);
+    for answer in [range, stream, read_only] {
         assert_eq!(answer.error(), LATE);
     }
     member.machine.resume();
@@ -78,6 +82,48 @@ async fn what_consensus_says_too_late_is_no_answer() {
     // The put was committed all the same, and other calls on the same connection are answered.
     let found: pb::RangeResponse = client.call(RANGE, &get()).await.ok();
     assert_eq!((found.count, member.machine.asked().0), (1, 1));
+}
+
+/// clientv3 would retry these calls after [`LATE`], if its own timer has not fired yet.
+#[tokio::test]
+async fn a_proposed_write_does_not_end_with_a_context_error() {
+    let limits =
+        rpc::Limits { disk_timeout: std::time::Duration::from_secs(3600), ..Default::default() };
+    let member = Member::with_limits(limits);
+    let client = Client::connect(member.address).await;
+    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    // The first field of many requests is a key or a name, and that of others is a number.
+    let named = frame(&put);
+    let numbered = frame(&pb::LeaseRevokeRequest { id: 60 });
+    let success = vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }];
+    let txn = frame(&pb::TxnRequest { success, ..Default::default() });
+    let leader = Some(LeaderKey { key: "k".into(), lease: 1, ..Default::default() });
+    let of_leader = frame(&ResignRequest { leader });
+    member.machine.pause();
+    let mut calls = Vec::new();
+    for (rpc, request) in [
+        (Rpc::KvPut, &named),
+        (Rpc::KvDeleteRange, &named),
+        (Rpc::KvTxn, &txn),
+        (Rpc::KvCompact, &numbered),
+        (Rpc::LeaseGrant, &numbered),
+        (Rpc::LeaseRevoke, &numbered),
+        (Rpc::AuthRoleAdd, &named),
+        (Rpc::AuthUserDelete, &named),
+        (Rpc::Lock, &named),
+        (Rpc::LockUnlock, &named),
+        (Rpc::ElectionCampaign, &named),
+        (Rpc::ElectionProclaim, &of_leader),
+        (Rpc::ElectionResign, &of_leader),
+    ] {
+        let mut call = client.open(rpc.method().path, &SOON).await;
+        call.send_bytes(request.clone(), true);
+        calls.push((rpc, call));
+    }
+    for (rpc, call) in calls {
+        assert_eq!(call.answer().await.error(), TIMED_OUT, "{rpc:?}");
+    }
+    member.machine.resume();
 }
 
 #[tokio::test]

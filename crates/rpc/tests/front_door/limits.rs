@@ -124,7 +124,7 @@ async fn calls_time_out() {
         client.call_with(PUT, &short, frame(&put(1))),
         client.call_with(RANGE, &short, frame(&get())),
     );
-    assert_eq!(put.error(), "4 context deadline exceeded");
+    assert_eq!(put.error(), "14 etcdserver: request timed out");
     assert_eq!(range.error(), "4 context deadline exceeded");
     // Without a client's deadline, the member's own limit counts.
     let one = self::put(1);

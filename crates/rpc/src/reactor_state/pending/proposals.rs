@@ -452,18 +452,15 @@ impl Proposals {
             self.keep_claim(&mut ended);
             let Ended { id, call: proposed, stage } = ended;
             let call = &proposed.call;
-            // After "context deadline exceeded" Go's client repeats a write, which it never does after "request timed out".
-            let (why, error) = match stage {
-                Stage::QueueTimeout => {
-                    let cause = "earlier writes have not ended within the timeout";
-                    (ProposalFailure::NotSent, observer.too_many(cause))
-                }
-                Stage::Unsent => (ProposalFailure::ExpiredUnsent, Error::ContextDeadlineExceeded),
-                Stage::Sent if call.is_late(now) => {
-                    (ProposalFailure::Expired(id), Error::ContextDeadlineExceeded)
-                }
-                Stage::Sent => {
-                    (ProposalFailure::Expired(id), leader.timeout_error(call.begun, link))
+            let why = match stage {
+                Stage::QueueTimeout => ProposalFailure::NotSent,
+                Stage::Unsent => ProposalFailure::ExpiredUnsent,
+                Stage::Sent => ProposalFailure::Expired(id),
+            };
+            let error = match stage.timeout_error() {
+                Error::Timeout if !call.is_late(now) => leader.timeout_error(call.begun, link),
+                error => {
+                    observer.explain(error, "earlier writes have not ended within the timeout")
                 }
             };
             proposed.report(why, link, observer);

@@ -1,0 +1,44 @@
+//! Chooses statuses after which clients do not retry a write that may have taken effect.
+
+use api::service::{Kind, Rpc};
+use api::{Code, Error};
+
+/// Whether clientv3 retries every unary call after this code, even a write, as long as the call's context has not ended.
+#[must_use]
+pub fn is_context_error(code: Code) -> bool {
+    matches!(code, Code::Canceled | Code::DeadlineExceeded)
+}
+
+/// Whether a call of this method may change something, so that it must not be carried out twice.
+#[must_use]
+pub fn may_write(rpc: Rpc) -> bool {
+    match rpc {
+        Rpc::KvRange
+        | Rpc::LeaseTimeToLive
+        | Rpc::LeaseLeases
+        | Rpc::ClusterMemberList
+        | Rpc::MaintenanceStatus
+        | Rpc::MaintenanceHash
+        | Rpc::MaintenanceHashKv
+        | Rpc::Authenticate
+        | Rpc::AuthStatus
+        | Rpc::AuthUserGet
+        | Rpc::AuthUserList
+        | Rpc::AuthRoleGet
+        | Rpc::AuthRoleList
+        | Rpc::ElectionLeader
+        | Rpc::HealthCheck
+        | Rpc::HealthList => false,
+        _ => rpc.method().kind == Kind::Unary,
+    }
+}
+
+/// The error for a call whose deadline has passed, if the server does not know how far the call has come.
+///
+/// The client may still be waiting, because its clock is slower or it has rounded the timeout down. So a write must not get a
+/// [context error](is_context_error).
+// DIFF(etcd): grpc-go resets the stream with CANCEL, after which such a client retries the write.
+#[must_use]
+pub fn deadline_error(rpc: Rpc) -> Error {
+    if may_write(rpc) { Error::Timeout } else { Error::ContextDeadlineExceeded }
+}
