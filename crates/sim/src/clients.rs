@@ -5,6 +5,7 @@ mod distance;
 mod judge;
 mod leases;
 mod request;
+mod retry;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,6 +39,8 @@ struct PendingCall {
     life: u64,
     cluster_id: u64,
     begin: u64,
+    /// When the client gives up.
+    deadline: u64,
     /// The highest revision that any client had seen when the call began.
     floor: i64,
     /// How long the client waits before the next call.
@@ -284,10 +287,22 @@ impl World {
         let life = self.sites[site].life;
         let think = self.clients.rng.below(2 * self.clients.think + 1);
         let begin = self.now;
+        let patience = *self.clients.rng.pick(&[SECOND, 3 * SECOND, 6 * SECOND]);
+        let deadline = begin + patience;
         let asked = op.clone();
         let cluster_id = self.cluster_id;
-        let pending =
-            PendingCall { client, site, life, cluster_id, begin, floor, think, caller, op: asked };
+        let pending = PendingCall {
+            client,
+            site,
+            life,
+            cluster_id,
+            begin,
+            deadline,
+            floor,
+            think,
+            caller,
+            op: asked,
+        };
         self.clients.made.push(turn);
         self.trace.say(self.now, || {
             format!("c{client} {caller} asks m{site}: {op:?} ({id:x}, call {turn})")
@@ -295,7 +310,6 @@ impl World {
         self.clients.pending.insert(id, pending);
         self.clients.busy.insert(client);
         self.trace.add(self.now, &[5, client as u64, site as u64, id]);
-        let patience = *self.clients.rng.pick(&[SECOND, 3 * SECOND, 6 * SECOND]);
         self.after(patience, Action::Timeout(id));
         self.ask(site, id, caller, &op);
     }
@@ -324,7 +338,8 @@ impl World {
                     Op::PutAndLook(..) => Reach::LongRange,
                     _ => Reach::Keys,
                 };
-                self.admit(site, Write { id, client, data, reach }, &identity.name);
+                let deadline = self.deadline_at_member(&self.clients.pending[&id]);
+                self.admit(site, Write { id, client, data, reach, deadline }, &identity.name);
             }
             (Op::SerializableGet(_), None) => {
                 self.pass_to_front_door(site, 10_000, Output::ReadReady(id))
@@ -379,7 +394,8 @@ impl World {
     pub(crate) fn check_refusals(&mut self) {
         let refused = &self.clients.without_effect;
         if let Some(id) = refused.iter().find(|id| self.observer.is_committed(**id)) {
-            self.observer.violation(format!("request {id:x} was refused, but is committed"));
+            self.observer
+                .violation(format!("request {id:x} was refused or retried, but is committed"));
         }
     }
 
@@ -420,6 +436,11 @@ impl World {
     }
 
     fn handle_reply(&mut self, site: usize, id: u64, result: Result<Outcome, api::Error>) {
+        if let Err(error) = result
+            && self.retry(site, id, error)
+        {
+            return;
+        }
         let Some(pending) = self.take(site, id) else { return };
         self.trace.say(self.now, || {
             format!("c{} gets the response to {id:x}: {result:?}", pending.client)

@@ -34,6 +34,8 @@ pub struct Write {
     pub data: Bytes,
     /// The keys that it visits.
     pub reach: Reach,
+    /// When the client's timeout ends, by the member's clock.
+    pub deadline: Option<Duration>,
 }
 
 impl Call for Write {
@@ -51,7 +53,7 @@ impl Call for Write {
     }
 
     fn deadline(&self) -> Option<Duration> {
-        None
+        self.deadline
     }
 
     fn data(&self) -> &Bytes {
@@ -188,7 +190,13 @@ impl World {
         op: OpRef<'_>,
         claim: Option<Claim>,
     ) -> bool {
-        let write = Write { id, client: OTHER_CLIENT, data: entry(id, op), reach: Reach::Keys };
+        let write = Write {
+            id,
+            client: OTHER_CLIENT,
+            data: entry(id, op),
+            reach: Reach::Keys,
+            deadline: None,
+        };
         self.admit(site, write, "");
         let door = &mut self.sites[site].door;
         let is_taken = door.admission.get(id).is_some();
@@ -240,7 +248,9 @@ impl World {
         match self.at_door(site, |door, _, now| door.on_lost(id, is_open, now)).flatten() {
             Some(_) => {
                 self.sites[site].door.claims.remove(&id);
-                self.fail(site, id);
+                if !self.retry(site, id, Stage::Unsent.timeout_error()) {
+                    self.fail(site, id);
+                }
             }
             None if self.sites[site].door.admission.batch_len() > 0 => {
                 self.count_fault("repeated proposal");
@@ -280,6 +290,9 @@ impl World {
         for ended in ended.into_iter().flatten() {
             if ended.stage == Stage::QueueTimeout {
                 self.count_fault("write without a turn");
+            }
+            if self.retry(site, ended.id, ended.stage.timeout_error()) {
+                continue;
             }
             match ended.stage {
                 Stage::Sent => self.handle_timeout(ended.id),

@@ -61,6 +61,7 @@ impl World {
             life: self.sites[site].life,
             cluster_id: self.cluster_id,
             begin: self.now,
+            deadline: self.now + patience,
             floor: self.clients.floor,
             think: 0,
             caller,

@@ -1,0 +1,46 @@
+//! Deadlines and retries of writes, by the rules that clientv3 has for a put.
+
+use std::time::Duration;
+
+use api::{Code, Error};
+
+use super::PendingCall;
+use super::bulk::BULK_CLIENT;
+use crate::world::{Action, World};
+
+impl World {
+    /// The deadline that a member derives from a call's timeout. It passes before the client gives up if the member's clock is
+    /// fast or leaps. Bulk clients send no timeout, so that they meet the member's own.
+    pub(super) fn deadline_at_member(&self, pending: &PendingCall) -> Option<Duration> {
+        if pending.client >= BULK_CLIENT {
+            return None;
+        }
+        let timeout = Duration::from_nanos(pending.deadline.saturating_sub(self.now));
+        Some(self.clock(pending.site) + timeout)
+    }
+
+    /// Sends a write again as a new request, if clientv3 would do so after this error. Returns whether it was sent.
+    pub(crate) fn retry(&mut self, site: usize, id: u64, error: Error) -> bool {
+        let Some(pending) = self.clients.pending.get(&id) else { return false };
+        let is_context_error = matches!(error.code(), Code::Canceled | Code::DeadlineExceeded);
+        let needs_token = !pending.caller.is_empty()
+            && matches!(error, Error::UserEmpty | Error::InvalidAuthToken | Error::AuthOldRevision);
+        if pending.deadline <= self.now || !(is_context_error || needs_token) {
+            return false;
+        }
+        let Some(pending) = self.take(site, id) else { return false };
+        // An entry with an outdated token is committed, and the observer checks that it changes nothing.
+        if is_context_error {
+            self.clients.without_effect.push(id);
+        }
+        let member = id >> 48;
+        let next = (member << 48) | self.clients.number();
+        self.count_fault("retried write");
+        self.trace
+            .say(self.now, || format!("c{} retries {id:x} as {next:x}: {error:?}", pending.client));
+        self.clients.pending.insert(next, pending.clone());
+        self.after(pending.deadline - self.now, Action::Timeout(next));
+        self.ask(site, next, pending.caller, &pending.op);
+        true
+    }
+}
