@@ -60,7 +60,10 @@ pub use heap::trim_heap;
 pub use layered::{Call, Layer, Layered, LayeredFile};
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};
-pub use process::{ProcessStart, children_of, end_with_parent, process_scope, process_state};
+pub use process::{
+    ProcessStart, adopt_orphans, children_of, descendants, end_with_parent, own_binary,
+    process_scope, process_state,
+};
 #[cfg(unix)]
 pub use process::{host_name, raise_descriptor_limit};
 #[cfg(unix)]

@@ -1,5 +1,6 @@
 //! This process's limits, and the state of other processes.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 use std::{fs, io};
@@ -113,10 +114,59 @@ pub fn process_state(process: u32) -> Option<(bool, u64)> {
 /// The processes whose parent is one of these. Only Linux tells.
 #[must_use]
 pub fn children_of(parents: &[u32]) -> Vec<u32> {
-    let parent_of = |id| stat_after_name(id)?.split_whitespace().nth(1)?.parse::<u32>().ok();
+    let is_child = |id: &u32| parent_of(*id).is_some_and(|parent| parents.contains(&parent));
+    processes().filter(is_child).collect()
+}
+
+/// The descendants of this process, each after its parent. Only Linux tells.
+#[must_use]
+pub fn descendants() -> Vec<u32> {
+    let own = std::process::id();
+    // If /proc was mounted for another PID namespace, its ids would name the wrong processes.
+    if fs::read_link("/proc/self").ok() != Some(own.to_string().into()) {
+        return Vec::new();
+    }
+    let mut children = BTreeMap::<u32, Vec<u32>>::new();
+    for id in processes() {
+        if let Some(parent) = parent_of(id) {
+            children.entry(parent).or_default().push(id);
+        }
+    }
+    let mut found = children.remove(&own).unwrap_or_default();
+    let mut next = 0;
+    while let Some(&parent) = found.get(next) {
+        found.extend(children.remove(&parent).unwrap_or_default());
+        next += 1;
+    }
+    found
+}
+
+/// Makes this process a subreaper, so that a descendant whose parent ends becomes its child. Only Linux does.
+pub fn adopt_orphans() {
+    // A sandbox may refuse the call. Orphans then go to init, as on other systems.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+}
+
+/// A path that starts this process's binary. On Linux it does so even after the file was removed or replaced.
+#[must_use]
+pub fn own_binary() -> PathBuf {
+    let running = PathBuf::from("/proc/self/exe");
+    if crate::is_linux() && running.exists() {
+        return running;
+    }
+    // A chroot may lack /proc.
+    std::env::current_exe()
+        .unwrap_or_else(|_| std::env::args_os().next().unwrap_or_default().into())
+}
+
+fn processes() -> impl Iterator<Item = u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let processes = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    processes.filter(|id| parent_of(*id).is_some_and(|parent| parents.contains(&parent))).collect()
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+fn parent_of(process: u32) -> Option<u32> {
+    stat_after_name(process)?.split_whitespace().nth(1)?.parse().ok()
 }
 
 /// The fields that Linux shows for a process after the name of its program. That name is in parentheses, and may be any bytes.
