@@ -194,6 +194,10 @@ impl Stream<'_> {
             given => given,
         };
         let subscription = self.hub.subscribe(&range, self.inbox.cursor(watch_id, next), header);
+        if self.call.caller.requires_leader {
+            // The check has found a leader, which the feed may not have noticed yet.
+            subscription.feed.is_leaderless.set(false);
+        }
         self.watchers.borrow_mut().insert(watch_id, Watcher::new(request, subscription));
         if key_bytes > 0 {
             self.charges.borrow_mut().insert(watch_id, charge);

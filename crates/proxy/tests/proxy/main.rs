@@ -4,6 +4,7 @@ mod calls;
 mod distance;
 mod gateway;
 mod limits;
+mod partitions;
 mod protocol;
 mod refusals;
 mod security;

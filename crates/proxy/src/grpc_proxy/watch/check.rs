@@ -1,28 +1,29 @@
-//! Asks a member whether a client may watch a range, and for the revision after which a new watcher starts.
+//! Asks members whether a client may watch a range, and for the revision after which a new watcher starts.
 //!
-//! The read is serializable. Go's client creates its watchers one after the other, so a wait for a quorum would add up however
-//! many could share it. A member that lags behind makes a watcher start early, but never late. Still, a watcher must not get
-//! changes that its client knew of before. So the next member is asked if one is behind a revision that has passed this proxy.
+//! The reads are serializable. Go's client creates its watchers one after the other, so a wait for a read index would add up however
+//! many could share it. A member that lags behind would make a watcher start early, and one that is cut off does not know that for an
+//! election timeout. So a majority of the endpoints is asked, and the highest revision counts. Further ones are asked if that is
+//! behind a revision that has passed this proxy, because a watcher must not get changes that its client knew of before.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use api::Status;
 use api::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use api::service::Rpc;
-use client::relay::Retry;
+use api::{Error, Status};
+use client::relay::{Relay, Retry};
 use tokio::task::JoinSet;
 
 use super::KEY_COPIES;
 use crate::grpc_proxy::call::{Call, decode, encode};
 use crate::grpc_proxy::key_range::KeyRange;
-use crate::grpc_proxy::members::{Caller, Members};
+use crate::grpc_proxy::members::{Caller, Members, is_temporary};
 
-/// The memory of a check under way, besides its keys.
+/// The memory of a read under way, besides its keys.
 const CHECK_BYTES: usize = 4 << 10;
-/// How long a member may be silent before the next one is asked, too. It may be frozen, or only far away.
-const HEAD_START: Duration = Duration::from_secs(2);
+/// How long a member may be silent before the proxy goes on without it. It may be frozen, or only far away.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The results of checks. They serve all requests that had arrived before the first of them began.
 pub(super) type Checks = HashMap<KeyRange, Result<ResponseHeader, Status>>;
@@ -33,36 +34,78 @@ pub(super) async fn check(
     caller: &Caller,
     range: &KeyRange,
 ) -> Result<ResponseHeader, Status> {
-    let KeyRange { key, end: range_end } = range.clone();
-    let count =
-        RangeRequest { key, range_end, serializable: true, count_only: true, ..Default::default() };
-    let count = encode(&count);
-    let relay = members.for_calls(caller);
     let known = members.revision.get();
     let mut newest = ResponseHeader::default();
-    for _ in 0..members.attempts_for_all().max(1) {
-        let mut first = Box::pin(relay.unary(Rpc::KvRange, Retry::IfUnavailable, count.clone()));
-        let answer = dial::timeout_awake(HEAD_START, &mut first).await;
-        let response = match answer {
-            Ok(result) => result?,
-            Err(_) if members.client().endpoints().len() < 2 => first.await?,
-            Err(_) => {
-                let next = Box::pin(relay.unary(Rpc::KvRange, Retry::IfUnavailable, count.clone()));
-                tokio::select! {
-                    result = first => result?,
-                    result = next => result?,
-                }
-            }
-        };
-        let header = decode::<RangeResponse>(response)?.header.unwrap_or_default();
+    for _ in 0..members.attempts_for_all().div_ceil(majority(members)).max(1) {
+        let header = ask_majority(members, caller, range).await?;
         if header.revision >= known {
+            members.on_header(&header);
             return Ok(header);
         }
-        newest = std::cmp::max_by_key(newest, header, |it| it.revision);
+        newest = newer(newest, header);
     }
     // The members that have the revision are away, or the cluster was restored. Only an answer is safe to start from.
     members.revision.set(newest.revision);
     Ok(newest)
+}
+
+/// Returns the newest header from a majority of the endpoints.
+async fn ask_majority(
+    members: &Members,
+    caller: &Caller,
+    range: &KeyRange,
+) -> Result<ResponseHeader, Status> {
+    // Connections are chosen round-robin, so reads that begin together go to different members.
+    let mut reads = JoinSet::new();
+    for _ in 0..majority(members) {
+        reads.spawn_local(count(members.for_calls(caller), Retry::IfUnavailable, range.clone()));
+    }
+    let mut answers = Vec::from_iter(reads.join_next().await.and_then(Result::ok));
+    while let Ok(Some(Ok(answer))) = dial::timeout_awake(SILENCE_MAX, reads.join_next()).await {
+        answers.push(answer);
+    }
+    let newest = answers.iter().flatten().copied().reduce(newer);
+    // A refusal says more than a temporary failure.
+    let failure = answers.into_iter().filter_map(Result::err).min_by_key(is_temporary);
+    match (newest, failure) {
+        (Some(newest), Some(refusal)) if !is_temporary(&refusal) => {
+            // The members disagree about the permission, so one that has a leader decides.
+            let read = count(with_leader(members, caller), Retry::IfUnavailable, range.clone());
+            Box::pin(read).await.map(|header| newer(newest, header)).map_err(|_| refusal)
+        }
+        (Some(newest), _) => Ok(newest),
+        (None, failure) => Err(failure.unwrap_or_else(|| Error::Stopped.into())),
+    }
+}
+
+/// Whether the next member has a leader. A member checks that first, so a refusal of the token means that it has one.
+pub(super) async fn finds_leader(members: &Members, caller: &Caller, key: &[u8]) -> bool {
+    let read = count(with_leader(members, caller), Retry::IfUnsent, KeyRange::new(key, &[]));
+    match dial::timeout_awake(SILENCE_MAX, Box::pin(read)).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(status)) => !is_temporary(&status),
+        Err(_) => false,
+    }
+}
+
+async fn count(relay: Relay, retry: Retry, range: KeyRange) -> Result<ResponseHeader, Status> {
+    let KeyRange { key, end: range_end } = range;
+    let request =
+        RangeRequest { key, range_end, serializable: true, count_only: true, ..Default::default() };
+    let response = relay.unary(Rpc::KvRange, retry, encode(&request)).await?;
+    Ok(decode::<RangeResponse>(response)?.header.unwrap_or_default())
+}
+
+fn with_leader(members: &Members, caller: &Caller) -> Relay {
+    members.for_calls(&Caller { requires_leader: true, ..caller.clone() })
+}
+
+fn majority(members: &Members) -> usize {
+    members.client().endpoints().len() / 2 + 1
+}
+
+fn newer(one: ResponseHeader, other: ResponseHeader) -> ResponseHeader {
+    std::cmp::max_by_key(one, other, |header| header.revision)
 }
 
 /// Checks these ranges in one round trip. Checks none if the connection has no memory for that.
@@ -72,7 +115,8 @@ pub(super) async fn check_together(
     ranges: HashSet<KeyRange>,
 ) -> Checks {
     let bytes = |range: &KeyRange| CHECK_BYTES + KEY_COPIES * (range.key.len() + range.end.len());
-    let Ok(_charge) = call.charge(ranges.iter().map(bytes).sum()) else { return Checks::new() };
+    let bytes = majority(members) * ranges.iter().map(bytes).sum::<usize>();
+    let Ok(_charge) = call.charge(bytes) else { return Checks::new() };
     let mut tasks = JoinSet::new();
     for range in ranges {
         let members = Rc::clone(members);

@@ -86,8 +86,6 @@ pub(super) enum Phase {
     Current,
     /// Its log is full, and it waits until a watcher has read all of it.
     Paused,
-    /// No member has a leader.
-    Leaderless,
     /// It has ended, because the members have no events before this revision.
     Compacted(i64),
 }
@@ -97,6 +95,8 @@ pub(super) struct Feed {
     pub(super) log: RefCell<Log>,
     pub(super) cursors: RefCell<Slab<Rc<Cursor>>>,
     pub(super) phase: Cell<Phase>,
+    /// Whether no member has a leader. The feed then reads from one that has none.
+    pub(super) is_leaderless: Cell<bool>,
     /// The last header from a member.
     pub(super) header: Cell<ResponseHeader>,
     /// The number of periodic progress notifications so far.
@@ -121,6 +121,7 @@ impl Feed {
             log: RefCell::new(log),
             cursors: RefCell::default(),
             phase: Cell::new(Phase::CatchingUp),
+            is_leaderless: Cell::new(false),
             header: Cell::new(header),
             notifications: Cell::new(0),
             wanted: Cell::new(0),

@@ -122,7 +122,10 @@ impl Subscription {
         let all = self.hub.feeds.borrow();
         let next = self.cursor.next.get();
         let feeds = all.get(&self.feed.range)?.iter().map(|it| &it.feed);
-        let mut older = feeds.take_while(|feed| !Rc::ptr_eq(feed, &self.feed));
+        let older = feeds.take_while(|feed| !Rc::ptr_eq(feed, &self.feed));
+        // A feed that has not yet noticed a new leader would end the watchers that require one.
+        let is_leaderless = self.feed.is_leaderless.get();
+        let mut older = older.filter(|feed| feed.is_leaderless.get() == is_leaderless);
         older.find(|feed| feed.phase.get() == Phase::Current && feed.reaches_back_to(next)).cloned()
     }
 

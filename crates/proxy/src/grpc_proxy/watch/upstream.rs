@@ -1,7 +1,11 @@
 //! The task of a feed: keeps a watch open at some member, and appends its events to the log.
 //!
 //! Each feed has a stream of its own, because tokens and progress requests apply to whole streams.
+//!
+//! The stream requires a leader, so that the feed leaves a member that is cut off from the others. If no member has a leader, the feed
+//! reads the history without one, and looks for a leader meanwhile.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,6 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use super::NO_WATCHER;
+use super::check::finds_leader;
 use super::feed::{Feed, Phase};
 use super::log::Event;
 use crate::grpc_proxy::call::{decode, encode};
@@ -31,13 +36,15 @@ const PROGRESS_CATCHING_UP: Duration = Duration::from_millis(100);
 const PROGRESS_IDLE: Duration = Duration::from_secs(5);
 /// Each request without a response doubles these intervals up to this one, because the member may only be far away.
 const PROGRESS_REPEATED: Duration = Duration::from_secs(1);
-/// The pause between attempts while no member has a leader.
+/// The pause between attempts to find a leader while no member has one.
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(500);
 
 /// Why a watch at a member has ended, other than with a status.
 enum End {
     /// No watcher reads.
     Stalled,
+    /// The member had no leader, and now some member has one, or has more history.
+    BetterMember,
     Compacted(i64),
     Refused(String),
 }
@@ -49,7 +56,7 @@ pub(super) struct Upstream {
     /// The oldest revision that the members may still have.
     oldest: i64,
     /// How many members in a row had no leader.
-    leaderless: usize,
+    leaderless: Cell<usize>,
 }
 
 impl Upstream {
@@ -59,7 +66,7 @@ impl Upstream {
             members: Rc::clone(members),
             metrics: Rc::clone(metrics),
             oldest: 1,
-            leaderless: 0,
+            leaderless: Cell::new(0),
         }
     }
 
@@ -67,7 +74,12 @@ impl Upstream {
         loop {
             self.wait_for_room().await;
             let caller = self.borrow_token().await;
-            match self.watch(&caller).await {
+            let end = tokio::select! {
+                end = self.watch(&caller) => end,
+                () = self.wait_for_better_member(&caller), if !caller.requires_leader => Ok(End::BetterMember),
+            };
+            match end {
+                Ok(End::BetterMember) => self.feed.phase.set(Phase::CatchingUp),
                 Ok(End::Stalled) => {}
                 Ok(End::Compacted(revision)) if revision <= self.next() => self.oldest = revision,
                 Ok(End::Compacted(revision)) => return self.announce(Phase::Compacted(revision)),
@@ -78,7 +90,7 @@ impl Upstream {
         }
     }
 
-    async fn watch(&mut self, caller: &Caller) -> Result<End, Status> {
+    async fn watch(&self, caller: &Caller) -> Result<End, Status> {
         let relay = self.members.for_streams(caller);
         let mut stream = relay.stream(Rpc::Watch, [self.create_request()]).await?;
         let mut asked = Instant::now();
@@ -105,6 +117,21 @@ impl Upstream {
         }
     }
 
+    /// Returns when some member has a leader, or when the feed has read all from a member that is behind another.
+    async fn wait_for_better_member(&self, caller: &Caller) {
+        let feed = &self.feed;
+        while feed.is_leaderless.get() {
+            sleep(LEADERLESS_PAUSE).await;
+            if finds_leader(&self.members, caller, &feed.range.key).await {
+                feed.is_leaderless.set(false);
+            }
+            let is_behind = feed.header.get().revision < self.members.revision.get();
+            if is_behind && feed.phase.get() == Phase::Current {
+                return;
+            }
+        }
+    }
+
     /// The watch starts one revision early, because members ignore progress requests while it starts in the future.
     fn create_request(&self) -> Bytes {
         request(RequestUnion::CreateRequest(WatchCreateRequest {
@@ -117,7 +144,7 @@ impl Upstream {
         }))
     }
 
-    fn on_response(&mut self, response: WatchResponse) -> Option<End> {
+    fn on_response(&self, response: WatchResponse) -> Option<End> {
         if response.compact_revision != 0 {
             return Some(End::Compacted(response.compact_revision));
         }
@@ -129,7 +156,7 @@ impl Upstream {
         feed.header.set(header);
         self.members.on_header(&header);
         if response.created {
-            self.leaderless = 0;
+            self.leaderless.set(0);
         } else if response.events.is_empty() {
             feed.log.borrow_mut().advance_past(header.revision);
             let is_periodic = response.watch_id != NO_WATCHER;
@@ -154,14 +181,14 @@ impl Upstream {
         None
     }
 
-    /// Takes the token of a watcher that no member has refused. A feed always requires a leader, so that it leaves a
-    /// member that is cut off from the others.
+    /// Takes the token of a watcher that no member has refused.
     async fn borrow_token(&self) -> Caller {
         loop {
             if let Some((_, cursor)) =
                 self.feed.cursors.borrow().iter().rfind(|(_, it)| it.refusal.get().is_none())
             {
-                return Caller { token: cursor.token().clone(), requires_leader: true };
+                let requires_leader = !self.feed.is_leaderless.get();
+                return Caller { token: cursor.token().clone(), requires_leader };
             }
             self.feed.demand.notified().await;
         }
@@ -184,16 +211,18 @@ impl Upstream {
             || *status == Error::TooManyRequests.into()
     }
 
-    async fn pause_after(&mut self, status: Status) {
+    async fn pause_after(&self, status: Status) {
         debug!(%status, "a watch at a member has ended; resuming it");
-        self.leaderless += usize::from(status == Error::NoLeader.into());
-        if self.leaderless > self.members.attempts_for_all() {
-            self.announce(Phase::Leaderless);
-            sleep(LEADERLESS_PAUSE).await;
-        } else {
-            self.feed.phase.set(Phase::CatchingUp);
-            sleep(RETRY_PAUSE).await;
+        self.feed.phase.set(Phase::CatchingUp);
+        if status == Error::NoLeader.into() {
+            self.leaderless.set(self.leaderless.get() + 1);
         }
+        if self.leaderless.get() > self.members.attempts_for_all() {
+            self.leaderless.set(0);
+            self.feed.is_leaderless.set(true);
+            self.feed.publish();
+        }
+        sleep(RETRY_PAUSE).await;
     }
 
     async fn wait_for_room(&self) {

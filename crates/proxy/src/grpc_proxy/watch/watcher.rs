@@ -88,12 +88,12 @@ impl Watcher {
                 return Ok(Some(WatchResponse { compact_revision, ..self.canceled() }));
             }
             Phase::Compacted(_) => self.subscription.renew(),
-            Phase::Leaderless if call.caller.requires_leader => {
+            _ if self.feed().is_leaderless.get() && call.caller.requires_leader => {
                 return Err(Error::NoLeader.into());
             }
             Phase::Paused => self.feed().demand.notify_one(),
             Phase::Current => self.notify_of_progress(call, frames)?,
-            Phase::CatchingUp | Phase::Leaderless => {}
+            Phase::CatchingUp => {}
         }
         self.subscription.coalesce();
         Ok(None)

@@ -1,0 +1,156 @@
+//! Watchers while members are cut off. Two clusters of one member stand for two members that cannot reach each other.
+
+use api::etcdserverpb::watch_request::RequestUnion::{CreateRequest, ProgressRequest};
+use api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
+use api::service::Rpc;
+use client::Client;
+use client::relay::{Relay, Stream};
+use prost::Message as _;
+use testkit::Port;
+use tokio::task::spawn_blocking;
+
+use crate::security::add_users;
+use crate::support::{
+    Link, Result, Setup, Watches, connect, eventually, metric, proxy, run, started, watch_of,
+};
+
+/// Runs a test with two members, each of which has put `k` at revision 2.
+fn run_with_two(test: impl AsyncFnOnce(&Setup, &Setup) -> Result + Send + 'static) {
+    run(async |first| {
+        let member = first.member.clone();
+        let folder = first.folder.clone();
+        let with_second = move || {
+            run(async |second| {
+                let first = Setup { direct: connect(&member).await, member, folder };
+                first.direct.put("k", "v").await?;
+                second.direct.put("k", "v").await?;
+                test(&first, second).await
+            });
+        };
+        Ok(spawn_blocking(with_second).await?)
+    });
+}
+
+/// Starts a proxy, and returns its client once it reaches both members.
+async fn proxy_of_both(first: &Setup, second: &Setup) -> Result<Client> {
+    let (_, client) = proxy(&format!("{},{}", first.member, second.member), &[]).await?;
+    eventually(async || {
+        client.get("k").await?;
+        Ok(started(first, "Range").await? > 0 && started(second, "Range").await? > 0)
+    })
+    .await?;
+    Ok(client)
+}
+
+/// Adds a voter that never starts, and waits until the member has stepped down.
+async fn lose_leader(setup: &Setup) -> Result<Port> {
+    let absent = Port::reserve();
+    setup.direct.member_add([format!("http://{}", absent.address())]).await?;
+    let has_leader = || metric(&setup.member, "/metrics", "etcd_server_has_leader");
+    eventually(async || Ok(has_leader().await? == 0.0)).await?;
+    Ok(absent)
+}
+
+/// Creates a watcher of `k` that requires a leader.
+async fn watch_with_leader(client: &Client) -> std::result::Result<Stream, api::Status> {
+    let request = WatchRequest { request_union: Some(CreateRequest(watch_of("k", 0))) };
+    let relay = Relay::new(client, None, true);
+    let mut stream = relay.stream(Rpc::Watch, [request.encode_to_vec().into()]).await?;
+    stream.next().await?;
+    Ok(stream)
+}
+
+#[test]
+fn without_a_leader_only_the_watchers_that_require_one_fail() {
+    run(async |setup| {
+        let (_, client) = proxy(&setup.member, &[]).await?;
+        for _ in 2..=4 {
+            setup.direct.put("k", "v").await?;
+        }
+        setup.direct.compact(3, true).await?;
+        let (mut earlier, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
+        let mut strict = watch_with_leader(&client).await?;
+        let _absent = lose_leader(setup).await?;
+        assert_eq!(strict.next().await, Err(api::Error::NoLeader.into()));
+        assert_eq!(watch_with_leader(&client).await.err(), Some(api::Error::NoLeader.into()));
+
+        let (mut history, _) = Watches::open(&client, None, watch_of("k", 3)).await?;
+        history.expect(3..=4).await?;
+        let (mut compacted, _) = Watches::open(&client, None, watch_of("k", 2)).await?;
+        assert_eq!(compacted.next().await?.compact_revision, 3);
+        let (mut idle, _) = Watches::open(&client, None, watch_of("idle", 3)).await?;
+        for stream in [&mut earlier, &mut idle] {
+            stream.send(ProgressRequest(WatchProgressRequest {}));
+            assert_eq!(stream.next().await?.header.unwrap_or_default().revision, 4);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn watchers_leave_a_member_without_a_leader_for_one_that_has_one() {
+    run_with_two(async |cut_off, healthy| {
+        let link = Link::new(&healthy.member, false).await?;
+        let (_, client) = proxy(&format!("{},{}", cut_off.member, link.address), &[]).await?;
+        let _absent = lose_leader(cut_off).await?;
+        let (mut stream, _) = Watches::open(&client, None, watch_of("k", 1)).await?;
+        stream.expect([2]).await?;
+        link.set_up(true);
+        healthy.direct.put("k", "v").await?;
+        stream.expect([3]).await?;
+
+        let mut strict = watch_with_leader(&client).await?;
+        healthy.direct.put("k", "last").await?;
+        assert!(strict.next().await?.is_some_and(|response| response.ends_with(b"last")));
+        stream.expect([4]).await
+    });
+}
+
+#[test]
+fn without_a_leader_the_history_comes_from_the_member_that_has_most() {
+    run_with_two(async |behind, ahead| {
+        let client = proxy_of_both(behind, ahead).await?;
+        ahead.direct.put("k", "v").await?;
+        let _absent = tokio::try_join!(lose_leader(behind), lose_leader(ahead))?;
+        let mut streams = Vec::new();
+        for end in ["l", "m", "n", "o"] {
+            let create = WatchCreateRequest { range_end: end.into(), ..watch_of("k", 1) };
+            streams.push(Watches::open(&client, None, create).await?.0);
+        }
+        for stream in &mut streams {
+            stream.expect(2..=3).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_watcher_starts_after_writes_that_have_bypassed_the_proxy_and_a_member() {
+    run_with_two(async |first, second| {
+        let client = proxy_of_both(first, second).await?;
+        // The member that lacks the last write has not yet noticed that it is cut off.
+        for (revision, [ahead, behind]) in
+            (3..).zip([[first, second], [first, second], [second, first], [second, first]])
+        {
+            ahead.direct.put("k", "v").await?;
+            let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;
+            assert_eq!(created.header.unwrap_or_default().revision, revision);
+            behind.direct.put("k", "v").await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_member_without_a_leader_does_not_admit_a_watcher_that_the_others_refuse() {
+    run_with_two(async |cut_off, healthy| {
+        let client = proxy_of_both(cut_off, healthy).await?;
+        let _absent = lose_leader(cut_off).await?;
+        add_users(&healthy.direct).await?;
+        for _ in 0..4 {
+            let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;
+            assert!(created.canceled, "{created:?}");
+        }
+        Ok(())
+    });
+}
