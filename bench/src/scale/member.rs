@@ -80,8 +80,8 @@ impl Subject<'_> {
                 let (server, start) =
                     learner.start(&[&members, "--initial-cluster-state=existing"], write)?;
                 client.member_remove(added.member.unwrap_or_default().id).await?;
-                let has_snapshot = server.log().contains("applied snapshot");
-                Ok(has_snapshot.then_some(start).ok_or("the learner got no snapshot")?)
+                server.wait_for_log("applied snapshot")?;
+                Ok(start)
             })
         })
     }

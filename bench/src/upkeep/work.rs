@@ -149,11 +149,12 @@ impl Target<'_> {
         let added = client.member_add_as_learner([learner.peer_url()]).await?;
         let members = initial_cluster([self.member, &learner]);
         let flags = ["--initial-cluster", &members, "--initial-cluster-state", "existing"];
-        let log = Server::start_within(self.binary, &learner, &flags, Duration::from_secs(300))
-            .map(|server| server.log());
+        let received =
+            Server::start_within(self.binary, &learner, &flags, Duration::from_secs(300))
+                .and_then(|server| server.wait_for_log("applied snapshot"));
         std::fs::remove_dir_all(folder)?;
         client.member_remove(added.member.unwrap_or_default().id).await?;
-        if log?.contains("applied snapshot") { Ok(()) } else { Err("no snapshot was sent".into()) }
+        Ok(received?)
     }
 }
 

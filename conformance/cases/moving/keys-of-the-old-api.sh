@@ -13,6 +13,6 @@ for count in 100000 2; do
     our_ctl 1 migrate plan --drop-v2-keys
     stop 1
     start "$etcd"
-    expect 'has had keys of the API v2' cat log1
+    eventually says 'has had keys of the API v2' cat log1
     stop 1
 done

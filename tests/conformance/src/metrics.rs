@@ -66,8 +66,9 @@ fn changes(told: &Told) -> Changes<'_> {
 }
 
 fn is_etcds(series: &str) -> bool {
-    (series.starts_with("etcd_") && !series.starts_with("etcd_server_scrub_"))
-        || series.starts_with("os_fd_")
+    let is_ours =
+        series.starts_with("etcd_server_scrub_") || series == "etcd_log_dropped_lines_total";
+    (series.starts_with("etcd_") && !is_ours) || series.starts_with("os_fd_")
 }
 
 fn is_compared(series: &str) -> bool {

@@ -364,8 +364,7 @@ impl Trial<'_> {
         self.cluster.start(behind, &[])?;
         let result = self.verify(behind, &record);
         self.cases.add(&format!("{title}: what was written meanwhile is there"), result);
-        let is_sent = self.cluster.server(behind)?.log().contains("applied snapshot");
-        let result = ensure(is_sent, || "its log tells of none".to_owned());
+        let result = self.cluster.server(behind)?.wait_for_log("applied snapshot");
         self.cases.add(&format!("{title}: it was sent"), result);
         self.agree(&title)
     }

@@ -169,10 +169,8 @@ fn retried(stage: &Stage<'_>, refusals: [(&str, u64); 2]) -> Result {
             return Err(format!("the batch came again {pause:?} after the refusal {refusal}"));
         }
     }
-    let log = server.log();
-    let lines = ["refused for the test", "resumed exporting traces"];
-    let missing = lines.iter().find(|line| !log.contains(**line));
-    missing.map_or(Ok(()), |line| Err(format!("the log lacks {line:?}")))
+    server.wait_for_log("refused for the test")?;
+    server.wait_for_log("resumed exporting traces")
 }
 
 /// `INVALID_ARGUMENT` is final, and so is `RESOURCE_EXHAUSTED` without a `RetryInfo`.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use harness::Wait;
 use harness::injection::Injection;
 use harness::network::Link;
 use tokio::time::sleep;
@@ -22,6 +23,8 @@ const STRIKES_COUNT: u64 = 16;
 const STALL_US: u64 = 8_000_000;
 /// The size of values if a disk is to be filled, in bytes.
 const HEAVY: usize = 8 << 10;
+/// How long a line may take to appear in a log.
+const LOG_WAIT: Wait = Wait::new(Duration::from_secs(40));
 
 /// A kind of story.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -499,9 +502,8 @@ impl Story {
             }
             self.serve(&behind).await?;
             for (member, before) in behind.iter().zip(before) {
-                if told(self, *member) == before {
-                    return Err(format!("m{member} has got no snapshot"));
-                }
+                let what = format!("a snapshot in the log of m{member}");
+                LOG_WAIT.until_async(&what, async || told(self, *member) > before).await?;
             }
         }
         Ok(())

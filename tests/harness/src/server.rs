@@ -15,6 +15,8 @@ use crate::wait_for;
 
 /// How long a server may take to become healthy, unless its caller sets another limit.
 pub(crate) const START_LIMIT: Duration = Duration::from_secs(40);
+/// How long a line may take to appear in a log.
+const LOG_LIMIT: Duration = Duration::from_secs(40);
 /// The number of ports in the block of a process.
 const BLOCK_PORTS: u16 = 300;
 
@@ -230,6 +232,13 @@ impl Server {
 
     pub fn log_tail(&self) -> String {
         last_lines(&self.log(), 3)
+    }
+
+    /// Waits until the log contains a text. A line may appear later than the response that it belongs to.
+    pub fn wait_for_log(&self, text: &str) -> Result<(), String> {
+        let look = || self.log().contains(text).then_some(());
+        wait_for(LOG_LIMIT, Duration::from_millis(20), look)
+            .ok_or_else(|| format!("the log lacks {text:?}: {}", self.log_tail()))
     }
 
     /// The log of this process.

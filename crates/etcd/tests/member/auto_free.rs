@@ -113,7 +113,7 @@ fn refused_writes_take_no_space() {
     // The member may have proposed its alarm once more.
     assert!(client.status().raft_index < index + 10);
     client.delete(b"0").expect("a deletion");
-    assert!(server.kill().log().contains("smaller than two files of the log"));
+    assert!(server.quit().log().contains("smaller than two files of the log"));
 }
 
 #[test]

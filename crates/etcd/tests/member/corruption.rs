@@ -104,7 +104,7 @@ fn a_member_with_other_data_does_not_start() {
     let server = cluster.take(other);
     assert_eq!(server.terminate().signal(), Some(15));
     cluster.run(other, 3);
-    let end = cluster.take(other).kill();
+    let end = cluster.take(other).quit();
     assert!(end.log().contains("initial corruption checking passed; no corruption"));
 }
 
@@ -117,7 +117,7 @@ fn the_periodic_check_finds_a_diverged_member() {
     corrupt(&cluster, id);
     assert!(cluster.server(altered).page_with("/health", 503).contains("ALARM CORRUPT"));
     let leader = cluster.leader();
-    let end = cluster.take(leader).kill();
+    let end = cluster.take(leader).quit();
     for message in ["enabled corruption checking", "same compact revision then hashes must match"] {
         assert!(end.log().contains(message), "no {message:?} in {}", end.log());
     }

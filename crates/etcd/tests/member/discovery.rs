@@ -164,7 +164,7 @@ fn the_service_may_need_tls_and_a_login() {
     let refused = launch().env("ETCD_DISCOVERY_PASSWORD", "mistyped").end();
     assert_refused(&refused, "authentication failed");
     assert!(!refused.log().contains("mistyped"), "{}", refused.log());
-    let log = launch().flags(&["--discovery-password", auth::PASSWORD]).start().kill().log();
+    let log = launch().flags(&["--discovery-password", auth::PASSWORD]).start().quit().log();
     assert!(!log.contains(auth::PASSWORD), "{log}");
 }
 

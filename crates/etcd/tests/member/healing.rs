@@ -50,7 +50,7 @@ pub(crate) fn assert_copied(cluster: &Cluster, number: usize, id: u64, copies: u
 }
 
 pub(crate) fn assert_logged(server: Server, text: &str) {
-    let log = server.kill().log();
+    let log = server.quit().log();
     assert!(log.contains(text), "no {text:?} in {log}");
 }
 

@@ -212,5 +212,5 @@ fn in_a_tie_a_voter_that_lags_gets_no_snapshot() {
     let disputes = || leader.metrics()[r#"etcd_server_self_heal_audits_total{verdict="disputed"}"#];
     let before = disputes();
     eventually("further audits", || (disputes() >= before + 2.0).then_some(()));
-    assert!(!lagging.kill().log().contains("receiving database snapshot"));
+    assert!(!lagging.quit().log().contains("receiving database snapshot"));
 }

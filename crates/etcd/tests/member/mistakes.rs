@@ -104,7 +104,7 @@ fn a_founder_with_another_list_does_no_harm() {
     for other in cluster.running() {
         cluster.put(other, &format!("without {other}"));
     }
-    let end = waiting.kill();
+    let end = waiting.quit();
     assert!(!end.log().contains("ready to serve client requests"), "{}", end.log());
     assert_eq!(cluster.agree(), 2);
 }
@@ -133,18 +133,18 @@ fn founders_who_disagree_about_the_third_found_two_clusters() {
     let mut even = cluster.launch(0, 3, "new").start_waiting();
     odd.wait_for(MISMATCH);
     even.wait_for(MISMATCH);
-    assert!(!even.kill().log().contains("ready to serve client requests"));
+    assert!(!even.quit().log().contains("ready to serve client requests"));
     // The third member decides which of the two clusters gets a majority.
     found(&mut cluster, &[(0, &[]), (2, &[])]);
     odd.wait_for_text(&format!("\"remote-peer-server-name\":\"{:x}\"", cluster.id(2)));
     for number in [0, 2] {
         cluster.put(number, &format!("without {number}"));
     }
-    assert!(!odd.kill().log().contains("ready to serve client requests"));
+    assert!(!odd.quit().log().contains("ready to serve client requests"));
     // Its data says which cluster it has founded, so correcting the list does not help.
     let mut odd = cluster.launch(1, 3, "new").start_waiting();
     odd.wait_for(MISMATCH);
-    assert!(!odd.kill().log().contains("ready to serve client requests"));
+    assert!(!odd.quit().log().contains("ready to serve client requests"));
     fs::remove_dir_all(cluster.data(1)).expect("its data");
     found(&mut cluster, &[(1, &[])]);
     cluster.put(1, "with all");
@@ -254,7 +254,7 @@ fn two_members_do_not_share_a_directory() {
     for number in [0, 2] {
         cluster.put(number, &format!("k{number}"));
     }
-    assert!(!second.kill().log().contains("ready to serve client requests"));
+    assert!(!second.quit().log().contains("ready to serve client requests"));
     found(&mut cluster, &[(1, &[])]);
     cluster.put(1, "k1");
     assert_eq!(cluster.agree(), 3);

@@ -86,10 +86,10 @@ fn one_start_tells_all_that_is_wrong() {
 fn the_log_goes_to_all_outputs_with_times_of_the_zone() {
     let scratch = Scratch::new("outputs");
     let file = scratch.join("logs/etcd.log");
-    // The file comes first, because the server may be killed between the two writes of a line.
     let outputs = format!("--log-outputs={},stderr", file.display());
     let flags = [outputs.as_str(), "--enable-log-rotation"];
-    let end = Launch::new(&scratch.data()).flags(&flags).env("TZ", "Asia/Kolkata").start().kill();
+    let end =
+        Launch::new(&scratch.data()).flags(&flags).env("TZ", "Asia/Kolkata").start().terminate();
     let text = fs::read_to_string(&file).expect("a log");
     assert!(text.starts_with(&end.log()), "{text}\nis not\n{}", end.log());
     assert!(text.lines().all(|line| line.contains(r#"+0530","caller""#)), "{text}");

@@ -85,7 +85,7 @@ fn a_leader_that_stops_hands_over() {
     let next = cluster.leader();
     cluster.put(next, "k");
     assert_eq!(cluster.server(next).client().status().raft_term, term + 1);
-    let log = cluster.take(next).kill().log();
+    let log = cluster.take(next).quit().log();
     assert!(log.contains(&format!("[term {term}] received MsgTimeoutNow from {id:x}")), "{log}");
 }
 
@@ -288,7 +288,7 @@ fn a_lagging_member_gets_a_snapshot() {
     ] {
         assert!(cluster.server(member).metrics()[name] > 0.0, "{name}");
     }
-    let end = cluster.take(behind).kill();
+    let end = cluster.take(behind).quit();
     assert!(end.log().contains("applied snapshot"), "{}", end.log());
     // What a snapshot has brought is still there after a crash.
     cluster.run(behind, 4);
@@ -312,7 +312,7 @@ fn a_lagging_member_gets_large_entries_from_the_files_of_the_log() {
     for number in 0..12 {
         assert!(client.get(&[b'k', number]).expect("a read").is_some_and(|it| it == value(number)));
     }
-    let log = cluster.take(behind).kill().log();
+    let log = cluster.take(behind).quit().log();
     assert!(!log.contains("applied snapshot"), "{log}");
 }
 

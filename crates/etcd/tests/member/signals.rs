@@ -1,5 +1,6 @@
 //! Tests that each signal has the same effect as on etcd.
 
+use api::etcdserverpb as pb;
 use rustix::process::Signal;
 use testkit::Scratch;
 use testkit::etcd::{Launch, Server};
@@ -74,5 +75,23 @@ fn a_member_that_is_starting_ends_at_once() {
             .start_waiting();
         alone.wait_for("now serving peer/client/metrics");
         ends(alone, signal);
+    }
+}
+
+#[test]
+fn further_signals_do_not_cut_the_shutdown_short() {
+    let scratch = Scratch::new("second-signal");
+    for first in [Signal::TERM, Signal::INT] {
+        let mut server = Launch::new(&scratch.data()).start();
+        // A client that does not close its stream makes the shutdown last.
+        let client = server.client();
+        let request = pb::LeaseKeepAliveRequest::default();
+        let _stream = client.stream("Lease/LeaseKeepAlive", &request);
+        server.send(first);
+        server.wait_for("received signal; shutting down");
+        server.send(Signal::INT);
+        let end = server.terminate();
+        assert_eq!(end.signal(), Some(first.as_raw()), "{}", end.log());
+        assert!(end.log().contains("closed etcd server"), "{}", end.log());
     }
 }

@@ -113,7 +113,7 @@ fn requests_that_wait_for_a_quorum_are_logged_with_that_step() {
         cluster.restart(others[0]);
         put.join().expect("the writer")
     });
-    let traces = lines(&server.kill().lines, "trace");
+    let traces = lines(&server.quit().lines, "trace");
 
     let put = format!("{{key:written; req_size:17; response_revision:{revision}; }}");
     for (operation, detail, step) in [

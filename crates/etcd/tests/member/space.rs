@@ -101,9 +101,17 @@ fn members_take_slots_with_the_leader_last() {
     let term = cluster.server(0).client().status().raft_term;
     compact_until_defragmented(&cluster, &[0, 1, 2]);
 
-    let log = std::fs::read_to_string(log).expect("the log");
-    let lines = log.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    let log = eventually("the lines of all members", || {
+        let text = std::fs::read_to_string(&log).expect("the log");
+        let is_complete = text.ends_with('\n') && text.matches(FINISHED).count() >= 3;
+        is_complete.then_some(text)
+    });
+    let mut lines: Vec<Value> =
+        log.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    // Each member writes in the background, so only the times tell the order.
+    lines.sort_by(|a, b| a["ts"].as_str().cmp(&b["ts"].as_str()));
     let events: Vec<(usize, bool)> = lines
+        .iter()
         .filter(|line| line["msg"] == "defragmenting" || line["msg"] == FINISHED)
         .map(|line| {
             let path = Path::new(line["path"].as_str().expect("a path"));

@@ -45,6 +45,6 @@ fn a_leader_whose_disk_stalls_gives_way() {
     }
     drop(stall);
     assert_eq!(cluster.agree(), 5);
-    let end = cluster.take(leader).kill();
+    let end = cluster.take(leader).quit();
     assert!(end.log().contains("its disk has stalled"), "{}", end.log());
 }

@@ -133,7 +133,7 @@ fn return_by_snapshot(trial: &mut Trial<'_>, back: &str, writers: &Writers) -> R
     writers.wait_for_more()?;
     trial.start(number, trial.kind, &[])?;
     let server = trial.cluster.server(number)?;
-    ensure(server.log().contains("applied snapshot"), || server.log_tail())
+    server.wait_for_log("applied snapshot")
 }
 
 /// The plan notices a member that does not hold the version, and the version rises only with the last of them.

@@ -83,8 +83,7 @@ impl Trial<'_> {
         });
         self.cases.add(&format!("{title}: all list the alarm"), result);
         let server = self.cluster.server(leader)?;
-        let has_found = server.log().contains(check.finding());
-        let result = ensure(has_found, || server.log_tail());
+        let result = server.wait_for_log(check.finding());
         self.cases.add(&format!("{title}: the leader has found it"), result);
         let result = self.cluster.running().into_iter().try_for_each(|through| {
             match self.etcdctl(through, &["put", "k", "v"]) {

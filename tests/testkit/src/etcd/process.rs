@@ -159,9 +159,14 @@ impl Server {
         self.process.pid()
     }
 
-    /// Ends the server with SIGKILL.
+    /// Ends the server with SIGKILL. Its log may lack the last lines.
     pub fn kill(self) -> End {
         self.signal(Signal::KILL)
+    }
+
+    /// Ends the server with SIGQUIT. That is as abrupt as [`Server::kill`], but flushes the log.
+    pub fn quit(self) -> End {
+        self.signal(Signal::QUIT)
     }
 
     /// Ends the server with SIGTERM.

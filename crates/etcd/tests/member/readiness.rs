@@ -1,0 +1,21 @@
+//! When a member calls itself ready.
+
+use testkit::etcd::Cluster;
+
+#[test]
+fn replaying_an_old_publication_does_not_make_a_member_ready() {
+    let mut cluster = Cluster::start("old-publication", 2, &["--backend-batch-interval=1h"]);
+    // This start's publication stays in the WAL alone.
+    cluster.stop(0);
+    cluster.run(0, 2);
+    cluster.put(0, "k");
+    for number in 0..2 {
+        drop(cluster.take(number).kill());
+    }
+    let mut alone = cluster.launch(0, 2, "existing").start_waiting();
+    for _ in 0..2 {
+        alone.wait_for_text("is starting a new election");
+    }
+    let log = alone.quit().log();
+    assert!(!log.contains("ready to serve client requests"), "{log}");
+}
