@@ -17,6 +17,29 @@ use crate::error::{Error, Result};
 /// meant.
 const NO_ID: i64 = -1;
 
+/// The watch id in a request that lets the server choose.
+const AUTO_ID: i64 = 0;
+
+/// What is known of how the server of a stream treats watch ids.
+///
+/// As in clientv3, the server chooses the ids. Only one request can then be in flight, because kine and etcd's proxy
+/// answer in any order. Ids of the client's choice save those round trips, but kine refuses them, and etcd's proxy
+/// ignores them. So the client tries one only when watchers queue up at a server that may be etcd.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Ids {
+    /// No watcher was created yet.
+    #[default]
+    Unknown,
+    /// The server counts from 0 on each stream, as etcd does and kine does not.
+    Untried,
+    /// The request in flight is the first with an id.
+    Trying,
+    /// That request was refused, and is repeated without its id.
+    Retrying,
+    ClientChooses,
+    ServerChooses,
+}
+
 /// The watchers of a stream, and the requests that are to be sent for them.
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
@@ -26,13 +49,12 @@ pub(crate) struct Watches {
     by_id: BTreeMap<i64, u64>,
     /// The watchers that are to be created, in order.
     waiting: VecDeque<u64>,
-    /// The watchers that the server is creating, by the ids that were asked for. They may have been dropped since.
+    /// The watchers that the server is creating, by the numbers of their requests. They may have been dropped since.
     creating: BTreeMap<i64, u64>,
-    /// The last id that was asked for. Ids begin with 1, so they are always ahead of those that a server counts from 0.
-    last_id: i64,
-    /// Whether the server has used an id that was asked for. Only then are several watchers requested at a time, because
-    /// etcd's proxy chooses its own ids and answers in any order.
-    takes_ids: bool,
+    /// The number of the last request, and its id if the client chooses. Numbers begin with 1, so they are always ahead
+    /// of the ids that a server counts from 0.
+    last_number: i64,
+    ids: Ids,
     /// Why the server has refused some of `creating`. A refusal has no id, so it is not known which.
     refusals: Vec<Error>,
     requests: VecDeque<WatchRequest>,
@@ -85,15 +107,22 @@ impl Watches {
             return Some(request);
         }
         // After a refusal, the other responses come first, since they show which watcher it concerns.
-        while self.creating.is_empty() || (self.takes_ids && self.refusals.is_empty()) {
+        while self.creating.is_empty()
+            || (self.ids == Ids::ClientChooses && self.refusals.is_empty())
+        {
             let key = self.waiting.pop_front()?;
             // The watcher may have been dropped, or may exist again since the stream broke.
             let entry = self.entries.get_mut(&key).filter(|entry| !entry.is_requested);
             let Some(entry) = entry else { continue };
             entry.is_requested = true;
-            self.last_id += 1;
-            self.creating.insert(self.last_id, key);
-            let create = WatchCreateRequest { watch_id: self.last_id, ..entry.request.clone() };
+            self.last_number += 1;
+            self.creating.insert(self.last_number, key);
+            if self.ids == Ids::Untried && !self.waiting.is_empty() {
+                self.ids = Ids::Trying;
+            }
+            let has_id = matches!(self.ids, Ids::Trying | Ids::ClientChooses);
+            let watch_id = if has_id { self.last_number } else { AUTO_ID };
+            let create = WatchCreateRequest { watch_id, ..entry.request.clone() };
             return Some(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
         }
         None
@@ -103,7 +132,7 @@ impl Watches {
     pub(crate) fn on_stream_end(&mut self) {
         self.by_id.clear();
         self.creating.clear();
-        self.takes_ids = false;
+        self.ids = Ids::Unknown;
         self.refusals.clear();
         self.requests.clear();
         self.waiting.clear();
@@ -187,7 +216,7 @@ impl Watches {
             if wants_login(&error) {
                 return Err(error);
             }
-            self.refusals.push(error);
+            self.handle_refusal(error);
         } else {
             self.handle_made(response.watch_id, response.header.unwrap_or_default());
         }
@@ -201,19 +230,44 @@ impl Watches {
         Ok(())
     }
 
+    fn handle_refusal(&mut self, error: Error) {
+        if self.ids == Ids::Trying {
+            self.ids = Ids::Retrying;
+            if let Some((_, key)) = self.creating.pop_first()
+                && let Some(entry) = self.entries.get_mut(&key)
+            {
+                entry.is_requested = false;
+                self.waiting.push_front(key);
+            }
+            return;
+        }
+        if self.ids == Ids::Retrying {
+            // The id was not the reason.
+            self.ids = Ids::Untried;
+        }
+        self.refusals.push(error);
+    }
+
     /// Handles the response that the server has created a watcher with this id.
     fn handle_made(&mut self, id: i64, header: pb::ResponseHeader) {
-        self.takes_ids |= self.creating.contains_key(&id);
-        let key = match self.takes_ids {
-            true => self.creating.remove(&id),
-            false => self.creating.pop_first().map(|(_, key)| key),
+        self.ids = match self.ids {
+            Ids::Unknown if id == 0 => Ids::Untried,
+            Ids::Trying if self.creating.contains_key(&id) => Ids::ClientChooses,
+            Ids::Unknown | Ids::Trying | Ids::Retrying => Ids::ServerChooses,
+            Ids::Untried | Ids::ClientChooses | Ids::ServerChooses => self.ids,
+        };
+        let key = if self.ids == Ids::ClientChooses {
+            self.creating.remove(&id)
+        } else {
+            self.creating.pop_first().map(|(_, key)| key)
         };
         let Some(entry) = key.and_then(|key| self.entries.get_mut(&key)) else {
             return self.cancel(id);
         };
         self.by_id.insert(id, entry.queue.key());
         entry.id = Some(id);
-        if entry.request.start_revision == 0 {
+        // kine names no revision here. To resume after revision 0 would replay the whole history.
+        if entry.request.start_revision == 0 && header.revision > 0 {
             // DIFF(etcd): a watch of new events begins after this revision, even if the stream breaks before there were
             // any.
             entry.request.start_revision = header.revision.saturating_add(1);

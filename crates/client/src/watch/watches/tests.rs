@@ -17,9 +17,50 @@ struct Played {
     watches: Watches,
     queues: Vec<Arc<Queue>>,
     log: String,
+    /// The requests to create a watcher that [`Played::serve`] has not answered.
+    unanswered: Vec<WatchCreateRequest>,
+}
+
+/// How a server treats an id in a request.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum ChosenId {
+    Taken,
+    Ignored,
+    Refused,
+    /// The test fails.
+    Unexpected,
 }
 
 impl Played {
+    /// Answers all requests, those of each round trip in reverse order. The key `denied` is refused. Other watchers get
+    /// an event at their start revision. Returns the number of round trips.
+    fn serve(&mut self, first_id: i64, chosen: ChosenId) -> usize {
+        let mut own_ids = first_id..;
+        let mut round_trips = 0;
+        while !self.unanswered.is_empty() {
+            round_trips += 1;
+            for request in std::mem::take(&mut self.unanswered).into_iter().rev() {
+                let treatment = if request.watch_id == 0 { ChosenId::Ignored } else { chosen };
+                assert_ne!(treatment, ChosenId::Unexpected);
+                if treatment == ChosenId::Refused || request.key == "denied" {
+                    self.response(WatchResponse {
+                        created: true,
+                        canceled: true,
+                        ..response(-1, 1)
+                    });
+                    continue;
+                }
+                let id = match treatment {
+                    ChosenId::Taken => request.watch_id,
+                    _ => own_ids.next().expect("an id"),
+                };
+                self.created(id, 1);
+                self.events(id, false, &[request.start_revision]);
+            }
+        }
+        round_trips
+    }
+
     fn watch(&mut self, key: &'static str, start_revision: i64) {
         let queue = Arc::new(Queue::new(self.queues.len() as u64, false, Arc::default()));
         let request =
@@ -38,6 +79,7 @@ impl Played {
             let text = match request.request_union.expect("a request") {
                 RequestUnion::CreateRequest(create) => {
                     let key = String::from_utf8_lossy(&create.key).into_owned();
+                    self.unanswered.push(create.clone());
                     format!("create {key} from {}", create.start_revision)
                 }
                 RequestUnion::CancelRequest(cancel) => format!("cancel {}", cancel.watch_id),
@@ -282,54 +324,76 @@ fn a_slow_watcher_is_suspended_and_resumed() {
 }
 
 #[test]
-fn watchers_share_a_round_trip_once_the_server_has_taken_an_id() {
+fn each_watcher_gets_its_own_events_from_every_kind_of_server() {
     let mut played = Played::default();
-    for _ in 0..300 {
-        played.watch("a", 1);
+    for number in 0..100 {
+        played.watch("a", number + 1);
     }
-    // The second stream may lead to another server, so it begins with one watcher again.
-    for first in [1, 301] {
-        assert_eq!(std::mem::take(&mut played.log).matches("create").count(), 1);
-        played.created(first, 10);
-        assert_eq!(std::mem::take(&mut played.log).matches("create").count(), 299);
-        played.command(Command::Resume(7));
-        (first + 1..first + 300).rev().for_each(|id| played.created(id, 10));
-        played.events(first + 7, false, &[first]);
-        played.expect(&format!("  7: [{first}]"));
+    // Each stream may lead to another kind of server.
+    let servers = [
+        ("etcd", 0, ChosenId::Taken, 3),
+        ("kine", 1, ChosenId::Unexpected, 100),
+        ("etcd's proxy", 0, ChosenId::Ignored, 100),
+        ("one that counts like etcd and refuses like kine", 0, ChosenId::Refused, 101),
+        ("etcd again", 0, ChosenId::Taken, 3),
+    ];
+    for (stream, (name, first_id, chosen, round_trips)) in servers.into_iter().enumerate() {
+        assert_eq!(played.serve(first_id, chosen), round_trips, "{name}");
+        let log = std::mem::take(&mut played.log);
+        for number in 0..100 {
+            let event = format!("  {number}: [{}]", number + 1 + stream);
+            assert!(log.contains(&event), "{name}: {log}");
+        }
         played.broken();
     }
 }
 
 #[test]
-fn a_server_that_counts_its_own_ids_gets_one_request_at_a_time() {
+fn the_server_chooses_all_ids_unless_watchers_queue_up() {
     let mut played = Played::default();
-    for _ in 0..5 {
-        played.watch("a", 1);
-    }
     for id in 0..5 {
-        played.expect("create a from 1");
-        played.created(id, 10);
+        played.watch("a", 1);
+        assert_eq!(played.serve(id, ChosenId::Unexpected), 1);
     }
-    played.events(3, false, &[11]);
-    played.expect("  3: [11]");
+}
+
+#[test]
+fn a_denied_watcher_does_not_cost_the_others_a_round_trip_each() {
+    let mut played = Played::default();
+    for number in 0..100 {
+        played.watch(if number == 1 { "denied" } else { "a" }, 1);
+    }
+    assert_eq!(played.serve(0, ChosenId::Taken), 5);
+    assert_eq!(played.log.matches(": [1]").count(), 99);
+    assert!(played.log.contains("  1: etcdserver: watch canceled"), "{}", played.log);
+}
+
+#[test]
+fn a_watcher_that_was_created_without_a_revision_does_not_replay_the_history() {
+    let mut played = Played::default();
+    played.watch("a", 0);
+    played.created(1, 0);
+    played.broken();
+    played.expect("create a from 0\n--\ncreate a from 0");
 }
 
 #[test]
 fn a_refusal_ends_the_right_watcher_even_if_it_overtakes_other_responses() {
     let mut played = Played::default();
-    played.watch("a", 1);
-    played.created(1, 10);
-    for key in ["b", "c", "d"] {
+    for key in ["a", "a", "b", "c", "d"] {
         played.watch(key, 1);
     }
-    played.expect("create a from 1\ncreate b from 1\ncreate c from 1\ncreate d from 1");
+    played.created(0, 10);
+    played.expect("create a from 1\ncreate a from 1");
+    played.created(2, 10);
+    played.expect("create b from 1\ncreate c from 1\ncreate d from 1");
     let cancel_reason = "etcdserver: permission denied".to_owned();
     let refusal = WatchResponse { created: true, canceled: true, ..response(-1, 10) };
     played.response(WatchResponse { cancel_reason, ..refusal });
     played.watch("e", 1);
-    played.created(2, 10);
+    played.created(3, 10);
     played.expect("");
-    played.created(4, 10);
-    played.events(4, false, &[11]);
-    played.expect("create e from 1\n  2: etcdserver: permission denied\n  3: [11]");
+    played.created(5, 10);
+    played.events(5, false, &[11]);
+    played.expect("create e from 1\n  3: etcdserver: permission denied\n  4: [11]");
 }
