@@ -44,6 +44,8 @@ struct Keeper {
     task: AbortHandle,
     done: watch::Receiver<bool>,
     deadline: Deadline,
+    /// The deadline after the last renewal. Before the first, `deadline` is only an assumption.
+    confirmed: watch::Receiver<Option<Duration>>,
 }
 
 impl Drop for Keeper {
@@ -68,7 +70,7 @@ impl SessionBuilder {
         self
     }
 
-    /// KeyUse a lease that was granted before.
+    /// Uses a lease that was granted before.
     pub fn lease(mut self, id: i64) -> Self {
         self.lease = Some(id);
         self
@@ -85,12 +87,15 @@ impl SessionBuilder {
         let mut keep_alive = self.client.keep_alive(lease, ttl);
         let deadline = keep_alive.deadline().clone();
         let (sender, done) = watch::channel(false);
+        let (confirm, confirmed) = watch::channel(None);
         let task = tokio::spawn(async move {
-            while let Some(Ok(_)) = keep_alive.next().await {}
+            while let Some(Ok(_)) = keep_alive.next().await {
+                confirm.send_replace(Some(keep_alive.deadline().get()));
+            }
             // This fails if the session was dropped.
             let _ = sender.send(true);
         });
-        let keeper = Arc::new(Keeper { task: task.abort_handle(), done, deadline });
+        let keeper = Arc::new(Keeper { task: task.abort_handle(), done, deadline, confirmed });
         let keys = self.client.session_keys().of_lease(lease);
         // A cluster with a long election timeout grants more than a short TTL that was asked for.
         let ttl = ttl.unwrap_or(Duration::from_secs(u64::try_from(self.ttl_s).unwrap_or(1)));
@@ -127,6 +132,22 @@ impl Session {
     #[must_use]
     pub fn lease(&self) -> i64 {
         self.lease
+    }
+
+    /// The TTL that the cluster has granted. For a lease that was granted before, it is that of [`SessionBuilder::ttl`].
+    #[must_use]
+    pub fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    /// Waits until a renewal has extended the lease beyond `time`, and returns when the lease expires without another.
+    /// Both times are those of [`platform::uptime`]. Returns `None` if the session is done.
+    ///
+    /// The future can be dropped at any time.
+    pub async fn renewed_beyond(&self, time: Duration) -> Option<Duration> {
+        let mut confirmed = self.keeper.confirmed.clone();
+        let expiry = *confirmed.wait_for(|expiry| *expiry > Some(time)).await.ok()?;
+        if self.is_done() { None } else { expiry }
     }
 
     /// Begins an attempt to get something, such as a lock, with this key.
@@ -178,7 +199,7 @@ impl Session {
     /// stopped or the machine was suspended.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        let Keeper { task, done, deadline } = &*self.keeper;
+        let Keeper { task, done, deadline, .. } = &*self.keeper;
         *done.borrow() || task.is_finished() || deadline.is_over()
     }
 

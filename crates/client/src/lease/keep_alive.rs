@@ -9,6 +9,7 @@ use api::etcdserverpb::LeaseKeepAliveRequest;
 use api::{Code, Status};
 use platform::uptime;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tracing::debug;
 
 use super::{KEEP_ALIVE, LeaseKeepAliveResponse, RETRY_WAIT};
@@ -29,6 +30,9 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// The shortest time between two passes over all leases. With a pass for each response, the cost would be the square of
 /// their number.
 const PASS_PAUSE: Duration = Duration::from_millis(10);
+
+/// The shortest pause before a broken stream is opened again.
+const REOPEN_PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// How long a lease is assumed to live until its TTL is known. As in clientv3, the dial timeout allows for a distant
 /// server.
@@ -52,7 +56,7 @@ impl Deadline {
         self.0.store(u64::try_from(time.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    fn get(&self) -> Duration {
+    pub(crate) fn get(&self) -> Duration {
         Duration::from_millis(self.0.load(Ordering::Relaxed))
     }
 
@@ -99,6 +103,8 @@ struct Lease {
     /// Whether `deadline` comes from a response. An assumption does not change it then.
     is_confirmed: bool,
     next_renewal: Duration,
+    /// The TTL of the last response, or the assumed one.
+    ttl: Duration,
     /// When the requests were sent that are not answered yet.
     unanswered: VecDeque<Duration>,
 }
@@ -110,6 +116,7 @@ impl Leases {
             deadline: now,
             is_confirmed: false,
             next_renewal: now,
+            ttl: listener.deadline.get().saturating_sub(now),
             unanswered: VecDeque::new(),
         };
         let lease = self.0.entry(id).or_insert_with(fresh);
@@ -151,6 +158,18 @@ impl Leases {
         self.0.values().map(|lease| lease.next_renewal.min(lease.deadline)).min()
     }
 
+    /// The time until the first lease expires.
+    fn time_left(&self, now: Duration) -> Duration {
+        self.0.values().map(|lease| lease.deadline.saturating_sub(now)).min().unwrap_or_default()
+    }
+
+    /// A lease that waits for a response, and has used up half of its TTL.
+    fn overdue(&self, now: Duration) -> Option<i64> {
+        let is_overdue =
+            |lease: &Lease| !lease.unanswered.is_empty() && lease.deadline < now + lease.ttl / 2;
+        self.0.iter().find(|(_, lease)| is_overdue(lease)).map(|(&id, _)| id)
+    }
+
     fn handle_response(&mut self, response: LeaseKeepAliveResponse, now: Duration) {
         let Some(lease) = self.0.get_mut(&response.id) else { return };
         let Some(ttl) = u64::try_from(response.ttl).ok().filter(|&ttl| ttl > 0) else {
@@ -164,6 +183,7 @@ impl Leases {
         let Some(asked) = lease.unanswered.pop_front() else { return };
         lease.deadline = lease.deadline.clamp(asked + ttl, now.max(asked) + ttl);
         lease.is_confirmed = true;
+        lease.ttl = ttl;
         // The wait counts from the last request, so that a long round trip is not added to it. It is shorter if the
         // deadline is near.
         let last_asked = lease.unanswered.back().copied().unwrap_or(asked);
@@ -234,24 +254,63 @@ async fn run(caller: Arc<Caller>, mut commands: mpsc::UnboundedReceiver<Command>
         if error.is(api::Error::PermissionDenied) {
             leases.handle_permission_denied(&error);
         }
-        tokio::time::sleep(RETRY_WAIT).await;
+        pause(&mut leases).await;
         leases.on_reopen(uptime());
     }
 }
 
-/// Keeps leases alive with one stream, until it breaks or no lease is left.
+/// Waits before a new stream is opened, and ends the leases that expire meanwhile. The pause is shorter when a lease is
+/// about to expire, so that it is renewed soon after a leader election.
+async fn pause(leases: &mut Leases) {
+    let mut rest = (leases.time_left(uptime()) / 10).clamp(REOPEN_PAUSE_MIN, RETRY_WAIT);
+    while !rest.is_zero() {
+        let step = leases.time_left(uptime()).max(PASS_PAUSE).min(rest);
+        tokio::time::sleep(step).await;
+        rest -= step;
+        leases.remove_ended(uptime());
+    }
+}
+
+/// A second stream, whose server has answered.
+struct Spare {
+    requests: mpsc::UnboundedSender<LeaseKeepAliveRequest>,
+    responses: ResponseStream<LeaseKeepAliveResponse>,
+}
+
+impl Spare {
+    /// Renews a lease at the next endpoint.
+    async fn open(caller: Arc<Caller>, id: i64) -> Option<Self> {
+        let (requests, receiver) = mpsc::unbounded_channel();
+        requests.send(LeaseKeepAliveRequest { id }).ok()?;
+        let responses = caller.streaming(&stream_options(), KEEP_ALIVE, receiver).await.ok()?;
+        let mut spare = Self { requests, responses };
+        spare.responses.next().await.ok()??;
+        Some(spare)
+    }
+}
+
+fn stream_options() -> CallOptions {
+    CallOptions { timeout: None, require_leader: true, token: None }
+}
+
+/// Keeps leases alive until their stream breaks or no lease is left.
+///
+/// DIFF(etcd): clientv3 stays with a member that hangs. Here an overdue lease is renewed at other endpoints, too, and
+/// the stream that answers first is kept.
 async fn serve(
-    caller: &Caller,
+    caller: &Arc<Caller>,
     leases: &mut Leases,
     commands: &mut mpsc::UnboundedReceiver<Command>,
 ) -> Option<Error> {
-    let options = CallOptions { timeout: None, require_leader: true, token: None };
-    let (requests, receiver) = mpsc::unbounded_channel();
+    let options = stream_options();
+    let (mut requests, receiver) = mpsc::unbounded_channel();
     let opening = caller.streaming(&options, KEEP_ALIVE, receiver);
     let mut opening = std::pin::pin!(opening);
     let mut responses: Option<ResponseStream<LeaseKeepAliveResponse>> = None;
     let mut has_handles = true;
     let mut next_pass = Duration::ZERO;
+    let mut spares = JoinSet::new();
+    let mut next_spare = Duration::ZERO;
     loop {
         let now = uptime();
         let wake = if now < next_pass {
@@ -259,6 +318,13 @@ async fn serve(
         } else {
             next_pass = now + PASS_PAUSE;
             leases.remove_ended(now);
+            if now >= next_spare
+                && caller.balancer.len() > 1
+                && let Some(id) = leases.overdue(now)
+            {
+                next_spare = now + RETRY_WAIT.max(leases.time_left(now) / 10);
+                spares.spawn(Spare::open(Arc::clone(caller), id));
+            }
             for id in leases.due(now, responses.is_some()) {
                 // If the stream has ended, reading from it reports that.
                 let _ = requests.send(LeaseKeepAliveRequest { id });
@@ -278,8 +344,17 @@ async fn serve(
                 Ok(opened) => responses = Some(opened),
                 Err(error) => return Some(error),
             },
+            Some(spare) = spares.join_next() => if let Ok(Some(spare)) = spare {
+                spares = JoinSet::new();
+                requests = spare.requests;
+                responses = Some(spare.responses);
+                leases.on_reopen(uptime());
+            },
             response = ResponseStream::next_when_open(&mut responses) => match response {
-                Ok(Some(response)) => leases.handle_response(response, uptime()),
+                Ok(Some(response)) => {
+                    spares.abort_all();
+                    leases.handle_response(response, uptime());
+                }
                 Ok(None) => {
                     let text = "the server closed the lease stream";
                     return Some(Status::fixed(Code::Unavailable, text).into());

@@ -1,6 +1,6 @@
 //! Leases.
 
-use client::EtcdError;
+use client::{Client, Config, EtcdError};
 
 use crate::support::{Wire, alone, eventually, run, unless_expired, with_member};
 
@@ -70,6 +70,24 @@ fn renewals_come_after_a_third_and_survive_a_break() {
                 unless_expired(renewals.next().await.expect("a renewal"))?;
             }
             (direct.lease_time_to_live(lease.id, false).await.expect("lease").ttl > 0).then_some(())
+        };
+        eventually(attempt).await;
+    });
+}
+
+#[test]
+fn renewals_move_away_from_an_endpoint_that_hangs() {
+    run(async {
+        let (cluster, direct) = alone().await;
+        let attempt = async || {
+            let wire = Wire::to(cluster.address(0)).await;
+            let client = Client::connect(Config::new([wire.endpoint()])).await.expect("a client");
+            let lease = direct.lease_grant(4).await.expect("grant");
+            let mut renewals = client.lease_keep_alive(lease.id);
+            unless_expired(renewals.next().await.expect("a renewal"))?;
+            wire.mute(true);
+            client.set_endpoints([wire.endpoint(), cluster.endpoint(0)]).expect("endpoints");
+            unless_expired(renewals.next().await.expect("a renewal"))
         };
         eventually(attempt).await;
     });

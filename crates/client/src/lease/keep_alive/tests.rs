@@ -1,7 +1,8 @@
 use std::collections::VecDeque;
 
 use super::{
-    Command, Deadline, Duration, LeaseKeepAliveResponse, Leases, Listener, assumed_ttl, uptime,
+    Command, Deadline, Duration, LeaseKeepAliveResponse, Leases, Listener, assumed_ttl, pause,
+    uptime,
 };
 use crate::error::Error;
 use api::Error::PermissionDenied;
@@ -111,4 +112,19 @@ fn the_dial_timeout_is_the_time_for_the_first_response_only() {
     let assumed = assumed_ttl(Some(30 * second));
     assert_eq!(end_of_lease(assumed, second, Duration::ZERO), Some(31 * second));
     assert_eq!(end_of_lease(assumed, second, second / 10), Some(6 * second));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_expires_during_the_pause_between_streams() {
+    let (responses, _renewals) = mpsc::channel(1);
+    let (end, mut ends) = mpsc::unbounded_channel();
+    let deadline = Deadline::first(Duration::ZERO);
+    let listener = Listener { responses, end, requires_leader: false, deadline };
+    let mut leases = Leases::default();
+    leases.add(Command { id: 7, listener }, uptime());
+    tokio::select! {
+        biased;
+        () = pause(&mut leases) => panic!("the pause has ended first"),
+        end = ends.recv() => assert!(matches!(end, Some(Error::KeepAliveHalted))),
+    }
 }
