@@ -8,7 +8,7 @@ use std::time::Duration;
 use client::Client;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, sleep_until};
+use tokio::time::{Instant, interval_at, sleep_until};
 
 use crate::report::{Record, Report, Watch};
 use crate::session::Failure;
@@ -16,6 +16,8 @@ use crate::session::Failure;
 /// Number of records among which the clients are distributed, so that they rarely wait for each other's locks.
 const SHARDS: usize = 16;
 const REDRAW: Duration = Duration::from_millis(100);
+/// A shorter run draws its progress bar only once, at its end, which needs no escape sequences.
+const FIRST_DRAW: Duration = Duration::from_secs(2);
 
 /// The number of requests, and their rate.
 #[derive(Clone, Copy, Debug)]
@@ -87,8 +89,9 @@ pub(crate) struct Progress {
 impl Progress {
     pub(crate) fn new(total: u64) -> Self {
         let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr());
-        let style = "{pos} / {len} {wide_bar} {percent}% {per_sec} {eta}";
-        bar.set_style(ProgressStyle::with_template(style).expect("a template"));
+        let template = "{pos} / {len} [{wide_bar}] {percent}% {per_sec}";
+        let style = ProgressStyle::with_template(template).expect("a template");
+        bar.set_style(style.progress_chars("->_"));
         Self { done: Arc::default(), bar }
     }
 
@@ -98,7 +101,7 @@ impl Progress {
 
     /// Runs `work` to its end, and redraws the bar meanwhile.
     pub(crate) async fn until<T>(&self, work: impl Future<Output = T>) -> T {
-        let mut ticks = interval(REDRAW);
+        let mut ticks = interval_at(Instant::now() + FIRST_DRAW, REDRAW);
         let mut work = std::pin::pin!(work);
         let result = loop {
             tokio::select! {
@@ -106,8 +109,11 @@ impl Progress {
                 _ = ticks.tick() => self.bar.set_position(self.done.load(Ordering::Relaxed)),
             }
         };
-        self.bar.set_position(self.done.load(Ordering::Relaxed));
-        self.bar.abandon();
+        self.bar.clone().with_position(self.done.load(Ordering::Relaxed)).abandon();
+        if !self.bar.is_hidden() {
+            // As in etcd's tool, the report begins on a new line.
+            stdio::output::stderr("\n");
+        }
         result
     }
 }

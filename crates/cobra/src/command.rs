@@ -343,6 +343,13 @@ impl<A: Copy> Program<A> {
         outcome
     }
 
+    /// Whether the words name a command that is [extra](Command::extra()), or is below one.
+    #[must_use]
+    pub fn is_extra(&self, words: &[Vec<u8>]) -> bool {
+        let root = self.tree(words);
+        find::find(&root, words).is_ok_and(|found| found.path.iter().any(|node| node.command.extra))
+    }
+
     /// Reads the flags and arguments of the command that was found in `words`.
     fn outcome(&self, root: &Node<A>, found: &Found<'_, A>, words: &[Vec<u8>]) -> Outcome<A> {
         let mut input = self.input(&found.path);

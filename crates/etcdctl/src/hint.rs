@@ -1,5 +1,5 @@
-//! Hints that may help with an error. They follow etcd's own error text, and only on a terminal, so that programs get
-//! the same output as from etcd's tool.
+//! Hints that may help with an error. They follow the error on a terminal. etcd's commands print them only with `--debug`,
+//! so that scripts get the same output as from etcd's tool.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;

@@ -7,7 +7,8 @@
 //! A command is a function that takes a session and may return an [`exit::Exit`]. It reads its flags and arguments,
 //! calls the server through `client`, and passes the result as an [`answer::Answer`] to one of five printers.
 //!
-//! Colours, progress and hints only appear on a terminal, so that scripts read the same output as from etcd's tool.
+//! etcd's commands print etcd's bytes, also on a terminal, where scripts read them under `kubectl exec -t`. Only the
+//! [`progress`] of a slow command is added. Colours and hints are for our own commands.
 
 mod access;
 mod answer;
@@ -22,6 +23,7 @@ mod member_pages;
 mod metrics;
 mod printable;
 mod printer;
+mod progress;
 mod server_program;
 mod session;
 mod table;
@@ -35,7 +37,6 @@ use stdio::output;
 
 use crate::exit::Exit;
 use crate::session::Session;
-use crate::terminal::{Paint, Style};
 
 fn main() -> ExitCode {
     stdio::stop::end_first_process_on_signal();
@@ -45,6 +46,12 @@ fn main() -> ExitCode {
         stdio::version::print_for_flag(&command::completion::version_lines());
         return ExitCode::SUCCESS;
     }
+    #[cfg(unix)]
+    if let [first, program, arguments @ ..] = arguments
+        && first == command::job::supervisor::ARGUMENT.as_bytes()
+    {
+        return command::job::supervisor::main(program, arguments);
+    }
     match table::PROGRAM.interpret(arguments) {
         Outcome::Print(Text { stdout, stderr, code, .. }) => {
             // A warning comes after the help, where it is seen.
@@ -53,14 +60,15 @@ fn main() -> ExitCode {
             code.into()
         }
         Outcome::Run(action, input) => {
-            let mut session = Session::new(input, words);
+            let mut session = Session::new(input, words.clone());
             match action(&mut session) {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(Exit { code, message }) => {
                     if let Some(message) = message {
-                        let error = Paint::stderr().on(Style::Bad, &format!("Error: {message}"));
-                        output::stderr(&format!("{error}\n"));
-                        hint::write(&message, &session);
+                        output::stderr(&format!("Error: {message}\n"));
+                        if session.input.bool("debug") || table::PROGRAM.is_extra(arguments) {
+                            hint::write(&message, &session);
+                        }
                     }
                     code.into()
                 }

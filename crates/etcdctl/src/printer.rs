@@ -13,7 +13,6 @@ pub(crate) use simple::range_text;
 
 use crate::answer::Answer;
 use crate::exit::{BAD_FEATURE, Exit};
-use crate::terminal::Paint;
 
 /// An output format, named as in `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,8 +33,6 @@ pub(crate) struct Printer {
     pub(crate) hex: bool,
     /// Omit the keys in the simple format.
     pub(crate) values_only: bool,
-    /// The colours of the simple format.
-    pub(crate) paint: Paint,
 }
 
 impl Printer {
@@ -52,7 +49,7 @@ impl Printer {
             "table" => Format::Table,
             _ => return Err(Exit::new(BAD_FEATURE, "unsupported output format")),
         };
-        Ok(Self { format, hex, values_only: false, paint: Paint::stdout() })
+        Ok(Self { format, hex, values_only: false })
     }
 
     /// Formats the answer.

@@ -14,7 +14,7 @@ use crate::answer::Answer;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit, as_in_etcd};
 use crate::log::Peer;
 use crate::printer::{Format, Printer};
-use crate::{discovery, log, output, terminal};
+use crate::{discovery, log, output};
 
 /// The function that runs a command.
 pub(crate) type Action = fn(&mut Session) -> Result<(), Exit>;
@@ -88,12 +88,7 @@ impl Session {
         Self {
             input,
             words,
-            printer: Printer {
-                format: Format::Simple,
-                hex: false,
-                values_only: false,
-                paint: terminal::Paint::stdout(),
-            },
+            printer: Printer { format: Format::Simple, hex: false, values_only: false },
             endpoints: Vec::new(),
             access: Access::NONE,
             reason: RefCell::default(),

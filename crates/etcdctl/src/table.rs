@@ -109,7 +109,10 @@ const COMMANDS: &[Command<Action>] = &[
     command("make-mirror [options] <destination>", "Makes a mirror at the destination etcd cluster", mirror::run)
         .flags(mirror::FLAGS).group(UTILITY),
     command("lock <lockname> [exec-command arg1 arg2 ...]", "Acquires a named lock", concurrency::lock)
-        .flags(&[Flag::new("ttl", Kind::Int, "10", "timeout for session")]).group(CONCURRENCY),
+        .flags(&[
+            Flag::switch("keep-running", "leave the command running if the lock is lost, as etcd does"),
+            Flag::new("ttl", Kind::Int, "10", "timeout for session"),
+        ]).group(CONCURRENCY),
     command("elect <election-name> [proposal]", "Observes and participates in leader election", concurrency::elect)
         .flags(&[Flag::switch("listen", "observation mode").short('l')]).group(CONCURRENCY),
     Command::parent("auth <enable or disable>", "Enable or disable authentication. Use `etcdctl auth --help` to see subcommands", &[

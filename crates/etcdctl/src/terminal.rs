@@ -1,4 +1,4 @@
-//! Output and input that need a terminal: colours, prompts, progress bars and the full screen.
+//! Output and input that need a terminal: colours, prompts, spinners and the full screen.
 
 #[cfg(unix)]
 mod unix;
@@ -78,28 +78,7 @@ pub(crate) fn ask(prompt: &str, failed: impl Fn(io::Error) -> Exit) -> Result<St
     })
 }
 
-/// A progress bar on standard error, which is shown only on a terminal.
-pub(crate) fn bar(title: &'static str, unit: Unit) -> ProgressBar {
-    let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-    let counts = match unit {
-        Unit::Bytes => "{bytes} of {total_bytes}, {bytes_per_sec}",
-        Unit::Count => "{pos} of {len}",
-        Unit::Seconds => "{pos} s of {len} s",
-    };
-    let template = format!("{title} {{wide_bar}} {{percent}}% {counts}");
-    bar.set_style(ProgressStyle::with_template(&template).expect("a template"));
-    bar
-}
-
-/// The unit of a progress bar.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Unit {
-    Bytes,
-    Count,
-    Seconds,
-}
-
-/// Shows that an operation is running whose progress is unknown.
+/// Shows at once that one of our own commands is running. etcd's commands use [`crate::progress`].
 pub(crate) fn spinner(what: String) -> ProgressBar {
     const TURN: Duration = Duration::from_millis(100);
     let spinner = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());

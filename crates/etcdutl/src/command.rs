@@ -47,7 +47,7 @@ impl Action {
 }
 
 pub(crate) fn version(_: &Input) -> Result {
-    stdio::version::print_for_command(&version_lines());
+    output::line(&version_lines());
     Ok(())
 }
 

@@ -1,8 +1,6 @@
 //! Prints the version of a tool: etcd's lines, and after them one with the version of this project.
 //!
-//! DIFF(etcd): etcd's tools do not have `--version`, and their command `version` prints only etcd's lines.
-
-use std::io::{self, IsTerminal};
+//! DIFF(etcd): etcd's tools do not have `--version`.
 
 use crate::output;
 
@@ -17,9 +15,4 @@ pub fn is_flag(arguments: &[Vec<u8>]) -> bool {
 /// Answers `--version`.
 pub fn print_for_flag(etcd_lines: &str) {
     output::line(&format!("{etcd_lines}\n{OWN_LINE}"));
-}
-
-/// Answers the command `version`. Only a terminal gets the last line, so that scripts read the same as from etcd's tool.
-pub fn print_for_command(etcd_lines: &str) {
-    if io::stdout().is_terminal() { print_for_flag(etcd_lines) } else { output::line(etcd_lines) }
 }

@@ -75,7 +75,7 @@ fn run_at_terminal(line: &str, work: &Path, typed: &str) -> Result<process::Outp
     process::run(&mut command, typed.as_bytes(), Duration::from_secs(20))
 }
 
-/// Checks what etcdctl shows only at a terminal: colours, progress, hints, and `top`.
+/// Checks etcdctl at a terminal: etcd's commands stay plain, and ours have colours, hints and a full screen.
 fn at_a_terminal(
     server: &Path,
     etcdctl: &Path,
@@ -101,27 +101,26 @@ fn at_a_terminal(
             (None, None) => Ok(()),
         }
     };
-    let health = format!("\x1b[32m{endpoint} is healthy: ");
-    let mut plain = Command::new(etcdctl);
-    plain.args(["--endpoints", &endpoint, "endpoint", "health"]);
-    let plain = process::run(&mut plain, b"", Duration::from_secs(20))?;
+    let table = "top --interval 100ms --once";
     let once = "top --interval 100ms --once | cat";
     let begin = "\x1b[?1049h\x1b[?25l";
     let end = "\x1b[?25h\x1b[?1049l";
     let nobody = "--endpoints 127.0.0.1:1 --command-timeout 200ms get a";
     let results = [
-        ("colours", check(&run("endpoint health", "", "")?, 0, &[&health], &[])),
+        ("plain text", check(&run("endpoint health", "", "")?, 0, &["is healthy:"], &["\x1b"])),
+        ("a plain error", check(&run(nobody, "", "")?, 1, &["\nError: "], &["\x1b", "Hint"])),
+        ("colours", check(&run(table, "", "")?, 0, &["MEMBER", "\x1b[0m"], &[])),
+        ("NO_COLOR", check(&run(table, "NO_COLOR=1", "")?, 0, &["MEMBER"], &["\x1b"])),
+        ("TERM=dumb", check(&run(table, "TERM=dumb", "")?, 0, &["MEMBER"], &["\x1b"])),
         (
-            "NO_COLOR",
-            check(&run("endpoint health", "NO_COLOR=1", "")?, 0, &["is healthy:"], &["\x1b"]),
+            "a hint",
+            check(
+                &run(nobody, "ETCDCTL_DEBUG=true", "")?,
+                1,
+                &["Hint: nothing listens at 127.0.0.1:1"],
+                &[],
+            ),
         ),
-        (
-            "TERM=dumb",
-            check(&run("endpoint health", "TERM=dumb", "")?, 0, &["is healthy:"], &["\x1b"]),
-        ),
-        ("none in a pipe", check(&plain, 0, &["is healthy:"], &["\x1b"])),
-        ("progress", check(&run("snapshot save x.db", "", "")?, 0, &["snapshot ", "100%"], &[])),
-        ("a hint", check(&run(nobody, "", "")?, 1, &["Hint: nothing listens at 127.0.0.1:1"], &[])),
         ("top", check(&run("top", "", "q")?, 0, &[begin, "leader", "q quits", end], &[])),
         (
             "top follows keys",

@@ -10,8 +10,8 @@ use tokio::task::LocalSet;
 
 use crate::exit::{BAD_FEATURE, ERROR, Exit, INVALID_INPUT};
 use crate::output;
+use crate::progress::{Progress, Unit};
 use crate::session::Session;
-use crate::terminal::{self, Unit};
 
 /// The size of a load, and the number of clients.
 #[derive(Clone, Copy, Debug)]
@@ -175,13 +175,12 @@ async fn put_for_a_while(session: &Session, clients: &[Client], load: Load) -> R
         begun.elapsed() < PERF_TIME
     };
     let show_seconds = async {
-        let bar = terminal::bar("check perf", Unit::Seconds);
-        bar.set_length(PERF_TIME.as_secs());
+        let bar = Progress::new("check perf", Unit::Seconds);
         for second in 1..=PERF_TIME.as_secs() {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            bar.set_position(second);
+            bar.set(second, PERF_TIME.as_secs());
         }
-        bar.finish_and_clear();
+        bar.finish();
     };
     tokio::join!(put_all(session, clients, PERF_SIZES, is_due, || ()), show_seconds).0
 }
@@ -283,13 +282,13 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
         "Start data scale check for work load [{} key-value pairs, 1024 bytes per key-value, {} concurrent clients].",
         load.limit, load.clients
     ));
-    let bar = terminal::bar("check datascale", Unit::Count);
-    bar.set_length(load.limit);
+    let bar = Progress::new("check datascale", Unit::Count);
+    bar.set(0, load.limit);
     let is_due = async move |number: u64| number < load.limit;
     let done = bar.clone();
-    let puts = put_all(session, &clients, DATASCALE_SIZES, is_due, move || done.inc(1));
+    let puts = put_all(session, &clients, DATASCALE_SIZES, is_due, move || done.add_one());
     let report = session.wait(puts);
-    bar.finish_and_clear();
+    bar.finish();
     let after = memory("after")?;
     let prefix = session.input.bytes("prefix");
     let answer = session.ask("KV/DeleteRange", clients[0].delete(prefix).prefix())?;

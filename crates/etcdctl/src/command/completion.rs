@@ -20,7 +20,7 @@ pub(crate) fn options(_: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn version(_: &mut Session) -> Result<(), Exit> {
-    stdio::version::print_for_command(&version_lines());
+    output::line(&version_lines());
     Ok(())
 }
 

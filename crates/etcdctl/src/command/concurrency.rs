@@ -1,58 +1,12 @@
 //! The commands `lock` and `elect`.
 
-use std::io;
-use std::process::{Command as Process, ExitStatus, Stdio};
-
 use client::concurrency::{Election, Mutex};
 use client::{Client, GetResponse, ResponseHeader};
-use stdio::words::os_str;
 
-use super::job;
+use super::job::Job;
 use crate::answer::Answer;
 use crate::exit::{ERROR, Exit};
 use crate::session::Session;
-
-/// The exit code and the error text of a failed command, in Go's form; `None` if it succeeded.
-pub(crate) fn failure(program: &[u8], status: io::Result<ExitStatus>) -> Option<(u8, String)> {
-    let name = gotext::quote(program);
-    let is_path = program.iter().any(|byte| std::path::is_separator(char::from(*byte)));
-    match status {
-        Ok(status) if status.success() => None,
-        Ok(status) => Some(match status.code() {
-            Some(code) => (u8::try_from(code).unwrap_or(ERROR), format!("exit status {code}")),
-            None => (u8::MAX, format!("signal: {}", signal_name(status))),
-        }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound && !is_path => {
-            let variable = if cfg!(windows) { "%PATH%" } else { "$PATH" };
-            Some((ERROR, format!("exec: {name}: executable file not found in {variable}")))
-        }
-        Err(error) => {
-            let path = String::from_utf8_lossy(program);
-            let what = gotext::os_error(&error);
-            Some((ERROR, format!("fork/exec {path}: {what}")))
-        }
-    }
-}
-
-/// Only on Unix can a process end without an exit code.
-#[cfg(not(unix))]
-fn signal_name(status: ExitStatus) -> String {
-    status.to_string()
-}
-
-#[cfg(unix)]
-fn signal_name(status: ExitStatus) -> String {
-    match std::os::unix::process::ExitStatusExt::signal(&status).unwrap_or_default() {
-        1 => "hangup".to_owned(),
-        2 => "interrupt".to_owned(),
-        6 => "aborted".to_owned(),
-        9 => "killed".to_owned(),
-        11 => "segmentation fault".to_owned(),
-        13 => "broken pipe".to_owned(),
-        15 => "terminated".to_owned(),
-        number => format!("signal {number}"),
-    }
-}
 
 pub(crate) fn lock(session: &mut Session) -> Result<(), Exit> {
     if session.args().is_empty() {
@@ -74,11 +28,16 @@ pub(crate) fn lock(session: &mut Session) -> Result<(), Exit> {
         };
         let Some(locked) = locked else { return canceled(held).await };
         locked?;
-        if !command.is_empty() {
-            let failed = run_holding(&command, &mutex, &held).await?;
+        if let Some((program, arguments)) = command.split_first() {
+            let job = Job { program, arguments, mutex: &mutex };
+            let failed = if session.input.bool("keep-running") {
+                job.run_to_end().await
+            } else {
+                job.run_while(&held).await?
+            };
             let unlocked = mutex.unlock().await;
             return match failed {
-                Some((code, why)) => Err(Exit::new(code, why)),
+                Some(failure) => Err(Exit::new(failure.code, failure.why)),
                 None => unlocked.map_err(Exit::from),
             };
         }
@@ -104,56 +63,6 @@ async fn canceled(held: client::concurrency::Session) -> Result<(), Exit> {
     // If this fails, the lease expires by itself.
     let _ = held.close().await;
     Err(Exit::new(ERROR, "context canceled"))
-}
-
-/// Runs the user's command while the lock is held. Returns the exit code and the error text if it fails.
-///
-/// # Errors
-/// If the lease is lost before the command's end is seen. The command is ended then.
-// DIFF(etcd): etcd lets the command run on beside that of the next holder, and does not report the loss.
-async fn run_holding(
-    command: &[Vec<u8>],
-    mutex: &Mutex,
-    held: &client::concurrency::Session,
-) -> Result<Option<(u8, String)>, Exit> {
-    let lost = |what: &str| {
-        Exit::new(
-            ERROR,
-            format!("session expired: the lock's lease was revoked or not renewed in time, {what}"),
-        )
-    };
-    let Some((program, arguments)) = command.split_first() else { return Ok(None) };
-    if held.is_done() {
-        return Err(lost("so the command was not started"));
-    }
-    let child = Process::new(os_str(program))
-        .args(arguments.iter().map(|argument| os_str(argument)))
-        .env("ETCD_LOCK_KEY", os_str(mutex.key()))
-        .env("ETCD_LOCK_REV", mutex.header().revision.to_string())
-        .stdin(Stdio::null())
-        .spawn();
-    let mut child = match child {
-        Ok(child) => child,
-        Err(error) => return Ok(failure(program, Err(error))),
-    };
-    let id = child.id();
-    // Another thread waits, because the lease must be kept alive at the same time.
-    let mut waiting = tokio::task::spawn_blocking(move || child.wait());
-    let ended = tokio::select! {
-        biased;
-        ended = &mut waiting => Some(ended),
-        () = held.done() => None,
-    };
-    match ended {
-        None => {
-            job::end(id);
-            let _ = waiting.await;
-            Err(lost("so the command was ended"))
-        }
-        // This program may have stood still while the command ran.
-        Some(_) if held.is_done() => Err(lost("so the command may have run without the lock")),
-        Some(ended) => Ok(failure(program, ended.unwrap_or_else(|error| Err(error.into())))),
-    }
 }
 
 pub(crate) fn elect(session: &mut Session) -> Result<(), Exit> {

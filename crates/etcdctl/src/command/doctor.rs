@@ -139,7 +139,7 @@ fn connect(session: &Session) -> Result<Client, Exit> {
 /// Prints a report, and ends with its exit code. `verdict` is the last line of the text.
 fn show(session: &Session, report: &Report, verdict: &str) -> Result<(), Exit> {
     if session.is_simple() {
-        output::stdout(view::text(report, verdict, session.printer.paint).as_bytes());
+        output::stdout(view::text(report, verdict, terminal::Paint::stdout()).as_bytes());
     } else {
         let json = serde_json::to_string(report).expect("a report has only texts and lists");
         output::line(&escape_json(&json));

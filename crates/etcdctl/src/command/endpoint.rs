@@ -10,8 +10,8 @@ use crate::answer::{Answer, Health};
 use crate::exit::{ERROR, Exit, as_in_etcd};
 use crate::log;
 use crate::output;
+use crate::progress::with_spinner;
 use crate::session::{CLIENT_LOG, Entry, NAMED_LOG, Session};
-use crate::terminal::{self, Paint, Style};
 
 /// The endpoints of the flag, or those of all members with `--cluster`.
 pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
@@ -73,7 +73,7 @@ pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
                     "{} is unhealthy: failed to commit proposal: {}",
                     health.endpoint, health.error
                 );
-                output::stderr(&format!("{}\n", Paint::stderr().on(Style::Bad, &text)));
+                output::stderr(&format!("{text}\n"));
             }
         }
     }
@@ -174,12 +174,7 @@ pub(crate) fn defrag(session: &mut Session) -> Result<(), Exit> {
     for endpoint in endpoints(session)? {
         let client = session.client_at(&endpoint)?;
         let begun = Instant::now();
-        let call = async {
-            let spinner = terminal::spinner(format!("defragmenting {endpoint}"));
-            let result = client.defragment(&endpoint).await;
-            spinner.finish_and_clear();
-            result
-        };
+        let call = with_spinner(format!("defragmenting {endpoint}"), client.defragment(&endpoint));
         let result = session.ask_at(CLIENT_LOG, &endpoint, "Maintenance/Defragment", call);
         let took = since(begun);
         match result {

@@ -1,70 +1,102 @@
-//! Ends the command that `lock` has started, together with the processes that it has started itself.
+//! Runs the command of `lock`, and ends it before the lock's lease can expire.
 //!
-//! The command gets no process group of its own. In one, it would miss Ctrl-C and the signals of a supervisor, and could not ask for a
-//! password on the terminal.
+//! DIFF(etcd): etcd lets the command run on beside that of the next holder, and does not report the loss.
 
-/// Sends SIGTERM to a process and its descendants, and SIGKILL to those that are left after a second. Another holder of the lock may
-/// be at work already, so they get no longer.
+mod schedule;
 #[cfg(unix)]
-pub(super) fn end(process: u32) {
-    use std::thread;
-    use std::time::{Duration, Instant};
-
-    use rustix::process::{Signal, test_kill_process};
-
-    const GRACE: Duration = Duration::from_secs(1);
-    const PAUSE: Duration = Duration::from_millis(10);
-
-    let mut left = vec![process];
-    signal_with_descendants(&mut left, Signal::TERM);
-    let deadline = Instant::now() + GRACE;
-    while !left.is_empty() && Instant::now() < deadline {
-        thread::sleep(PAUSE);
-        left.retain(|id| pid(*id).is_some_and(|pid| test_kill_process(pid).is_ok()));
-    }
-    signal_with_descendants(&mut left, Signal::KILL);
-}
-
-/// Adds the descendants of the processes to them, and sends a signal to all.
+pub(crate) mod supervisor;
 #[cfg(unix)]
-fn signal_with_descendants(processes: &mut Vec<u32>, signal: rustix::process::Signal) {
-    use rustix::process::{Signal, kill_process};
-
-    /// A process that cannot be stopped may start others without end.
-    const GENERATIONS_MAX: usize = 64;
-
-    let send = |processes: &[u32], signal: Signal| {
-        for pid in processes.iter().copied().filter_map(pid) {
-            // The process may have ended, or belong to another user.
-            let _ = kill_process(pid, signal);
-        }
-    };
-    let mut generation = processes.clone();
-    for _ in 0..GENERATIONS_MAX {
-        if generation.is_empty() {
-            break;
-        }
-        // A stopped process starts no child that the list would lack.
-        send(&generation, Signal::STOP);
-        generation = platform::children_of(&generation);
-        generation.retain(|id| !processes.contains(id));
-        processes.extend(&generation);
-    }
-    send(processes, signal);
-    send(processes, Signal::CONT);
-}
-
+mod tree;
 #[cfg(unix)]
-fn pid(process: u32) -> Option<rustix::process::Pid> {
-    rustix::process::Pid::from_raw(i32::try_from(process).ok()?)
-}
-
-/// Ends a process and its descendants at once, since Windows has no signal that asks for it.
+mod unix;
 #[cfg(windows)]
-pub(super) fn end(process: u32) {
-    // This fails if the process has ended, or belongs to another user.
-    let _ = std::process::Command::new("taskkill")
-        .args(["/F", "/T", "/PID"])
-        .arg(process.to_string())
-        .output();
+mod windows;
+
+use std::process::{Command, Stdio};
+
+use client::concurrency::{Mutex, Session};
+use platform::uptime;
+use serde::{Deserialize, Serialize};
+use stdio::words::os_str;
+
+use self::schedule::Schedule;
+#[cfg(unix)]
+use self::unix as native;
+#[cfg(windows)]
+use self::windows as native;
+use super::child::{Failure, failure};
+use crate::exit::{ERROR, Exit};
+
+/// The user's command, and the lock that is held for it.
+pub(super) struct Job<'a> {
+    pub(super) program: &'a [u8],
+    pub(super) arguments: &'a [Vec<u8>],
+    pub(super) mutex: &'a Mutex,
+}
+
+/// How a job has ended.
+#[derive(Debug, Deserialize, Serialize)]
+enum Outcome {
+    /// It has ended by itself, or could not be started.
+    Finished(Option<Failure>),
+    /// Its time was over, and it was ended.
+    Ended,
+    /// Some of its processes could not be killed.
+    Survived,
+}
+
+impl Job<'_> {
+    /// Runs the job whatever happens to the lock.
+    pub(super) async fn run_to_end(&self) -> Option<Failure> {
+        let mut command = self.command();
+        // Another thread waits, because the lease must be kept alive at the same time.
+        let status = tokio::task::spawn_blocking(move || command.status()).await;
+        failure(self.program, status.unwrap_or_else(|error| Err(error.into())))
+    }
+
+    /// Runs the job as long as the session is certain to live.
+    ///
+    /// # Errors
+    /// If the lease was lost or about to expire. The lock must not be released then, since a process may have survived.
+    pub(super) async fn run_while(&self, held: &Session) -> Result<Option<Failure>, Exit> {
+        let lost = |what: &str| {
+            let cause = "session expired: the lock's lease was revoked or not renewed in time";
+            Err(Exit::new(ERROR, format!("{cause}, {what}")))
+        };
+        let mut schedule = Schedule { expiry: uptime(), ttl: held.ttl() };
+        while schedule.terminate_at() <= uptime() {
+            let Some(expiry) = held.renewed_beyond(schedule.expiry).await else {
+                return lost("so the command was not started");
+            };
+            schedule.expiry = expiry;
+        }
+        match native::run(self, held, schedule).await {
+            Ok(Outcome::Finished(_)) if held.is_done() => {
+                lost("so the command may have run without the lock")
+            }
+            Ok(Outcome::Finished(failure)) => Ok(failure),
+            Ok(Outcome::Ended) => lost("so the command was ended; see --ttl and --keep-running"),
+            Ok(Outcome::Survived) => {
+                let text = "the lock is lost, but the command could not be killed; end its processes as their user";
+                Err(Exit::new(ERROR, text))
+            }
+            Err(error) => {
+                let advice = "--keep-running runs it without supervision";
+                Err(Exit::new(ERROR, format!("cannot supervise the command: {error}; {advice}")))
+            }
+        }
+    }
+
+    fn command(&self) -> Command {
+        let mut command = Command::new(os_str(self.program));
+        self.add_arguments_and_variables(command.stdin(Stdio::null()));
+        command
+    }
+
+    fn add_arguments_and_variables(&self, command: &mut Command) {
+        command
+            .args(self.arguments.iter().map(|argument| os_str(argument)))
+            .env("ETCD_LOCK_KEY", os_str(self.mutex.key()))
+            .env("ETCD_LOCK_REV", self.mutex.header().revision.to_string());
+    }
 }

@@ -10,8 +10,8 @@ use super::concurrency::Stop;
 use crate::exit::{Exit, INTERRUPTED, as_in_etcd};
 use crate::log;
 use crate::output;
+use crate::progress::{Progress, Unit};
 use crate::session::{NAMED_LOG, Session};
-use crate::terminal::{self, Unit};
 
 pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "snapshot save expects one argument <filename>")?;
@@ -27,7 +27,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     let part = format!("{path}.part");
     let info = |logger, caller, message| log::record("info", logger, caller, message);
     let begun = Instant::now();
-    let bar = terminal::bar("snapshot", Unit::Bytes);
+    let bar = Progress::new("snapshot", Unit::Bytes);
     let mut has_begun = false;
     let mut stop = session.wait(async { Stop::new() })?;
     let saved = session.wait(async {
@@ -39,8 +39,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
                 let record = info("", "snapshot/v3_snapshot.go:96", "fetching snapshot");
                 log::write(record.text("endpoint", &endpoint));
             }
-            bar.set_length(progress.total_bytes);
-            bar.set_position(progress.received_bytes);
+            bar.set(progress.received_bytes, progress.total_bytes);
         });
         tokio::select! {
             saved = saving => Some(saved),
@@ -48,7 +47,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
             () = stop.wait() => None,
         }
     });
-    bar.finish_and_clear();
+    bar.finish();
     // DIFF(etcd): etcd's tool exits at once and leaves the partial file.
     let saved = saved.ok_or_else(|| Exit::new(INTERRUPTED, "interrupted"))?;
     let saved = saved.map_err(|error| report_failure(&client, error, &part, has_begun))?;

@@ -11,8 +11,8 @@ use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::output;
 use crate::printable::{escape, escape_json};
 use crate::printer::Format;
+use crate::progress::{Progress, Unit};
 use crate::session::{Action, Session};
-use crate::terminal::{self, Unit};
 
 #[rustfmt::skip]
 pub(crate) const COMMAND: Command<Action> =
@@ -55,15 +55,12 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         return Err(Exit::new(BAD_FEATURE, what));
     }
 
-    let bar = terminal::bar("reading keys", Unit::Count);
-    let progress = |done, total| {
-        bar.set_length(total);
-        bar.set_position(done);
-    };
+    let bar = Progress::new("reading keys", Unit::Count);
+    let progress = |done, total| bar.set(done, total);
     let measuring =
         usage::measure(&client, session.timeout(), session.user_name(), &request, progress);
     let result = session.wait(measuring);
-    bar.finish_and_clear();
+    bar.finish();
     let usage = result.map_err(|message| Exit::new(ERROR, message).printable())?;
 
     let rows = match order.as_str() {

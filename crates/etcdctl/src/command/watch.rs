@@ -10,6 +10,7 @@ use cobra::{Flag, Input, Kind};
 use stdio::words::os_str;
 use tokio::sync::mpsc;
 
+use super::child::{self, Failure};
 use crate::answer::{Answer, Watched};
 use crate::exit::{ERROR, Exit, INTERRUPTED, INVALID_INPUT};
 use crate::printer::Printer;
@@ -150,9 +151,9 @@ fn execute(run: &[Vec<u8>], revision: i64, event: &client::Event) -> Result<(), 
         .env("ETCD_WATCH_VALUE", gotext::quote(&kv.value))
         .stdin(std::process::Stdio::null())
         .status();
-    match super::concurrency::failure(program, status) {
+    match child::failure(program, status) {
         None => Ok(()),
-        Some((_, why)) => {
+        Some(Failure { why, .. }) => {
             let words: Vec<String> = run.iter().map(|word| gotext::quote(word)).collect();
             output::stderr(&format!("command [{}] error ({why})\n", words.join(" ")));
             Err(Exit::silent(ERROR))

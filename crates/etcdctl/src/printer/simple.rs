@@ -11,7 +11,6 @@ use api::mvccpb::event::EventType;
 
 use super::{Printer, table};
 use crate::answer::{Answer, Health};
-use crate::terminal::Style;
 
 /// Appends a line; writing to a vector cannot fail.
 macro_rules! line {
@@ -30,11 +29,7 @@ pub(super) fn print(printer: Printer, answer: &Answer<'_>) -> Vec<u8> {
         Answer::Txn(answer) => txn(printer, out, answer),
         Answer::Watch(watched) => {
             for event in &watched.events {
-                let style = match event.r#type() {
-                    EventType::Put => Style::Good,
-                    EventType::Delete => Style::Bad,
-                };
-                line!(out, "{}", printer.paint.on(style, event_name(event.r#type())));
+                line!(out, "{}", event_name(event.r#type()));
                 pairs(printer, out, event.prev_kv.as_slice());
                 pairs(printer, out, &[event.kv.clone().unwrap_or_default()]);
             }
@@ -70,10 +65,7 @@ pub(super) fn print(printer: Printer, answer: &Answer<'_>) -> Vec<u8> {
             // Unhealthy endpoints are reported on standard error by the command itself.
             for health in list.iter().filter(|health| health.error.is_empty()) {
                 let Health { endpoint, took, .. } = health;
-                let text = format!(
-                    "{endpoint} is healthy: successfully committed proposal: took = {took}"
-                );
-                line!(out, "{}", printer.paint.on(Style::Good, &text));
+                line!(out, "{endpoint} is healthy: successfully committed proposal: took = {took}");
             }
         }
         Answer::Status(list) => rows(out, &table::statuses(list)),
@@ -162,9 +154,7 @@ fn delete(printer: Printer, out: &mut Vec<u8>, answer: &pb::DeleteRangeResponse)
 }
 
 fn txn(printer: Printer, out: &mut Vec<u8>, answer: &pb::TxnResponse) {
-    let (style, word) =
-        if answer.succeeded { (Style::Good, "SUCCESS") } else { (Style::Bad, "FAILURE") };
-    line!(out, "{}", printer.paint.on(style, word));
+    line!(out, "{}", if answer.succeeded { "SUCCESS" } else { "FAILURE" });
     for op in &answer.responses {
         out.push(b'\n');
         match &op.response {

@@ -5,7 +5,6 @@ use api::mvccpb::{Event, KeyValue};
 
 use super::{Format, Printer};
 use crate::answer::{Answer, Health, Watched};
-use crate::terminal::Paint;
 
 const FORMATS: [Format; 5] =
     [Format::Simple, Format::Fields, Format::Json, Format::Protobuf, Format::Table];
@@ -29,7 +28,7 @@ fn kv() -> KeyValue {
 fn show(answer: &Answer<'_>, formats: &[Format], hex: bool) -> String {
     let mut out = String::new();
     for &format in formats {
-        let printer = Printer { format, hex, values_only: false, paint: Paint::NONE };
+        let printer = Printer { format, hex, values_only: false };
         let text = match printer.print(answer) {
             Ok(bytes) => readable(&bytes),
             Err(exit) => format!("exit {} {}\n", exit.code, exit.message.unwrap_or_default()),
@@ -208,10 +207,9 @@ fn members_have_tables_and_hexadecimal_ids() {
     };
     let unstarted = pb::Member { id: 0xa2, is_learner: true, ..pb::Member::default() };
     let answer = pb::MemberListResponse { header: header(), members: vec![member, unstarted] };
-    let printed =
-        Printer { format: Format::Table, hex: false, values_only: false, paint: Paint::NONE }
-            .print(&Answer::MemberList(&answer))
-            .expect("members have a table");
+    let printed = Printer { format: Format::Table, hex: false, values_only: false }
+        .print(&Answer::MemberList(&answer))
+        .expect("members have a table");
     let expected = "
 ┌────┬───────────┬────────┬────────────┬───────────────────────┬────────────┐
 │ ID │  STATUS   │  NAME  │ PEER ADDRS │     CLIENT ADDRS      │ IS LEARNER │

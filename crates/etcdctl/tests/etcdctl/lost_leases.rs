@@ -2,38 +2,143 @@
 
 #![cfg(unix)]
 
+use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
+use rustix::process::{Pid, kill_process_group};
 use testkit::etcd::embedded::{self, Cluster};
-use testkit::process::Process;
+use testkit::process::{End, Process, Signal, signal_id};
 
 use crate::mock::at;
 
-#[test]
-fn a_job_whose_lease_is_lost_is_asked_to_end_and_then_killed() {
-    const STARTED: &str = r#"echo "started $ETCD_LOCK_KEY" >&2"#;
-    let cluster = Cluster::start("lost-lock", 1, &embedded::config());
-    let endpoint = cluster.endpoint(0);
-    // The first job only reports SIGTERM. The child of the second ignores it, and outlives its parent.
-    let mut jobs =
-        vec![(format!("trap 'echo asked >&2' TERM; {STARTED}; while :; do sleep 0.1; done"), true)];
-    if platform::is_linux() {
-        jobs.push((format!("(trap '' TERM; {STARTED}; exec sleep 600); true"), false));
-    }
-    for (job, reports) in jobs {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-        command.args(["--endpoints", &endpoint, "lock", "nightly", "--", "sh", "-c", &job]);
-        let mut holder = Process::spawn(&mut command).expect("etcdctl runs");
-        let line = holder.wait_for_line(|line| line.starts_with("started ")).expect("no hang");
-        let lease = line.and_then(|line| line.strip_prefix("started nightly/")).expect("the key");
-        assert_eq!(at(&[&endpoint], &format!("lease revoke {lease}")).code, 0);
+/// A job says this when its traps are set.
+const STARTED: &str = r#"echo "started ${ETCD_LOCK_KEY#*/} $$ $PPID" >&2"#;
+const IDLE: &str = "while :; do sleep 0.1; done";
 
-        // This waits for the end of standard error, which all processes of the job keep open.
-        let end = holder.finish().expect("all processes end");
+/// etcdctl with a job that has started.
+struct Holder {
+    etcdctl: Process,
+    lease: String,
+    job: u32,
+    parent_of_job: u32,
+}
+
+impl Holder {
+    /// Tries again if a short lease expires before the job has started, as it may on a busy machine.
+    fn start(endpoint: &str, arguments: &[&str], job: &str) -> Self {
+        testkit::eventually("the job starts", || {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+            command.args(["--endpoints", endpoint, "lock"]).args(arguments);
+            command.args(["--", "sh", "-c", job]).process_group(0);
+            let mut etcdctl = Process::spawn(&mut command).expect("etcdctl runs");
+            let line = etcdctl.wait_for_line(|line| line.starts_with("started "));
+            let words: Vec<&str> = line.expect("no hang")?.split(' ').collect();
+            let lease = words[1].to_owned();
+            let job = words[2].parse().expect("a PID");
+            let parent_of_job = words[3].parse().expect("a PID");
+            Some(Self { etcdctl, lease, job, parent_of_job })
+        })
+    }
+
+    /// Waits for the end of standard error, which all processes of the job keep open.
+    fn finish(mut self) -> End {
+        self.etcdctl.finish().expect("all processes end")
+    }
+
+    fn expect_expiry(self) -> End {
+        let end = self.finish();
         assert_eq!(end.code(), 1, "{}", end.log());
         assert!(end.log().contains("Error: session expired"), "{}", end.log());
-        assert_eq!(end.lines.iter().any(|line| line == "asked"), reports, "{}", end.log());
+        end
     }
+}
+
+/// A job that ignores SIGTERM. On Linux it has a child, an orphan, and an orphan in another session.
+fn stubborn_job() -> String {
+    let others =
+        if platform::is_linux() { "sleep 600 & (sleep 600 &); (setsid sleep 600 &);" } else { "" };
+    format!("trap '' TERM HUP; {others} {STARTED}; exec sleep 600")
+}
+
+#[test]
+fn a_job_whose_lease_is_revoked_is_asked_to_end_and_then_killed() {
+    let cluster = Cluster::start("lost-lock", 1, &embedded::config());
+    let endpoint = cluster.endpoint(0);
+    let polite =
+        Holder::start(&endpoint, &["a"], &format!("trap 'echo asked >&2' TERM; {STARTED}; {IDLE}"));
+    let stubborn = Holder::start(&endpoint, &["b"], &stubborn_job());
+    for holder in [&polite, &stubborn] {
+        assert_eq!(at(&[&endpoint], &format!("lease revoke {}", holder.lease)).code, 0);
+    }
+    assert!(polite.expect_expiry().lines.iter().any(|line| line == "asked"));
+    stubborn.expect_expiry();
+}
+
+#[test]
+fn a_job_ends_when_the_cluster_is_gone() {
+    let mut cluster = Cluster::start("lock-alone", 1, &embedded::config());
+    let holder = Holder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &stubborn_job());
+    cluster.stop(0);
+    holder.expect_expiry();
+}
+
+#[test]
+fn a_job_ends_while_etcdctl_is_stopped() {
+    let cluster = Cluster::start("lock-stopped", 1, &embedded::config());
+    let holder = Holder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &stubborn_job());
+    holder.etcdctl.signal(Signal::STOP).expect("a signal");
+    testkit::eventually("the job ends", || signal_id(holder.job, Signal::CONT).err());
+    holder.etcdctl.signal(Signal::CONT).expect("a signal");
+    holder.expect_expiry();
+}
+
+#[test]
+fn no_process_of_a_job_is_left_whichever_process_is_killed() {
+    let cluster = Cluster::start("lock-killed", 1, &embedded::config());
+    let start = |name| Holder::start(&cluster.endpoint(0), &[name, "--ttl=600"], &stubborn_job());
+    let [killed, whole_group, crashed] = ["a", "b", "c"].map(start);
+    killed.etcdctl.signal(Signal::KILL).expect("a signal");
+    signal_id(crashed.job, Signal::KILL).expect("a signal");
+    // The supervisor leaves etcdctl's process group just after it has started the job.
+    let pid = |id: u32| Pid::from_raw(id.cast_signed()).expect("a PID");
+    let group = pid(whole_group.etcdctl.pid());
+    testkit::eventually("the supervisor leaves the group", || {
+        (rustix::process::getpgid(Some(pid(whole_group.parent_of_job))) != Ok(group)).then_some(())
+    });
+    kill_process_group(group, Signal::KILL).expect("a signal");
+    if platform::is_linux() {
+        let unsupervised = start("d");
+        signal_id(unsupervised.parent_of_job, Signal::KILL).expect("a signal");
+        assert_eq!(unsupervised.finish().code(), 1);
+    }
+    killed.finish();
+    whole_group.finish();
+    assert_eq!(crashed.finish().log().lines().last(), Some("Error: signal: killed"));
+}
+
+#[test]
+fn a_job_that_exits_keeps_its_exit_code_and_its_daemon() {
+    let cluster = Cluster::start("lock-daemon", 1, &embedded::config());
+    // The daemon speaks when the supervisor is gone.
+    let daemon = "(while kill -0 $PPID 2>/dev/null; do sleep 0.1; done; echo alive)";
+    let job = format!("{STARTED}; {daemon} & exit 7");
+    let end = Holder::start(&cluster.endpoint(0), &["a", "--ttl=600"], &job).finish();
+    assert_eq!(end.code(), 7);
+    assert_eq!(end.stdout, "alive\n");
+}
+
+#[test]
+fn keep_running_lets_a_job_outlive_its_lease() {
+    let cluster = Cluster::start("lock-kept", 1, &embedded::config());
+    let endpoint = cluster.endpoint(0);
+    let job = format!("trap 'exit 0' USR1; {STARTED}; {IDLE}");
+    let holder = Holder::start(&endpoint, &["a", "--ttl=2", "--keep-running"], &job);
+    holder.etcdctl.signal(Signal::STOP).expect("a signal");
+    assert_eq!(at(&[&endpoint], "lock a --ttl=600 true").code, 0);
+    holder.etcdctl.signal(Signal::CONT).expect("a signal");
+    signal_id(holder.job, Signal::USR1).expect("the job runs");
+    let end = holder.finish();
+    assert_eq!(end.code(), 0, "{}", end.log());
 }
 
 #[test]

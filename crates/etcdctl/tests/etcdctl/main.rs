@@ -7,5 +7,6 @@ mod lost_leases;
 mod mock;
 mod self_heal;
 mod settings;
+mod terminal;
 mod top;
 mod version;

@@ -25,7 +25,8 @@ pub(super) fn remove(step: &Step, mut answer: Answer) -> Answer {
     if step.words.iter().any(|word| word.starts_with("__complete")) {
         answer.stdout = without_lines(&answer.stdout, names_own_command);
     }
-    answer.stdout = without_list(&answer.stdout);
+    answer.stdout = without_lock_flag(&without_list(&answer.stdout));
+    answer.stderr = without_lock_flag(&answer.stderr);
     let is_warning = |line: &str| line.starts_with("Warning: unknown command ");
     answer.stderr = without_suggestions(&without_list(&without_lines(&answer.stderr, is_warning)));
     answer
@@ -37,6 +38,18 @@ fn names_own_command(line: &str) -> bool {
 
 fn without_lines(text: &str, is_addition: impl Fn(&str) -> bool) -> String {
     text.split_inclusive('\n').filter(|line| !is_addition(line)).collect()
+}
+
+/// Removes our flag from the usage of `lock`, and the padding that its longer name adds to the other flags.
+fn without_lock_flag(text: &str) -> String {
+    const FLAG: &str = "--keep-running";
+    if !text.contains(FLAG) {
+        return text.to_owned();
+    }
+    let padding = " ".repeat(FLAG.len() - "--ttl int".len());
+    without_lines(text, |line| line.contains(FLAG))
+        .replace(&format!("--help{padding}"), "--help")
+        .replace(&format!("--ttl int{padding}"), "--ttl int")
 }
 
 /// Removes the paragraph of the usage that lists our commands, unless it has others.

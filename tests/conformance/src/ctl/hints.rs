@@ -46,7 +46,8 @@ pub(super) fn run(
         ("a founder that is alone", "", alone.client_port, "", "start a majority of the members"),
     ] {
         let endpoint = format!("--endpoints {scheme}127.0.0.1:{port} {flags}");
-        let line = format!("{} {endpoint} --command-timeout 500ms get a", etcdctl.display());
+        let line =
+            format!("{} {endpoint} --command-timeout 500ms --debug get a", etcdctl.display());
         outcome.case(&format!("ctl hint, {whose}: {name}"), wait_for_hint(&line, work, expected));
     }
     servers.into_iter().for_each(Server::kill);

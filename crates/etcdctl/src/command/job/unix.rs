@@ -1,0 +1,57 @@
+//! Starts a job's supervisor, and tells it of each renewal.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command};
+
+use client::concurrency::Session;
+use stdio::words::os_str;
+
+use super::schedule::Schedule;
+use super::supervisor::{self, Link};
+use super::tree::Tree;
+use super::{Job, Outcome};
+
+pub(super) async fn run(
+    job: &Job<'_>,
+    held: &Session,
+    mut schedule: Schedule,
+) -> io::Result<Outcome> {
+    // If the supervisor is killed, this process ends the job. It cannot if a shell's `exec` has left it other children.
+    let can_take_over = platform::descendants().is_empty();
+    if can_take_over {
+        platform::adopt_orphans();
+    }
+    let (ours, theirs) = UnixStream::pair()?;
+    let mut link = Link::new(ours)?;
+    let mut supervisor = spawn_supervisor(job, theirs)?;
+    let outcome = loop {
+        link.send(&schedule).await;
+        let expiry = tokio::select! {
+            outcome = link.receive() => break outcome,
+            expiry = held.renewed_beyond(schedule.expiry) => expiry,
+        };
+        let Some(expiry) = expiry else {
+            link.finish_sending().await;
+            break link.receive().await;
+        };
+        schedule.expiry = expiry;
+    };
+    // The supervisor is dismissed before the socket closes, which it would take for the death of etcdctl. Both calls fail
+    // only if it is gone.
+    let _ = supervisor.kill();
+    let _ = supervisor.wait();
+    if outcome.is_none() && can_take_over && !Tree::default().end(schedule) {
+        return Ok(Outcome::Survived);
+    }
+    outcome.ok_or_else(|| io::Error::other("its supervisor has died"))
+}
+
+fn spawn_supervisor(job: &Job<'_>, socket: UnixStream) -> io::Result<Child> {
+    let mut command = Command::new(platform::own_binary());
+    command.arg0("etcdctl").arg(supervisor::ARGUMENT).arg(os_str(job.program));
+    job.add_arguments_and_variables(&mut command);
+    command.stdin(OwnedFd::from(socket)).spawn()
+}

@@ -1,0 +1,55 @@
+//! etcd's commands print the same on a terminal as into a pipe. The program `script` is the terminal.
+
+#![cfg(unix)]
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use testkit::etcd::embedded::{self, Cluster};
+
+use crate::mock::down;
+
+/// Runs a line of the shell. Returns its output without the log and the durations, which differ each time.
+fn output(shell: &[&str], line: &str) -> Vec<String> {
+    let mut command = Command::new(shell[0]);
+    command.args(&shell[1..]).arg(format!("exec 2>&1; {line}"));
+    command.env("TERM", "xterm").env("SHELL", "/bin/sh").env_remove("NO_COLOR");
+    let output = command.current_dir(env!("CARGO_TARGET_TMPDIR")).output().expect("a shell");
+    let text = String::from_utf8(output.stdout).expect("text");
+    let lines = text.lines().filter(|line| !line.starts_with(r#"{"level""#));
+    lines.map(|line| line.split("took").next().unwrap_or(line).to_owned()).collect()
+}
+
+#[test]
+fn a_terminal_gets_the_same_lines_as_a_pipe() {
+    const TERMINAL: &[&str] = &["script", "/dev/null", "-qc"];
+    if !platform::is_linux() || Command::new("script").arg("--version").output().is_err() {
+        return testkit::skip("script of util-linux");
+    }
+    let cluster = Cluster::start("terminal", 1, &embedded::config());
+    let etcdctl = env!("CARGO_BIN_EXE_etcdctl");
+    let up = format!("'{etcdctl}' --command-timeout 60s --endpoints {}", cluster.endpoint(0));
+    let down = format!("'{etcdctl}' --command-timeout 100ms --endpoints '{}'", down());
+    for line in [
+        format!("{up} version"),
+        format!(r"printf '\nput a b\n\n\n' | {up} txn"),
+        format!("{up} watch a --rev 3 -- false"),
+        format!("{up} endpoint health"),
+        format!("{up} defrag"),
+        format!("{up} snapshot save terminal.db && rm terminal.db"),
+        format!("{up} compact 3 >/dev/null 2>&1; {up} get a --rev 1"),
+        format!("{down} endpoint health"),
+        format!("{down} defrag"),
+    ] {
+        let begun = Instant::now();
+        let mut shown = output(TERMINAL, &line);
+        // On a busy machine, a command may be slow enough for a line of progress.
+        if begun.elapsed() >= Duration::from_secs(2) {
+            shown.retain(|line| !line.contains('\r'));
+        }
+        assert!(!shown.is_empty(), "{line}");
+        assert_eq!(shown, output(&["sh", "-c"], &line), "{line}");
+    }
+    let shown = output(TERMINAL, &format!("{up} --debug get a --rev 1"));
+    assert!(shown.iter().any(|line| line.contains("Hint: ")), "{shown:?}");
+}
