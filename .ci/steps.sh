@@ -19,7 +19,7 @@ readonly DEFAULT=(
 # The parts of --all, each a job of the workflow. Those with steps that compute come last, so that these can run beside the others.
 readonly PARTS=(tests timed kubernetes conformance suites compilers simulator)
 readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
-readonly PART_TIMED=(release cost robustness suite twins)
+readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring})
 readonly PART_SUITES=(known-bugs faults cases manual peers runner raft-scripts)
@@ -410,6 +410,10 @@ step_cases() {
 step suite 55m "etcd's own tests" --needs 'build release' --totals 'suite: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/suite)"
 step_suite() { "$debug/suite"; }
+
+step integration 40m "etcd's integration tests, with members that are processes" --needs 'build release' --totals 'suite: ' \
+    --busy --ignores "$DOCUMENTS $(other_tests tests/suite)"
+step_integration() { "$debug/suite" integration; }
 
 step faults 15m 'kills, cut links and failing disks' --needs 'build release' --totals 'faults: ' \
     --waits --ignores "$DOCUMENTS $(other_tests tests/faults crates/sim)"

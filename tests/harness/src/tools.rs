@@ -146,6 +146,23 @@ impl Tools {
         Ok(Suite { tests, last_release, module })
     }
 
+    /// Copies etcd's integration tests into a new Go module, whose framework starts members as processes. Returns its folder.
+    pub fn integration_module(&self) -> Result<PathBuf, String> {
+        let module = self.work.join("integration");
+        let mut adapt = Command::new("bash");
+        adapt.arg(self.source.join("suite/adapt.sh")).arg(&module);
+        process::succeed(&mut adapt, Duration::from_secs(600))?;
+        Ok(module)
+    }
+
+    /// Builds the tests of a package in an [`Tools::integration_module`], and returns the path of their binary.
+    pub fn integration_tests(&self, module: &Path, package: &str) -> Result<PathBuf, String> {
+        let tests = self.bin.join(format!("{}.test", package.replace('/', "-")));
+        let words = ["test", "-c", "-vet=off", "-ldflags=-s"];
+        go(module, &words, &tests, &format!("{TESTS}/{package}"))?;
+        Ok(tests)
+    }
+
     /// `etcdctl` 3.7.5 for this endpoint.
     pub fn etcdctl(&self, endpoint: &str) -> Command {
         let mut command = Command::new(self.bin("etcdctl"));

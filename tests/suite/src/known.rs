@@ -19,6 +19,8 @@ pub(super) struct Line {
 enum Kind {
     /// `out`: the test fails.
     Out,
+    /// `skip`: the test cannot tell anything about a server binary, so it does not run.
+    Skip,
     /// `alone`: the test measures time, so it runs after all others.
     Alone,
     /// `long`: the test takes so long that it begins first, and runs with one set of tools.
@@ -45,10 +47,16 @@ impl Known {
             let pattern = words.next();
             let kind = match kind {
                 Some("out") => Kind::Out,
+                Some("skip") => Kind::Skip,
                 Some("alone") => Kind::Alone,
                 Some("long") => Kind::Long,
                 Some("early") => Kind::Early,
-                _ => return Err(format!("line {}: not out, alone, long or early", number + 1)),
+                _ => {
+                    return Err(format!(
+                        "line {}: not out, skip, alone, long or early",
+                        number + 1
+                    ));
+                }
             };
             let Some(pattern) = pattern.filter(|_| words.next().is_some()) else {
                 return Err(format!("line {}: no reason", number + 1));
@@ -70,6 +78,11 @@ impl Known {
     /// Whether this test is expected to fail.
     pub(super) fn has(&self, test: &str) -> bool {
         self.failing().any(|line| line.matches(test))
+    }
+
+    /// Whether this test runs only if it is named.
+    pub(super) fn skips(&self, test: &str) -> bool {
+        self.lines(Kind::Skip).any(|line| line.matches(test))
     }
 
     /// The patterns of tests that take long, and whether these run with each set of tools.
@@ -107,7 +120,7 @@ mod tests {
 
     #[test]
     fn patterns_match_as_people_expect() {
-        let text = "# why\nout TestAuth*  no auth\nout */TLS  none\nout TestA/*x/b  c\nout TestB d\nalone TestC* e\nlong TestL/* 60 s\nearly TestT 90 s";
+        let text = "# why\nout TestAuth*  no auth\nout */TLS  none\nout TestA/*x/b  c\nout TestB d\nalone TestC* e\nlong TestL/* 60 s\nearly TestT 90 s\nskip TestS f";
         let known = Known::parse(text).expect("a list");
         for (test, expected) in [
             ("TestAuthEnable", true),
@@ -124,6 +137,7 @@ mod tests {
         ] {
             assert_eq!(known.has(test), expected, "{test}");
         }
+        assert!(known.skips("TestS") && !known.has("TestS") && !known.skips("TestB"));
         assert!(known.runs_alone("TestCD") && !known.runs_alone("TestB"));
         assert_eq!(known.long().collect::<Vec<_>>(), [("TestL/*", false), ("TestT", true)]);
     }

@@ -6,6 +6,8 @@
 //! "the last release", they get etcd 3.6. `conformance/suite/<package>.txt` lists the tests that do
 //! not pass, with a reason for each, and those that take long. A test that is listed as failing but
 //! passes is a failure, so that the list shrinks.
+//!
+//! The package `integration` runs only if it is named. Its tests use Go's client instead of etcdctl.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -24,10 +26,10 @@ use harness::tools;
 use harness::{Outcome, our_binary, run_parallel};
 use lexopt::prelude::{Long, Value, ValueExt as _};
 
-use package::{Job, Package, Tool};
+use package::{INTEGRATION, Job, Package, Tool, is_test};
 use report::Report;
 
-const USAGE: &str = "usage: cargo xtask suite [--ours PATH] [--etcdctl official|ours|PATH] [--workers N] [--list FILE] [common|e2e] [TEST ...]";
+const USAGE: &str = "usage: cargo xtask suite [--ours PATH] [--etcdctl official|ours|PATH] [--workers N] [--list FILE] [common|e2e|integration] [TEST ...]";
 /// The number of tests that run at the same time, because most of a test is waiting for processes
 /// and etcd's intervals.
 const WORKERS: usize = 4;
@@ -55,7 +57,9 @@ fn main() -> ExitCode {
 fn run(options: Options) -> Result<bool, String> {
     let mut outcome = Outcome::default();
     let begun = Instant::now();
-    let tools = tools::prepare(&mut outcome.skipped)?;
+    let needs_programs = options.packages != [INTEGRATION];
+    let tools =
+        if needs_programs { tools::prepare(&mut outcome.skipped)? } else { tools::folders()? };
     let ours = our_binary(options.ours.clone())?;
     let packages: Result<Vec<Package>, String> = options
         .packages
@@ -143,10 +147,10 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             }
             Long("list") => options.list = Some(args.value()?.into()),
             Long("workers") => options.workers = args.value()?.parse::<NonZeroUsize>()?.get(),
-            Value(name) if name == "common" || name == "e2e" => {
+            Value(name) if name == "common" || name == "e2e" || name == INTEGRATION => {
                 options.packages.push(name.string()?);
             }
-            Value(name) if name.as_encoded_bytes().starts_with(b"Test") => {
+            Value(name) if name.to_str().is_some_and(is_test) => {
                 options.only.push(name.string()?);
             }
             _ => return Err(arg.unexpected()),

@@ -4,12 +4,12 @@
 //! there is only one worker. Each test runs in a process of its own, so that a panic ends only that test.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use std::{fmt, fs};
 
 use harness::go_test::Verdict;
 use harness::process;
@@ -28,6 +28,20 @@ const LIMIT: Duration = Duration::from_secs(600);
 const NEEDS_ROUTE: &str = "TestEtcdPeerLocalAddr";
 /// The tests read this file of etcd's repository two folders above their working directory.
 const SAMPLE: &str = "etcd.conf.yml.sample";
+/// The tests that etcd runs with embedded servers.
+pub(super) const INTEGRATION: &str = "integration";
+/// Their Go packages. The others test Go's embedded server, proxy or v2 store, and would never start our binary.
+const INTEGRATION_PACKAGES: [&str; 9] = [
+    "integration",
+    "integration/clientv3",
+    "integration/clientv3/concurrency",
+    "integration/clientv3/connectivity",
+    "integration/clientv3/examples",
+    "integration/clientv3/experimental/recipes",
+    "integration/clientv3/lease",
+    "integration/clientv3/naming",
+    "integration/clientv3/watch",
+];
 
 /// The etcdctl and etcdutl that the tests use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,10 +59,35 @@ impl Tool {
     }
 }
 
-/// A test with one of the etcdctls.
+/// What a binary of tests runs with.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Setup {
+    /// The tests find the server and these tools in one folder.
+    EndToEnd(Tool),
+    /// The tests of this Go package run in the folder of their sources, and the adapter starts `server`.
+    Integration { package: &'static str, sources: PathBuf, server: PathBuf },
+}
+
+impl fmt::Display for Setup {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::EndToEnd(tool) => write!(formatter, "etcdctl {}", tool.name()),
+            Self::Integration { package, .. } => formatter.write_str(package),
+        }
+    }
+}
+
+/// The compiled tests of a Go package. Tests that run only once get the first setup.
+struct Binary {
+    path: PathBuf,
+    setups: Vec<Setup>,
+}
+
+/// A test with one setup.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Job {
-    tool: Tool,
+    binary: PathBuf,
+    setup: Setup,
     /// The name of a test, optionally with a slash and a pattern for its subtests.
     pub(super) test: String,
     pub(super) is_long: bool,
@@ -63,9 +102,8 @@ impl Job {
 pub(super) struct Package {
     pub(super) name: String,
     pub(super) known: Known,
-    binary: PathBuf,
+    binaries: Vec<Binary>,
     work: PathBuf,
-    tools: Vec<Tool>,
 }
 
 impl Package {
@@ -78,10 +116,14 @@ impl Package {
     ) -> Result<Self, String> {
         let list = tools.source.join("suite").join(format!("{name}.txt"));
         let known = Known::read(options.list.as_ref().unwrap_or(&list))?;
-        let with = options.tools.map_or(vec![Tool::Official, Tool::Ours], |tool| vec![tool]);
-        let built = tools.suite(name)?;
         let work = tools.work.join("suite").join(name);
         let _ = fs::remove_dir_all(&work);
+        if name == INTEGRATION {
+            let binaries = build_integration(tools, ours)?;
+            return Ok(Self { name: name.to_owned(), known, binaries, work });
+        }
+        let with = options.tools.map_or(vec![Tool::Official, Tool::Ours], |tool| vec![tool]);
+        let built = tools.suite(name)?;
         let error = |e: std::io::Error| format!("{}: {e}", work.display());
         for tool in &with {
             let (etcdctl, etcdutl) = match tool {
@@ -100,34 +142,49 @@ impl Package {
         }
         symlink(built.module.join("fixtures"), work.join("fixtures")).map_err(error)?;
         link_sample(tools, &work.with_file_name(SAMPLE))?;
-        Ok(Self { name: name.to_owned(), known, binary: built.tests, work, tools: with })
+        let setups = with.into_iter().map(Setup::EndToEnd).collect();
+        let binaries = vec![Binary { path: built.tests, setups }];
+        Ok(Self { name: name.to_owned(), known, binaries, work })
     }
 
     /// The tests to run: those in `only`, or all if that is empty.
     pub(super) fn jobs(&self, only: &[String]) -> Result<Vec<Job>, String> {
+        let mut jobs = Vec::new();
+        for binary in &self.binaries {
+            jobs.extend(self.jobs_of(binary, only)?);
+        }
+        Ok(jobs)
+    }
+
+    fn jobs_of(&self, binary: &Binary, only: &[String]) -> Result<Vec<Job>, String> {
         let folder = self.folder("list")?;
-        let mut list = Command::new(&self.binary);
-        list.current_dir(&folder).args(["-test.list", "^Test"]);
+        let mut list = Command::new(&binary.path);
+        list.current_dir(&folder).args(["-test.list", "."]);
         let text = process::run(&mut list, b"", LIMIT)?.success("-test.list")?;
-        let names: BTreeSet<&str> = text.lines().filter(|line| line.starts_with("Test")).collect();
+        let names: BTreeSet<&str> = text.lines().filter(|line| is_test(line)).collect();
         let test = |pattern: &str| pattern.split('/').next().unwrap_or_default().to_owned();
-        let job = |tool: Tool, test: &str, is_long| Job { tool, test: test.to_owned(), is_long };
+        let job = |setup: &Setup, test: &str, is_long| Job {
+            binary: binary.path.clone(),
+            setup: setup.clone(),
+            test: test.to_owned(),
+            is_long,
+        };
         let mut jobs = Vec::new();
         if !only.is_empty() {
             for name in only.iter().filter(|name| names.contains(test(name).as_str())) {
-                jobs.extend(self.tools.iter().map(|tool| job(*tool, name, false)));
+                jobs.extend(binary.setups.iter().map(|setup| job(setup, name, false)));
             }
             return Ok(jobs);
         }
         let mut long = BTreeSet::new();
-        let tools = |has_all: bool| if has_all { &self.tools[..] } else { &self.tools[..1] };
+        let setups = |has_all: bool| if has_all { &binary.setups[..] } else { &binary.setups[..1] };
         for (pattern, has_all_tools) in self.known.long() {
             long.insert(test(pattern));
-            jobs.extend(tools(has_all_tools).iter().map(|tool| job(*tool, pattern, true)));
+            jobs.extend(setups(has_all_tools).iter().map(|setup| job(setup, pattern, true)));
         }
-        for name in names.iter().filter(|name| !long.contains(**name)) {
-            let tools = tools(!self.known.runs_alone(name));
-            jobs.extend(tools.iter().map(|tool| job(*tool, name, false)));
+        for name in names.iter().filter(|name| !long.contains(**name) && !self.known.skips(name)) {
+            let setups = setups(!self.known.runs_alone(name));
+            jobs.extend(setups.iter().map(|setup| job(setup, name, false)));
         }
         Ok(jobs)
     }
@@ -146,7 +203,7 @@ impl Package {
         let unexpected = report.unexpected(&self.known).count();
         let verdict = if unexpected == 0 { "ok" } else { "FAIL" };
         let seconds = begun.elapsed().as_secs_f64();
-        eprintln!("suite: {seconds:5.1} s {verdict} {}, etcdctl {}", job.test, job.tool.name());
+        eprintln!("suite: {seconds:5.1} s {verdict} {}, {}", job.test, job.setup);
         report
     }
 
@@ -160,26 +217,32 @@ impl Package {
             || "its first run has left no output".to_owned(),
             |log| format!("its first output is in {}", log.display()),
         );
-        println!("!! repeated: {}, etcdctl {}, has failed; {output}", job.test, job.tool.name());
+        println!("!! repeated: {}, {}, has failed; {output}", job.test, job.setup);
         println!("    {}", report.why());
         *report = self.run_one(job, alone);
     }
 
     fn try_one(&self, job: &Job, alone: &Alone) -> Result<Report, String> {
         let name = job.test.as_str();
-        let is_plain = |letter: char| letter.is_ascii_alphanumeric();
-        let plain = name.chars().map(|letter| if is_plain(letter) { letter } else { '-' });
-        let folder = self.folder(&format!("{}-{}", job.tool.name(), plain.collect::<String>()))?;
+        let is_special = |letter: char| !letter.is_ascii_alphanumeric();
+        let folder = self.folder(&format!("{}-{name}", job.setup).replace(is_special, "-"))?;
         let temporary = temporary()?;
         let exact = name.split('/').map(|part| format!("^{}$", part.replace('*', ".*")));
         let exact: Vec<String> = exact.collect();
         let mut command = alone.command();
         command.args(job.needs_route().then_some("-route"));
-        command.arg(&self.binary).arg("-bin-dir");
-        command.arg(self.work.join(job.tool.name()));
+        command.arg(&job.binary);
+        match &job.setup {
+            Setup::EndToEnd(tool) => {
+                command.current_dir(&folder).arg("-bin-dir").arg(self.work.join(tool.name()))
+            }
+            Setup::Integration { sources, server, .. } => {
+                command.current_dir(sources).env("MEMBER_BINARY", server)
+            }
+        };
         command.args(["-test.v=test2json", "-test.run", &exact.join("/")]);
         command.arg(format!("-test.timeout={}s", LIMIT.as_secs()));
-        command.current_dir(&folder).env("TMPDIR", &temporary);
+        command.env("TMPDIR", &temporary);
         let output = process::run(&mut command, b"", LIMIT + Duration::from_secs(30));
         let _ = fs::remove_dir_all(&temporary);
         let output = output?;
@@ -198,7 +261,7 @@ impl Package {
         outcome: &mut Outcome,
     ) {
         for (job, report) in reports {
-            let name = |test: &str| format!("{test}, etcdctl {}", job.tool.name());
+            let name = |test: &str| format!("{test}, {}", job.setup);
             let mut unexpected: BTreeMap<&str, String> = report.unexpected(&self.known).collect();
             for (leaf, verdict) in &report.leaves {
                 match unexpected.remove(leaf.as_str()) {
@@ -228,6 +291,22 @@ impl Package {
         let leaves = reports.iter().flat_map(|(_, report)| &report.leaves);
         leaves.filter(|(leaf, found)| **found == Verdict::Fail && self.known.has(leaf)).count()
     }
+}
+
+/// Whether this is the name of a test. Go runs examples as tests, too.
+pub(super) fn is_test(name: &str) -> bool {
+    name.starts_with("Test") || name.starts_with("Example")
+}
+
+fn build_integration(tools: &Tools, server: &Path) -> Result<Vec<Binary>, String> {
+    let module = tools.integration_module()?;
+    let build = |package| {
+        let path = tools.integration_tests(&module, package)?;
+        let sources = module.join("etcd-tests").join(package);
+        let setup = Setup::Integration { package, sources, server: server.to_owned() };
+        Ok(Binary { path, setups: vec![setup] })
+    };
+    INTEGRATION_PACKAGES.into_iter().map(build).collect()
 }
 
 /// Links the sample configuration of etcd 3.6, from the module of the benchmark tool. The module of the
