@@ -49,4 +49,13 @@ mod frozen {
         mod tls;
         mod transport;
     }
+
+    mod fifth {
+        mod client;
+        mod platform;
+        mod server;
+        mod tls;
+        mod transport;
+        mod wal;
+    }
 }
