@@ -155,6 +155,8 @@ pub struct Applier {
     has_leader: bool,
     /// Whether entries may be old: from the start or the loss of a leader until this member applies its own publication.
     is_catching_up: bool,
+    /// Whether a publication that this process has proposed is applied.
+    has_published: bool,
     /// When this member last proposed its name and client URLs.
     published_at: Option<Duration>,
     next_request_id: u64,

@@ -115,10 +115,12 @@ impl Applier {
         let applied = self.execute(request, data, self.is_local(request.id), out)?;
         match request.op {
             Some(OpRef::ClusterVersionSet(_)) => self.keep_from_replay(),
-            // A member publishes its attributes at each start, after all entries that an earlier release has left in its log.
-            Some(OpRef::ClusterMemberAttrSet(_)) if self.is_local(request.id) => {
+            Some(OpRef::ClusterMemberAttrSet(_)) => {
                 self.handle_published(request.id);
-                self.keep_from_replay();
+                // A member publishes its attributes at each start, after all entries that an earlier release has left in its log.
+                if self.is_local(request.id) {
+                    self.keep_from_replay();
+                }
             }
             _ => {}
         }

@@ -23,10 +23,8 @@ impl Applier {
         if !self.has_leader {
             self.begin_catching_up();
         }
-        if self.awaits_publication() {
-            // The former leader may have lost the proposal.
-            self.published_at = None;
-        }
+        // The former leader may have lost the proposal.
+        self.repeat_awaited_publication();
         let leads = (leader == self.options.member_id).then_some(term);
         if leads == self.leads {
             return;
@@ -56,13 +54,31 @@ impl Applier {
     /// Handles the publication with this request id. One of this process follows all entries that it had missed.
     pub(crate) fn handle_published(&mut self, id: u64) {
         if self.is_own(id) {
+            self.has_published = true;
             self.is_catching_up = false;
             self.store.count_writes(true);
         }
     }
 
+    /// Whether a publication that this process has proposed is applied. The state then has every write that was
+    /// acknowledged before the process started. The stored attributes do not prove that, since an earlier process may
+    /// have published them.
+    #[must_use]
+    pub fn has_published(&self) -> bool {
+        self.has_published
+    }
+
+    /// Makes a publication that is still awaited due at once.
+    pub(super) fn repeat_awaited_publication(&mut self) {
+        if self.awaits_publication() {
+            self.published_at = None;
+        }
+    }
+
     fn awaits_publication(&self) -> bool {
-        !self.is_name_known() || (self.is_catching_up && self.store.limits_writes())
+        !self.has_published
+            || !self.is_name_known()
+            || (self.is_catching_up && self.store.limits_writes())
     }
 
     /// Whether the cluster shows this member's name and client URLs, or does not have this member.
@@ -72,7 +88,7 @@ impl Applier {
         member.is_none_or(|member| member.name == own.name && member.client_urls == own.client_urls)
     }
 
-    /// When this member must publish its name and client URLs: once, and then until the cluster shows them.
+    /// When this member must publish its name and client URLs: until it has applied its publication, and the cluster shows them.
     pub(super) fn next_publication(&self) -> Option<Duration> {
         match self.published_at {
             _ if !self.has_leader => None,

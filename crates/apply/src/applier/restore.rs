@@ -81,6 +81,7 @@ impl Applier {
             leads: None,
             has_leader: false,
             is_catching_up: true,
+            has_published: false,
             published_at: None,
             installing: None,
             is_snapshot_forced: false,
@@ -132,6 +133,8 @@ impl Applier {
         self.commits.handle_installed(metadata.index);
         self.configure_space(now);
         self.begin_catching_up();
+        // The snapshot may cover the publication, which is then never applied here.
+        self.repeat_awaited_publication();
         if let Some(record) = written {
             self.store.inherit_written(&record, now);
         }

@@ -6,6 +6,7 @@ mod entries;
 mod member;
 mod permissions;
 mod precautions;
+mod publication;
 mod scans;
 mod scripts;
 mod small_batches;

@@ -28,7 +28,7 @@ const NOSPACE: i32 = api::etcdserverpb::AlarmType::Nospace as i32;
 pub(crate) struct Publisher {
     pub(crate) state: Arc<State>,
     pub(crate) metrics: Arc<Metrics>,
-    /// Notified once, when the member has a name and the cluster a version.
+    /// Notified once, when the member is ready.
     ready: Option<Sender<bool>>,
     /// The client URLs that the cluster must know before the member counts as ready.
     client_urls: Vec<String>,
@@ -168,13 +168,18 @@ impl Publisher {
         self.compactions.on_tick(&self.metrics, applier.stats(), was_busy, now, took);
     }
 
-    /// Reports, once, that the member has a name and the cluster a version.
+    /// Reports, once, that the member is ready: this process's publication is applied, and the cluster has a version.
     pub(crate) fn report_ready(&mut self, applier: &Applier) {
         let cluster = applier.cluster();
         let member = cluster.member(cluster.local_id()).filter(|member| member.is_started());
         let has_urls = member.is_some_and(|member| member.client_urls == self.client_urls);
-        // A standby may never get a leader, and a supervisor must not end it for its new address before a takeover.
-        let is_started = has_urls || (self.is_standby && member.is_some_and(Member::is_published));
+        let is_started = if self.is_standby {
+            // A standby may never get a leader, and a supervisor must not end it before a takeover. So the publication of an
+            // earlier process is enough, even with other URLs. The standby refuses stale reads until it has caught up.
+            has_urls || member.is_some_and(Member::is_published)
+        } else {
+            has_urls && applier.has_published()
+        };
         if is_started
             && cluster.version().is_some()
             && let Some(ready) = self.ready.take()
