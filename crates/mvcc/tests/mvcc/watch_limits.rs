@@ -160,6 +160,19 @@ fn responses_are_cut_between_revisions_and_name_how_far_they_reach() {
     }
 }
 
+#[test]
+fn a_response_that_is_cut_after_many_small_revisions_names_how_far_it_reaches() {
+    let mut world = World::new(0);
+    (0..2500).for_each(|_| world.put("k", &[1]));
+    world.watch(Create { start_revision: 1, ..of_prefix(1, "k") });
+    let responses = world.read_all();
+    assert_eq!(revisions_of(&responses, 1), Vec::from_iter(2..=2501));
+    assert!(responses.len() > 2, "the history is cut");
+    for response in &responses[1..] {
+        assert_eq!(revisions(response).last(), Some(&response.revision));
+    }
+}
+
 /// etcd keeps 130 responses, after 4 MiB in the kernel.
 #[test]
 fn a_paused_watcher_survives_the_compaction_that_it_survives_in_etcd() {

@@ -61,6 +61,26 @@ fn a_follower_asks_the_leader_of_its_present_term_for_a_read_index() {
 }
 
 #[test]
+fn a_read_outlasts_an_election() {
+    let request_to = |leader, effects: Vec<Effect>| {
+        let request = effects.into_iter().find_map(|effect| match effect {
+            Effect::Send(m) if m.msg_type == MessageType::ReadIndex && m.to == leader => Some(m),
+            _ => None,
+        });
+        request.expect("a request for a read index")
+    };
+    let mut follower = member(1, 7);
+    step(&mut follower, Event::Peer(from(2, MessageType::Heartbeat, 2)));
+    request_to(2, step(&mut follower, Event::Read { id: 1 }));
+    let mut effects = step(&mut follower, Event::Peer(from(3, MessageType::Heartbeat, 3)));
+    effects.extend(step(&mut follower, Event::Tick));
+    let entries = request_to(3, effects).entries;
+    let answer = Message { index: 1, entries, ..from(3, MessageType::ReadIndexResp, 3) };
+    let effects = step(&mut follower, Event::Peer(answer));
+    assert!(effects.iter().any(|effect| matches!(effect, Effect::ReadReady(ids) if *ids == [1])));
+}
+
+#[test]
 fn a_follower_does_not_answer_a_new_commit_index_but_a_probe() {
     let mut follower = member(1, 7);
     let mut answers = |message| {
