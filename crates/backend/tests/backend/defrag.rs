@@ -362,3 +362,17 @@ fn only_the_error_of_a_full_disk_advises_making_room() {
         assert_eq!(text.contains("Make room"), is_full, "{text}");
     }
 }
+
+#[test]
+fn a_defragmentation_keeps_the_page_size() {
+    for page_size in [1 << 10, 16 << 10, 64 << 10] {
+        let disk = MemDisk::new();
+        disk.create_dir_all(Path::new("/d"), 0o700).expect("a folder");
+        let options = bolt::Options { page_size, map_bytes: 0, alloc_bytes: 0, no_sync: false };
+        bolt::Db::open(disk.clone(), Path::new(PATH), options).expect("a file");
+        let (mut backend, mut committer) = open(disk);
+        fill(&mut backend, &mut committer, 40);
+        committer.defrag().expect("a copy");
+        assert_eq!(committer.view().page_size(), page_size);
+    }
+}

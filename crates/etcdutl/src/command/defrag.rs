@@ -67,7 +67,8 @@ fn replace_after_closing(database: Database) -> Result<(u64, Option<Database>)> 
     let temporary = path.with_file_name("db.tmp.0");
     let _ = fs::remove_file(&temporary);
     let replace = || {
-        let options = bolt::Options { no_sync: true, ..bolt::Options::default() };
+        let page_size = database.committer.view().page_size();
+        let options = bolt::Options { page_size, no_sync: true, ..bolt::Options::default() };
         let mut copy = bolt::Db::open(OsDisk, &temporary, options)?;
         bolt::compact(&database.committer.view(), &mut copy, TX_BYTES_MAX)?;
         copy.sync()?;

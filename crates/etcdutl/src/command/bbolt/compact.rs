@@ -33,10 +33,12 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             "the file is damaged, but all its rows were found",
             &[("error", damage.to_string().into())],
         );
-        write(&output, |copy| salvage.write(copy, FILL_PERCENT))?;
+        write(&output, source.page_size(), |copy| salvage.write(copy, FILL_PERCENT))?;
     } else {
         let tx_bytes_max = limit_flag(input, "tx-max-size");
-        write(&output, |copy| bolt::compact_with_fill(&source, copy, tx_bytes_max, FILL_PERCENT))?;
+        write(&output, source.page_size(), |copy| {
+            bolt::compact_with_fill(&source, copy, tx_bytes_max, FILL_PERCENT)
+        })?;
     }
     let size = |path| fs::metadata(path).map(|it| it.len()).map_err(Failure::disk("stat", path));
     let before = size(source.path())?;
@@ -58,7 +60,7 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
         return Err(Failure::new("the file has no row that can be kept")
             .with_advice("Use a backup, or the database of another member."));
     }
-    let rows = write(&output, |copy| {
+    let rows = write(&output, file.page_size(), |copy| {
         let rows = salvage.write(copy, SALVAGE_FILL_PERCENT)?;
         if input.bool("disable-auth") {
             let mut tx = copy.begin_write()?;
@@ -86,9 +88,10 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
 
 fn write<T>(
     output: &OutputFile<'_>,
+    page_size: u32,
     fill: impl FnOnce(&mut Db<OsDisk>) -> std::result::Result<T, bolt::Error>,
 ) -> Result<T> {
-    let options = Options { no_sync: true, alloc_bytes: 0, ..Options::default() };
+    let options = Options { page_size, no_sync: true, alloc_bytes: 0, ..Options::default() };
     let copy = || fill(&mut Db::open(OsDisk, &output.partial, options)?);
     Ok(progress::step("copying the rows", copy)?)
 }
