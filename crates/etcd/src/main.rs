@@ -59,6 +59,8 @@ const EXIT_USAGE: u8 = 2;
 /// The exit code of a Go program that panicked.
 const EXIT_PANIC: i32 = 2;
 
+const RAISE_LIMITS: &str = "raise the limits on open files and threads that `ulimit -a` shows";
+
 fn main() -> ExitCode {
     tune_allocator();
     platform::raise_descriptor_limit();
@@ -101,7 +103,8 @@ fn main() -> ExitCode {
         }
         Err(Refusal::Variables { message, names }) => {
             let _ = server::log::init(&server::log::LogOptions::default());
-            error!(level = "fatal", "environment-variable" = names.as_str(), "{message}");
+            let advice = "remove the flag, or remove the variable with `unset NAME`. `etcd check-config FLAGS` checks the result without starting";
+            error!(level = "fatal", "environment-variable" = names.as_str(), advice, "{message}");
             ExitCode::FAILURE
         }
     }
@@ -142,13 +145,17 @@ type Environment = Vec<(String, String)>;
 fn read_process() -> Result<(Vec<String>, Environment), String> {
     let arguments = std::env::args_os().map(|argument| {
         let text = argument.into_string();
-        text.map_err(|argument| format!("the argument {argument:?} is not in UTF-8"))
+        text.map_err(|argument| {
+            format!("the argument {argument:?} is not in UTF-8; rename such a path with `mv`")
+        })
     });
     let of_etcd = |(key, value): (OsString, OsString)| Some((key.into_string().ok()?, value));
     let variables = std::env::vars_os().filter_map(of_etcd);
     let variables = variables.filter(|(key, _)| key.starts_with("ETCD_")).map(|(key, value)| {
         let text = value.into_string();
-        let text = text.map_err(|value| format!("the value {value:?} of {key} is not in UTF-8"))?;
+        let text = text.map_err(|value| {
+            format!("the value {value:?} of {key} is not in UTF-8; rename such a path with `mv`")
+        })?;
         Ok((key, text))
     });
     let arguments = arguments.collect::<Result<_, String>>()?;
@@ -164,7 +171,8 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     let line = std::iter::once(program).chain(arguments.iter().map(String::as_str));
     info!(args = ?List::new(secrets::hide_in_line(line)), "Running: ");
     if let Some(why) = options.invalid.take().or(platform::Resources::check_variable().err()) {
-        warn!(error = why.as_str(), "failed to verify flags");
+        let advice = "correct the setting. `etcd --help` describes it, and `etcd check-config FLAGS` checks the result without starting";
+        warn!(error = why.as_str(), advice, "failed to verify flags");
         return ExitCode::FAILURE;
     }
     if let Err(error) = restart::guard(&mut options) {
@@ -219,13 +227,15 @@ fn prepare_process(
     // This comes first, because a restart holds signals back until then, and opening the log may take seconds.
     let caught = signals::catch(options.file.is_some());
     if let Err(err) = open_log(program, options) {
-        daemon::log::print_error(&format!("cannot open the log: {err}"));
+        daemon::log::print_error(&format!(
+            "cannot open the log: {err}; check the path in --log-outputs with `ls -ld PATH`, or start with --log-outputs=stderr"
+        ));
         return None;
     }
     let (signals, exit) = match caught {
         Ok(caught) => caught,
         Err(err) => {
-            error!(level = "fatal", error = %err, "cannot wait for signals");
+            error!(level = "fatal", error = %err, advice = RAISE_LIMITS, "cannot wait for signals");
             return None;
         }
     };
@@ -234,7 +244,7 @@ fn prepare_process(
     let restarter = match restarts.then(|| Restarter::start(options, exit.clone())).transpose() {
         Ok(restarter) => restarter.map(Arc::new),
         Err(err) => {
-            error!(level = "fatal", error = %err, "cannot prepare for restarts");
+            error!(level = "fatal", error = %err, advice = RAISE_LIMITS, "cannot prepare for restarts");
             return None;
         }
     };

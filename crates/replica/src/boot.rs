@@ -1,7 +1,7 @@
 //! The start of a member, from its directory to the parts with which it runs. The server and the simulator both take these steps:
 //!
 //! 1. [`prepare`] makes the folders, and [`Opened::open`] opens and locks the database.
-//! 2. [`Opened::read_log`] tells whether the member has run before.
+//! 2. [`Opened::inspect`] checks that the WAL fits the database, and [`Opened::open_log`] tells whether the member has run before.
 //! 3. If it has, [`Opened::resume`] continues from its [`State`]. Otherwise the caller finds a [`Beginning`] for [`Opened::begin`].
 //! 4. The caller restores apply and raft from what is [`Loaded`], and then writes what is [`Forced`].
 //!
@@ -9,6 +9,8 @@
 
 mod first_start;
 mod force;
+mod inspect;
+mod replay;
 mod restart;
 
 use std::io;
@@ -23,8 +25,11 @@ use wal::{Metadata, Wal};
 
 pub use self::first_start::Beginning;
 pub use self::force::{ForceError, Forced, check_force};
+pub use self::inspect::Inspection;
+pub(crate) use self::inspect::has_foreign_database;
 pub use self::restart::State;
 use crate::heal::{self, Files, Start};
+pub use crate::pairing::Mismatch;
 use crate::{Boot, DIR_MODE, FILE_MODE};
 
 /// The size of a database without a commit, on a system with the largest pages.
@@ -124,9 +129,35 @@ pub enum Error {
     /// The database contains data that etcd does not write.
     #[error(transparent)]
     State(#[from] cluster::RestoreError),
-    /// The database is older than the snapshot, and the database of the snapshot is missing.
-    #[error("failed to find database snapshot file ({0})")]
-    NoDatabase(Box<wal::Error>),
+    /// Apply cannot load the database for a replay.
+    #[error(transparent)]
+    Replay(#[from] apply::RestoreError),
+    /// The database is older than the snapshot, the database of the snapshot is missing, and the WAL cannot be replayed.
+    #[error(
+        "failed to find database snapshot file ({}): the database has applied index {applied}, the newest snapshot has index {snapshot}, and {reason}",
+        wal::Error::NoDbSnapshot
+    )]
+    DatabaseBehind {
+        /// The last entry that the database has applied.
+        applied: u64,
+        /// The index of the snapshot.
+        snapshot: u64,
+        /// Why there is no replay.
+        reason: &'static str,
+    },
+    /// The database is newer than the WAL.
+    #[error("{}", crate::BootError::LogBehindBackend { applied: *applied, last: *last })]
+    DatabaseAhead {
+        /// The folder of the WAL.
+        wal_dir: PathBuf,
+        /// The last entry that the database has applied.
+        applied: u64,
+        /// The last entry of the WAL.
+        last: u64,
+    },
+    /// The database contradicts the WAL.
+    #[error("the database and the WAL are from different clusters: {0}")]
+    Foreign(Mismatch),
     /// The member has no log, although its database shows that it has run.
     #[error("no log in {}, but the database {} has applied index {applied}", wal_dir.display(), db.display())]
     LostLog {

@@ -84,6 +84,14 @@ pub enum Finding {
         /// The index of the snapshot.
         snapshot: u64,
     },
+    /// The database is older than the newest snapshot, but a start replays this many entries from the WAL.
+    #[error("the database lacks {0} entries before the newest snapshot, so etcd does not start")]
+    NeedsReplay(usize),
+    /// The database contradicts the WAL.
+    #[error(
+        "the database and the WAL are from different clusters: {0}, so etcd serves wrong data or does not start"
+    )]
+    Foreign(crate::pairing::Mismatch),
     /// A finding in the received database that replaces the old one at the next start.
     #[error("{}: {finding}", path.display())]
     Received {

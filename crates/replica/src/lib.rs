@@ -25,6 +25,7 @@ mod log_writer;
 mod message;
 mod opening;
 mod pace;
+mod pairing;
 mod reads;
 pub mod relay;
 mod replica;

@@ -114,12 +114,33 @@ pub enum LaunchError {
     /// The cluster's version is higher than that of this release.
     #[error("{0}")]
     InvalidDowngrade(String),
-    /// This release does not support the version of the data, or a combination of settings.
+    /// This release does not support a setting, or a combination of settings.
     #[error("{0}")]
     Unsupported(String),
     /// The cluster has more learners than `--max-learners` permits.
     #[error("{}", cluster::ConfChangeError::TooManyLearners)]
     TooManyLearners,
+    /// The database has applied entries, but there is no WAL.
+    #[error("{0}")]
+    MissingWal(String),
+    /// An interrupted first start with other flags has left an empty WAL.
+    #[error("{0}")]
+    InterruptedFirstStart(String),
+    /// The database is older than the newest snapshot, and the WAL cannot bring it up to date.
+    #[error("{0}")]
+    StaleDatabase(String),
+    /// The database and the WAL are from different clusters.
+    #[error("{0}")]
+    ForeignDatabase(String),
+    /// This release does not support the storage version of the database.
+    #[error("{0}")]
+    StorageVersion(String),
+    /// The running cluster has a version that this release cannot join.
+    #[error("incompatible with current running cluster")]
+    IncompatibleCluster,
+    /// DNS or the discovery service does not provide the initial cluster.
+    #[error("{0}")]
+    Discovery(String),
 }
 
 impl LaunchError {
@@ -172,17 +193,18 @@ mod tests {
     use super::*;
     use crate::{AccessLogFile, Config, LaunchOptions, Member, Url};
 
-    /// Checks the advice and the exit code, and that the conversion to [`StartError`] keeps them and the text.
+    /// Checks the advice and the exit code, and that the conversion to [`StartError`] keeps them and the text. Without `advice`, the
+    /// mistake is not a common one, and only [`LaunchError`] names a command.
     #[track_caller]
     fn check(error: LaunchError, advice: Option<&str>, exit_code: u8) -> StartError {
         let text = error.to_string();
-        let given = error.advice();
-        assert_eq!(given.is_some(), advice.is_some(), "{text}: {given:?}");
-        assert!(given.as_deref().unwrap_or("").contains(advice.unwrap_or("")), "{text}: {given:?}");
+        let given = error.advice().expect("every error has advice");
+        assert!(given.contains(advice.unwrap_or("`")), "{text}: {given}");
+        assert_eq!(given.contains("chown"), advice == Some("chown"), "{text}: {given}");
         assert_eq!(error.exit_code(), exit_code, "{text}");
         let released = StartError::from(error);
         assert_eq!(released.to_string(), text);
-        assert_eq!(released.advice(), given, "{text}");
+        assert_eq!(released.advice(), advice.and(Some(given)), "{text}");
         assert_eq!(released.exit_code(), exit_code, "{text}");
         released
     }
@@ -239,7 +261,11 @@ mod tests {
             [LaunchError::Unsupported, LaunchError::Join, LaunchError::Tls, LaunchError::Database]
         {
             let error = variant(text.to_owned());
-            assert_eq!((error.advice(), error.exit_code()), (None, 1), "{error:?}");
+            assert_eq!(
+                (error.advice(), error.exit_code()),
+                (variant(String::new()).advice(), 1),
+                "{error:?}"
+            );
         }
     }
 

@@ -1,5 +1,6 @@
 //! After a common mistake, the log names the cause and the next step, and that step works.
 
+use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
@@ -173,4 +174,33 @@ fn settings_that_have_no_effect_are_named() {
         "{log}"
     );
     assert!(!log.contains("hunter2"), "{log}");
+}
+
+#[test]
+fn the_database_of_another_cluster_is_refused_before_any_file_changes() {
+    const DB: &str = "member/snap/db";
+    let scratch = Scratch::new("advice-foreign");
+    Launch::new(&scratch.data()).start().terminate();
+    Launch::new(&scratch.join("other"))
+        .flags(&["--initial-cluster-token=other"])
+        .start()
+        .terminate();
+    fs::copy(scratch.join("other").join(DB), scratch.data().join(DB)).expect("a copy");
+    fs::write(scratch.data().join("member/snap/db.tmp.1"), "an orphan").expect("a file");
+    let files = || {
+        let folders = ["member", "member/snap", "member/wal"].map(|it| scratch.data().join(it));
+        let entries = folders.iter().flat_map(|it| fs::read_dir(it).expect("a folder").flatten());
+        entries.map(|it| (it.path(), fs::read(it.path()).ok())).collect::<BTreeMap<_, _>>()
+    };
+    let before = files();
+    for flags in [
+        &[][..],
+        &["--self-heal"],
+        &["--force-new-cluster"],
+        &["--self-heal", "--force-new-cluster"],
+    ] {
+        let end = Launch::new(&scratch.data()).flags(flags).end();
+        assert_advice(&end, "discovery failed", "etcdutl snapshot restore");
+        assert!(files() == before, "{flags:?}");
+    }
 }

@@ -10,6 +10,7 @@ use raft::{ConfChange, Entry, EntryId, EntryType, HardState};
 use wal::snap::Snapshotter;
 use wal::{Metadata, Replay, SnapshotRecord, Wal};
 
+use super::inspect::{CatchUp, Inspection};
 use super::{Error, Loaded, Opened, accepts_learners, force, others};
 use crate::Boot;
 use crate::heal::Start;
@@ -34,30 +35,35 @@ pub struct State {
 }
 
 impl<D: Disk> Opened<D> {
-    /// Opens the log at the newest snapshot recorded in it. Returns `None` if there is no log, or if the first start has ended before its
-    /// first entry was on disk.
-    ///
-    /// If the database is older than the snapshot, the member has crashed after recording a leader's snapshot and before installing its
-    /// database, which is done now.
+    /// Calls [`Opened::inspect`] and then [`Opened::open_log`], with apply's default options.
     ///
     /// # Errors
     /// See [`Error`].
     pub fn read_log(&mut self) -> Result<Option<State>, Error> {
-        let disk = &self.files.disk;
-        let wal_dir = &self.files.wal_dir;
-        if !wal::exists(disk, wal_dir)? {
-            let db = self.files.database_path();
-            return match self.backend.consistent_index().index {
-                0 => Ok(None),
-                applied => Err(Error::LostLog { wal_dir: wal_dir.clone(), db, applied }),
-            };
-        }
-        let record = wal::valid_snapshots(disk, wal_dir)?.pop().unwrap_or_default();
-        let newer = newer_database(&self.backend, &self.snapshotter, &record)?;
+        let Some(inspection) = self.inspect()? else { return Ok(None) };
+        self.open_log(inspection, apply::Options::default())
+    }
+
+    /// Opens the WAL at its newest snapshot, and brings an older database up to that snapshot. `options` are used for a replay.
+    /// Returns `None` if the first start has ended before its first entry was on disk.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn open_log(
+        &mut self,
+        inspection: Inspection,
+        options: apply::Options,
+    ) -> Result<Option<State>, Error> {
+        let Inspection { record, catch_up } = inspection;
+        let disk = self.files.disk.clone();
         // Opening syncs the log. A killed process may have left the record unsynced, and the database must not get ahead of it.
-        let (log, replay) = Wal::open(disk.clone(), wal_dir, &record, self.options.log)?;
-        if let Some(path) = newer {
-            self.backend = self.committer.install(&path, self.backend.options().clone())?;
+        let (log, replay) = Wal::open(disk, &self.files.wal_dir, &record, self.options.log)?;
+        match catch_up {
+            CatchUp::NotNeeded => {}
+            CatchUp::Install(path) => {
+                self.backend = self.committer.install(&path, self.backend.options().clone())?;
+            }
+            CatchUp::Replay(entries) => self.replay(&entries, &record, options)?,
         }
         self.log = Some(log);
         self.logged_ids = Some(replay.metadata);
@@ -112,12 +118,14 @@ pub(super) fn newer_database<D: Disk>(
     backend: &Backend,
     snapshotter: &Snapshotter<D>,
     record: &SnapshotRecord,
-) -> Result<Option<PathBuf>, Error> {
-    let is_behind = backend.consistent_index().index < record.index && !known_bug!("13922");
-    is_behind
-        .then(|| snapshotter.db_path(record.index))
-        .transpose()
-        .map_err(|err| Error::NoDatabase(Box::new(err)))
+) -> Result<Option<PathBuf>, wal::Error> {
+    if known_bug!("13922") {
+        return Ok(None);
+    }
+    if backend.consistent_index().index >= record.index {
+        return Ok(None);
+    }
+    snapshotter.db_path(record.index).map(Some)
 }
 
 impl State {

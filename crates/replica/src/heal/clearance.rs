@@ -185,7 +185,8 @@ impl<D: Disk> Clearance<D> {
             journal.notes.history = History::default();
             journal.notes.was_forced = true;
             // A start that is refused must change no file.
-            if crate::boot::check_force(files).is_ok() {
+            if crate::boot::check_force(files).is_ok() && !crate::boot::has_foreign_database(files)
+            {
                 files.save(&journal)?;
             }
             return Ok(Some(Start::Forced));

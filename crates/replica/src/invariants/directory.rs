@@ -7,13 +7,14 @@ use backend::{Bucket, CONSISTENT_INDEX_KEY, TERM_KEY};
 use bolt::ReadTx;
 use cluster::{LoggedMembers, Version};
 use platform::Disk;
-use raft::{ConfState, Snapshot};
+use raft::{ConfState, EntryId, Snapshot};
 use wal::snap::{self, Snapshotter};
 use wal::{Replay, SnapshotRecord};
 
 use super::entries::Replayer;
 use super::rows::has_only_learners;
 use super::{Finding, check_rows};
+use crate::pairing::{Database, Older};
 
 /// The first release that needs no `.snap` file.
 const WITHOUT_SNAP_FILES: Version = Version::new(3, 7, 0);
@@ -50,8 +51,16 @@ impl<D: Disk> Directory<'_, D> {
         let records = wal::valid_snapshots(self.disk, self.wal_dir)?;
         let newest = records.last().cloned().unwrap_or_default();
         let replay = wal::open_for_read(self.disk, self.wal_dir, &newest)?;
-        let file = self.database_at(newest.index, file, findings)?;
+        let file = match self.database_at(newest.index, file, findings) {
+            Err(behind @ Finding::DatabaseBehind { .. }) => {
+                return Err(self.judge_older(file, &records, &replay).unwrap_or(behind));
+            }
+            other => other?,
+        };
         findings.extend(compare(&replay, &newest, &file)?);
+        if let Some(mismatch) = describe(&file).and_then(|it| it.mismatch(&newest, &replay)) {
+            return Err(Finding::Foreign(mismatch));
+        }
 
         // Rows that cannot be read are reported by `check_rows`.
         let rows = backend::Reader::of_file(file);
@@ -78,6 +87,20 @@ impl<D: Disk> Directory<'_, D> {
         let replayer = Replayer { local_id, known, allows_v2: is_before(WITHOUT_V2) };
         findings.extend(replayer.check(&replay.entries));
         Ok(())
+    }
+
+    /// What else is known about a database that is older than the newest snapshot.
+    fn judge_older(
+        &self,
+        file: &ReadTx,
+        records: &[SnapshotRecord],
+        replay: &Replay,
+    ) -> Option<Finding> {
+        match describe(file)?.judge_older(self.disk, self.wal_dir, records, replay).ok()? {
+            Older::Continued(entries) => Some(Finding::NeedsReplay(entries.len())),
+            Older::Foreign(mismatch) => Some(Finding::Foreign(mismatch)),
+            Older::Gap | Older::Unproven => None,
+        }
     }
 
     /// The database with which a start continues after the snapshot at `snapshot`: `file`, or else a received one.
@@ -128,6 +151,13 @@ impl<D: Disk> Directory<'_, D> {
             Err(Finding::NoSnapshotFile(snap::snap_name(newest.term, newest.index)))
         }
     }
+}
+
+/// Rows that cannot be read are reported by [`check_rows`].
+fn describe(file: &ReadTx) -> Option<Database> {
+    let index = number(file, CONSISTENT_INDEX_KEY).ok()?;
+    let term = number(file, TERM_KEY).ok()?;
+    Database::read(backend::Reader::of_file(file.clone()), EntryId { term, index }).ok()
 }
 
 /// Compares the end of the log with its hard state, and with the database.

@@ -4,6 +4,7 @@ mod boot;
 mod heal;
 mod invariants;
 mod members;
+mod pairing;
 mod reserve;
 mod scripts;
 mod standby;

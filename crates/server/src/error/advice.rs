@@ -4,55 +4,184 @@ use std::error::Error;
 use std::io::{self, ErrorKind};
 
 use cluster::InitialError;
+use replica::BootError;
 use rustix::io::Errno;
 
 use super::LaunchError;
 
 pub(super) const ADDRESS_IN_USE: &str = "another process listens at this address, perhaps another member; `ss -lp` shows which. Stop it, or choose another address in --listen-client-urls, --listen-peer-urls or --listen-metrics-urls";
-pub(super) const FOREIGN_ADDRESS: &str = "this machine does not have this address. Listen at one that it has, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls";
-pub(super) const FORBIDDEN_ADDRESS: &str =
-    "choose a port from 1024 on, or for a Unix socket a directory that this user may write to";
+pub(super) const FOREIGN_ADDRESS: &str = "this machine does not have this address. Listen at one that `ip address` shows, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls";
+pub(super) const FORBIDDEN_ADDRESS: &str = "choose a port from 1024 on, or for a Unix socket a directory that this user may write to; `ls -ld DIRECTORY` shows who may";
 pub(super) const OTHER_MEMBERS: &str = "add a new member with `etcdctl member add NAME --peer-urls=URL` before its first start. --initial-cluster must then list exactly the members that `etcdctl member list` shows";
-pub(super) const CLUSTER_UNREACHABLE: &str = "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new";
+pub(super) const CLUSTER_UNREACHABLE: &str = "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs with `curl PEER-URL/members`, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new";
 pub(super) const ALREADY_BOOTSTRAPPED: &str = "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove`, `etcdctl member add`, then start it with --initial-cluster-state=existing";
-pub(crate) const DISK_FULL: &str = "the disk, or the quota of its volume, is full. The log alone reserves two files of 64 MB, so a smaller volume cannot hold a member. Enlarge the volume, or delete other files from it, but none of the member's";
-pub(super) const TOO_MANY_LEARNERS: &str =
-    "start this member with the same --max-learners as the others. Standbys count as learners";
+pub(crate) const DISK_FULL: &str = "the disk, or the quota of its volume, is full, as `df -h DATA-DIR` shows. The log alone reserves two files of 64 MB, so a smaller volume cannot hold a member. Enlarge the volume, or delete other files from it, but none of the member's";
+pub(super) const TOO_MANY_LEARNERS: &str = "start this member with the same --max-learners as the others. Standbys count as learners; `etcdctl member list` shows them all";
+const SETTINGS: &str = "correct the setting that the error names. `etcd --help` describes it, and `etcd check-config FLAGS` checks the result without starting";
+const FAILING_DISK: &str = "check --data-dir and --wal-dir with `ls -ld PATH`, that the volume is mounted and writable with `findmnt -T PATH`, and the disk with `dmesg`. Then start again";
+const LOCKED: &str = "another process uses this file; `fuser PATH` shows which. Stop it, or give this member its own --data-dir and --wal-dir";
+const VERIFY: &str = "run `etcdutl verify DATA-DIR`, with --wal-dir if the member has that flag. It changes nothing, and prints the commands that repair the directory";
+const REPLACE: &str = "If the other members have a quorum, replace this one: `etcdctl member remove ID`, `etcdctl member add NAME --peer-urls=URL`, then start it with an empty data directory and the flags that are printed";
+const KEEP_DATABASE: &str = "If this is the only copy, run `etcdutl snapshot restore DATA-DIR/member/snap/db --skip-hash-check --data-dir NEW-DIR --bump-revision 1000000000 --mark-compacted` with this member's --name, --initial-cluster and --initial-advertise-peer-urls, and start on NEW-DIR. Writes after the database's last commit are then lost";
 
 impl LaunchError {
-    /// What the operator can do about a common mistake; `None` for other errors.
+    /// What the operator does next, with a command. Every error has advice.
     #[must_use]
     pub fn advice(&self) -> Option<String> {
-        let advice = match self {
-            Self::Bind { kind: Some(ErrorKind::AddrInUse), .. } => ADDRESS_IN_USE,
-            Self::Bind { kind: Some(ErrorKind::AddrNotAvailable), .. } => FOREIGN_ADDRESS,
-            Self::Bind { kind: Some(ErrorKind::PermissionDenied), .. } => FORBIDDEN_ADDRESS,
-            Self::OtherMembers(_) => OTHER_MEMBERS,
-            Self::ClusterUnreachable(_) => CLUSTER_UNREACHABLE,
-            Self::AlreadyBootstrapped(_) => ALREADY_BOOTSTRAPPED,
-            Self::TooManyLearners => TOO_MANY_LEARNERS,
-            Self::Initial(error) => about_initial_cluster(error)?,
-            Self::DataDir { .. } | Self::Disk { .. } | Self::Wal(_) | Self::Backend(_) => {
-                if !os_errors(self).any(platform::is_disk_full) {
-                    return is_access_denied(self).then(about_owner);
-                }
-                DISK_FULL
-            }
-            _ => return None,
-        };
-        Some(advice.to_owned())
+        Some(remedy(self))
     }
 }
 
-pub(super) fn about_initial_cluster(error: &InitialError) -> Option<&'static str> {
+/// The matches in this file list every case, so that a new error does not compile without its remedy.
+fn remedy(error: &LaunchError) -> String {
+    use LaunchError as E;
+    let advice = match error {
+        E::DataDir { .. } | E::Disk { .. } => return about_disk(error),
+        E::Wal(cause) => return about_wal(cause, error),
+        E::Backend(cause) => return about_backend(cause, error),
+        E::Boot { source, .. } => return about_boot(source),
+        E::MissingWal(_) => {
+            return recover(
+                "check --wal-dir, and that its volume is mounted. The WAL may also be lost",
+            );
+        }
+        E::StaleDatabase(_) => return about_stale_database(),
+        E::ForeignDatabase(_) => {
+            return format!(
+                "check --data-dir and --wal-dir, or put this member's own member/snap/db back. {REPLACE}. To start a cluster from a backup or from this database, run `etcdutl snapshot restore FILE --data-dir NEW-DIR`, with --skip-hash-check for a database"
+            );
+        }
+        E::Log(_) => {
+            return recover(
+                "start without --force-new-cluster, or force another voter; `etcdutl verify DATA-DIR` checks its files",
+            );
+        }
+        E::Corrupt(_) => {
+            return format!(
+                "compare the other members with `etcdctl endpoint hashkv --cluster`, and go on only if they agree. {REPLACE}"
+            );
+        }
+        E::Database(_) => VERIFY,
+        E::InterruptedFirstStart(_) => {
+            "start with the flags of that first start. Or, since this WAL has no data yet, move it away with `mv WAL-DIR WAL-DIR.old`, and start again"
+        }
+        E::Initial(cause) => about_initial_cluster(cause),
+        E::OtherMembers(_) => OTHER_MEMBERS,
+        E::ClusterUnreachable(_) => CLUSTER_UNREACHABLE,
+        E::AlreadyBootstrapped(_) => ALREADY_BOOTSTRAPPED,
+        E::TooManyLearners => TOO_MANY_LEARNERS,
+        E::Join(_) => {
+            "follow the steps in the error. If other members run, `etcdctl member list -w table` shows the names and peer URLs that they expect"
+        }
+        E::Discovery(_) => {
+            "check the records of --discovery-srv with `dig _etcd-server-ssl._tcp.DOMAIN SRV _etcd-server._tcp.DOMAIN SRV`, or the discovery service with `etcdctl --endpoints=URL get --prefix /_etcd/registry/TOKEN`. Or list the members in --initial-cluster instead"
+        }
+        E::IncompatibleCluster => {
+            "compare `etcd --version` with `curl PEER-URL/version` of each running member. At least one must answer. Join with a release that supports the cluster's version, or upgrade the cluster first"
+        }
+        E::InvalidDowngrade(_) | E::StorageVersion(_) => {
+            "start the release that last ran on this directory. To go back from a newer one, run `etcdctl downgrade enable VERSION` on it, and wait until `etcdctl endpoint status -w table` shows that storage version"
+        }
+        E::Bind { kind: Some(ErrorKind::AddrInUse), .. } => ADDRESS_IN_USE,
+        E::Bind { kind: Some(ErrorKind::AddrNotAvailable), .. } => FOREIGN_ADDRESS,
+        E::Bind { kind: Some(ErrorKind::PermissionDenied), .. } => FORBIDDEN_ADDRESS,
+        E::Bind { .. } | E::Listen(_) => {
+            "give each of the --listen-*-urls its own port at an address that `ip address` shows, or a Unix socket in a directory that exists"
+        }
+        E::Tls(_) => {
+            "check that this user can read the certificates and keys, and inspect them with `openssl x509 -noout -text -in FILE`. `etcd check-config FLAGS` checks the result without starting"
+        }
+        E::Login(_) => {
+            "correct --auth-token, or the key files that it names. `etcd check-config FLAGS` checks the result without starting"
+        }
+        E::AccessLog { .. } => {
+            "set --access-log to a file that this user may write to; `ls -ld PATH` shows who may"
+        }
+        E::Resources(_) => {
+            "raise the limits on open files, threads or memory that `ulimit -a` shows. Under systemd, set LimitNOFILE, TasksMax or MemoryMax with `systemctl edit etcd`"
+        }
+        E::Unsupported(_) => SETTINGS,
+    };
+    advice.to_owned()
+}
+
+/// The advice for a sound database without a usable WAL.
+fn recover(first: &str) -> String {
+    format!("{first}. {REPLACE}. {KEEP_DATABASE}")
+}
+
+fn about_stale_database() -> String {
+    recover(
+        "the database is missing or older than the WAL. Put the current member/snap/db back, or rebuild it from a backup store with `etcdutl backup repair STORE --data-dir DATA-DIR`",
+    )
+}
+
+fn about_boot(cause: &BootError) -> String {
+    match cause {
+        BootError::Config(_) | BootError::Bootstrap(_) => SETTINGS.to_owned(),
+        BootError::Storage(_) => VERIFY.to_owned(),
+        BootError::BackendBehindLog { .. } => about_stale_database(),
+        BootError::LogBehindBackend { .. } => recover(
+            "the WAL is older than the database, or they are from different clusters. Check --wal-dir, or copy both again from the stopped member",
+        ),
+    }
+}
+
+fn about_wal(cause: &wal::Error, error: &LaunchError) -> String {
+    use wal::Error as E;
+    match cause {
+        E::Io { .. } | E::Poisoned => about_disk(error),
+        E::Locked(_) | E::Exists(_) => LOCKED.to_owned(),
+        E::NoDbSnapshot => about_stale_database(),
+        E::FileNotFound
+        | E::NoSegment { .. }
+        | E::SequenceGap { .. }
+        | E::Corrupt { .. }
+        | E::SnapshotNotFound
+        | E::MissingConfState(_)
+        | E::NoSnapshot => recover(
+            "the WAL is damaged or incomplete; `etcdutl dump-logs DATA-DIR` shows what is left of it",
+        ),
+    }
+}
+
+fn about_backend(cause: &backend::Error, error: &LaunchError) -> String {
+    use backend::Error::{Bolt, Disk, NoSpace};
+    use bolt::Error as E;
+    match cause {
+        Disk { .. } | Bolt(E::Disk { .. } | E::Failed(_)) => about_disk(error),
+        NoSpace { .. } => "start without --bootstrap-defrag-threshold-megabytes, or make room; `df -h DATA-DIR` shows how much is free".to_owned(),
+        Bolt(E::Locked(_)) => LOCKED.to_owned(),
+        Bolt(E::Damaged(_) | E::IncompatibleValue | E::KeyRequired | E::KeyTooLarge | E::ValueTooLarge) => VERIFY.to_owned(),
+    }
+}
+
+fn about_disk(error: &LaunchError) -> String {
+    if os_errors(error).any(platform::is_disk_full) {
+        DISK_FULL.to_owned()
+    } else if is_access_denied(error) {
+        about_owner()
+    } else {
+        FAILING_DISK.to_owned()
+    }
+}
+
+pub(super) fn about_initial_cluster(error: &InitialError) -> &'static str {
+    use InitialError as E;
     match error {
-        InitialError::LocalName(_) => Some(
-            "--initial-cluster lists the members as NAME=PEER-URL. Set --name to this member's name there, or add this member to the list",
-        ),
-        InitialError::NotAdvertised { .. } | InitialError::NotInCluster { .. } => Some(
-            "write the same URLs in --initial-advertise-peer-urls as after this member's --name in --initial-cluster",
-        ),
-        _ => None,
+        E::LocalName(_) => {
+            "--initial-cluster lists the members as NAME=PEER-URL. Set --name to this member's name there, or add this member to the list. `etcd check-config FLAGS` checks the result"
+        }
+        E::NotAdvertised { .. } | E::NotInCluster { .. } => {
+            "write the same URLs in --initial-advertise-peer-urls as after this member's --name in --initial-cluster. `etcd check-config FLAGS` checks the result"
+        }
+        E::Unresolved { .. } => {
+            "check the host names with `getent hosts NAME`, or write the same URLs in --initial-advertise-peer-urls as in --initial-cluster"
+        }
+        E::NoUrls | E::Url(_) | E::DuplicateUrl(_) | E::Unset | E::IdenticalId(_) | E::NoId => {
+            "list each member in --initial-cluster as NAME=SCHEME://HOST:PORT, with a peer URL of its own. `etcd check-config FLAGS` checks the result"
+        }
+        E::UnequalCount | E::NoMatch { .. } => OTHER_MEMBERS,
     }
 }
 
@@ -72,4 +201,58 @@ pub(super) fn about_owner() -> String {
     format!(
         "the member runs as user {user}, who may not use this path. Start it as the owner of the data directory, or give the directory and all its files to this user: `chown -R {user} DIRECTORY`"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_refusal_names_its_command() {
+        use LaunchError as E;
+        let text = String::new;
+        let bind = |kind| E::Bind { kind, text: text() };
+        let disk = |errno: Errno| E::data_dir("open", "data".as_ref(), errno.into());
+        let source = BootError::LogBehindBackend { applied: 2, last: 1 };
+        for (error, command) in [
+            (disk(Errno::ROFS), "findmnt"),
+            (disk(Errno::NOSPC), "df"),
+            (disk(Errno::ACCESS), "chown"),
+            (wal::Error::Locked("wal".into()).into(), "fuser"),
+            (wal::Error::SnapshotNotFound.into(), "etcdctl member remove"),
+            (backend::Error::Bolt(bolt::Error::IncompatibleValue).into(), "etcdutl verify"),
+            (
+                E::Boot { wal_dir: "wal".into(), db: "db".into(), source },
+                "etcdutl snapshot restore",
+            ),
+            (E::MissingWal(text()), "etcdutl snapshot restore"),
+            (E::StaleDatabase(text()), "etcdutl backup repair"),
+            (E::ForeignDatabase(text()), "etcdctl member remove"),
+            (E::InterruptedFirstStart(text()), "mv"),
+            (E::Log(text()), "etcdutl verify"),
+            (E::Database(text()), "etcdutl verify"),
+            (E::Corrupt(text()), "etcdctl endpoint hashkv"),
+            (InitialError::Unset.into(), "etcd check-config"),
+            (E::OtherMembers(text()), "etcdctl member add"),
+            (E::ClusterUnreachable(text()), "curl"),
+            (E::AlreadyBootstrapped(1), "etcdctl member remove"),
+            (E::TooManyLearners, "etcdctl member list"),
+            (E::Join(text()), "etcdctl member list"),
+            (E::Discovery(text()), "dig"),
+            (E::IncompatibleCluster, "etcd --version"),
+            (E::InvalidDowngrade(text()), "etcdctl downgrade"),
+            (E::StorageVersion(text()), "etcdctl downgrade"),
+            (bind(Some(ErrorKind::AddrInUse)), "ss"),
+            (bind(Some(ErrorKind::AddrNotAvailable)), "ip address"),
+            (bind(Some(ErrorKind::PermissionDenied)), "ls"),
+            (bind(None), "ip address"),
+            (E::Tls(text()), "openssl"),
+            (E::Login(text()), "etcd check-config"),
+            (E::Resources(text()), "ulimit"),
+            (E::Unsupported(text()), "etcd check-config"),
+        ] {
+            let advice = remedy(&error);
+            assert!(advice.contains(&format!("`{command}")), "{error:?}: {advice}");
+        }
+    }
 }

@@ -64,15 +64,21 @@ impl From<LaunchError> for StartError {
             }
             LaunchError::Disk { .. } => Self::Disk(text),
             LaunchError::Wal(error) => Self::Wal(error),
-            LaunchError::Log(_) => Self::Log(text),
+            LaunchError::Log(_)
+            | LaunchError::MissingWal(_)
+            | LaunchError::InterruptedFirstStart(_) => Self::Log(text),
             LaunchError::Backend(error) => Self::Backend(error),
-            LaunchError::Database(_) => Self::Database(text),
+            LaunchError::Database(_)
+            | LaunchError::StaleDatabase(_)
+            | LaunchError::ForeignDatabase(_) => Self::Database(text),
             LaunchError::Initial(error) => Self::Initial(error),
             LaunchError::Boot { wal_dir, db, source } => Self::Boot { wal_dir, db, source },
             LaunchError::ClusterUnreachable(_)
             | LaunchError::OtherMembers(_)
             | LaunchError::AlreadyBootstrapped(_)
             | LaunchError::TooManyLearners
+            | LaunchError::IncompatibleCluster
+            | LaunchError::Discovery(_)
             | LaunchError::Join(_) => Self::Join(text),
             LaunchError::Corrupt(_) => Self::Corrupt(text),
             LaunchError::Bind { .. }
@@ -81,9 +87,9 @@ impl From<LaunchError> for StartError {
             | LaunchError::Login(_)
             | LaunchError::AccessLog { .. }
             | LaunchError::Resources(_) => Self::Listen(text),
-            LaunchError::InvalidDowngrade(_) | LaunchError::Unsupported(_) => {
-                Self::Unsupported(text)
-            }
+            LaunchError::InvalidDowngrade(_)
+            | LaunchError::StorageVersion(_)
+            | LaunchError::Unsupported(_) => Self::Unsupported(text),
         }
     }
 }
@@ -117,7 +123,7 @@ impl StartError {
         }
     }
 
-    /// What the operator can do about a common mistake; `None` for other errors.
+    /// What the operator can do about a common mistake; `None` for other errors. [`LaunchError::advice`] covers all of them.
     #[must_use]
     pub fn advice(&self) -> Option<String> {
         let text = self.to_string();
@@ -128,7 +134,7 @@ impl StartError {
         match self {
             Self::Listen(_) => look_up(&LISTEN),
             Self::Join(_) => look_up(&JOIN),
-            Self::Initial(error) => advice::about_initial_cluster(error).map(str::to_owned),
+            Self::Initial(error) => Some(advice::about_initial_cluster(error).to_owned()),
             Self::DataDir(_)
             | Self::Disk(_)
             | Self::Wal(_)

@@ -35,7 +35,10 @@ impl Notices {
         if !self.is_removed.swap(true, Ordering::Relaxed) {
             let error = "the member has been permanently removed from the cluster";
             warn!(error, "server error");
-            warn!("data-dir used by this member must be removed");
+            warn!(
+                advice = "to bring this member back, run `etcdctl member add NAME --peer-urls=URL`, and start it with an empty data directory and the flags that are printed",
+                "data-dir used by this member must be removed"
+            );
             (self.notify)(MemberNotice::Removed);
         }
     }

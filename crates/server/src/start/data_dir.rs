@@ -12,7 +12,7 @@ use bytes::Bytes;
 use gotext::std_duration;
 use platform::Disk;
 pub(crate) use replica::boot::Loaded;
-use replica::boot::{self, Beginning, ForceError, Opened};
+use replica::boot::{self, Beginning, ForceError, Inspection, Opened, State};
 use replica::heal::{Files, Start};
 use tracing::{error, info, warn};
 use transport::Tls;
@@ -47,7 +47,12 @@ pub(crate) fn load<D: Disk>(
     let is_new = !has_database && !wal::exists(disk, &files.wal_dir)?;
     let found = if is_new { Some(find_beginning()?) } else { None };
     let mut opened = open_database(&files, backend_disk, config)?;
-    let state = opened.read_log().map_err(failed)?;
+    let inspection = opened.inspect().map_err(failed)?;
+    tidy_database(&mut opened, config, &db)?;
+    let state = match inspection {
+        Some(inspection) => open_log(&mut opened, inspection, config).map_err(failed)?,
+        None => None,
+    };
     if opened.is_repaired {
         warn!(path = %files.wal_dir.display(), "repaired the torn tail of the log");
     }
@@ -81,25 +86,56 @@ fn open_database<D: Disk>(
     };
     let begun = Instant::now();
     let opened = lock::wait(&db, || Opened::open(files, disk, &options));
-    let mut opened = opened.map_err(|err| launch_error(err, &db))?;
+    let opened = opened.map_err(|err| launch_error(err, &db))?;
     let took = begun.elapsed();
-    let Opened { backend, committer, snapshotter, discarded, .. } = &mut opened;
+    let Opened { backend, discarded, .. } = &opened;
     if let Some(err) = discarded {
         warn!(path = %db.display(), error = %err, "removing the database of an interrupted first start");
     }
     version_check::check_database(&backend.reader(), &db)?;
+    info!(path = %db.display(), took = std_duration(took), "opened backend db");
+    info!(index = backend.consistent_index().index, "restore consistentIndex");
+    Ok(opened)
+}
+
+/// Makes the first changes, once the database is known to be this member's.
+fn tidy_database<D: Disk>(
+    opened: &mut Opened<D>,
+    config: &Config,
+    db: &Path,
+) -> Result<(), LaunchError> {
+    let Opened { backend, committer, snapshotter, .. } = opened;
     for name in snapshotter.remove_orphans()? {
         info!(path = %db.with_file_name(&name).display(), "removed orphaned temporary file");
     }
-    info!(path = %db.display(), took = std_duration(took), "opened backend db");
-    info!(index = backend.consistent_index().index, "restore consistentIndex");
     defrag::at_start(backend, committer, config.bootstrap_defrag_threshold_bytes)?;
     if backend.reader().get(Bucket::Auth, AUTH_REVISION_KEY)?.is_none() {
         // etcd's auth store begins at revision 1 even while authentication is off.
         let first = Bytes::copy_from_slice(&1_u64.to_be_bytes());
         backend.put(Bucket::Auth, AUTH_REVISION_KEY, first);
     }
-    Ok(opened)
+    Ok(())
+}
+
+fn open_log<D: Disk>(
+    opened: &mut Opened<D>,
+    inspection: Inspection,
+    config: &Config,
+) -> Result<Option<State>, boot::Error> {
+    if inspection.entries_to_replay() > 0 {
+        warn!(
+            "number-of-entries" = inspection.entries_to_replay(),
+            advice = "unless this directory is a copy of a running member's, check that the disk honours fsync",
+            "the database is older than the newest snapshot; replaying the WAL"
+        );
+    }
+    // These are the options on which the stored rows depend.
+    let options = apply::Options {
+        lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
+        lease_checkpoint_persist: config.feature_gates.lease_checkpoint_persist,
+        ..apply::Options::default()
+    };
+    opened.open_log(inspection, options)
 }
 
 /// Converts an error, and logs the line that etcd has for it.
@@ -118,8 +154,16 @@ fn launch_error(err: boot::Error, db: &Path) -> LaunchError {
         E::Log(err) => err.into(),
         E::Backend(err) => err.into(),
         E::State(err) => LaunchError::database(db, &err),
-        E::NoDatabase(_) => LaunchError::Database(format!("{}: {err}", db.display())),
-        E::LostLog { .. } | E::OtherLog { .. } | E::Force(_) => LaunchError::Log(err.to_string()),
+        E::Replay(err) => LaunchError::database(db, &err),
+        E::DatabaseBehind { .. } => LaunchError::StaleDatabase(format!("{}: {err}", db.display())),
+        E::Foreign(_) => LaunchError::ForeignDatabase(format!("{}: {err}", db.display())),
+        E::DatabaseAhead { wal_dir, applied, last } => {
+            let source = replica::BootError::LogBehindBackend { applied, last };
+            LaunchError::Boot { wal_dir, db: db.to_owned(), source }
+        }
+        E::LostLog { .. } => LaunchError::MissingWal(err.to_string()),
+        E::OtherLog { .. } => LaunchError::InterruptedFirstStart(err.to_string()),
+        E::Force(_) => LaunchError::Log(err.to_string()),
         E::OtherId(..) => LaunchError::Join(err.to_string()),
         E::TooManyLearners => LaunchError::TooManyLearners,
     }

@@ -50,7 +50,7 @@ pub(crate) fn join(
         return Err(LaunchError::AlreadyBootstrapped(local));
     }
     if !block_on(is_compatible(&cluster, local, pages())).map_err(LaunchError::resources)? {
-        return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
+        return Err(LaunchError::IncompatibleCluster);
     }
     if !accepts_learners(&existing, config.max_learners) {
         return Err(LaunchError::TooManyLearners);

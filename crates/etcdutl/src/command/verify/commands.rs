@@ -117,7 +117,10 @@ fn fits_log(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
     let stops_start = |finding: &Finding| {
         matches!(
             finding,
-            Finding::Log(_) | Finding::AppliedBeyondLog { .. } | Finding::DatabaseBehind { .. }
+            Finding::Log(_)
+                | Finding::Foreign(_)
+                | Finding::AppliedBeyondLog { .. }
+                | Finding::DatabaseBehind { .. }
         )
     };
     tables().is_ok_and(|tables| !check_directory(&directory, &tables).iter().any(stops_start))

@@ -14,6 +14,8 @@ const ADVICE: &str = "No file was changed. If this is a backup, use another one.
     If the other members are sound, replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
     Otherwise restore a backup, with `etcdutl snapshot restore`.";
 const KEEP_DATABASE: &str = "The rows of the database are sound, so it can serve as that backup, with --skip-hash-check. It lacks the writes that only the log has.";
+const REPLAY: &str = "No file was changed. The WAL has these entries. Start quorate on the directory, which replays them. After that, etcd can use it, too.";
+const OWN_DATABASE: &str = "Check --wal-dir, or put the member's own database back.";
 const NEW_SNAPSHOT: &str = "No file was changed. quorate and etcd 3.7 start without a .snap file. Let one of them run on the directory until it has saved a snapshot: --snapshot-count 1 makes that happen at the next writes.";
 
 /// What was found in the contents of the files.
@@ -86,6 +88,12 @@ impl Contents {
         let is_missing_file = matches!(self.in_directory[..], [Finding::NoSnapshotFile(_)]);
         if self.in_rows.is_empty() && is_missing_file {
             return Err(failure.with_advice(NEW_SNAPSHOT));
+        }
+        if self.in_rows.is_empty() && matches!(self.in_directory[..], [Finding::NeedsReplay(_)]) {
+            return Err(failure.with_advice(REPLAY));
+        }
+        if matches!(self.in_directory.last(), Some(Finding::Foreign(_))) {
+            return Err(failure.with_advice(OWN_DATABASE).with_advice(ADVICE));
         }
         let failure = failure.with_advice(ADVICE);
         Err(if self.in_rows.is_empty() { failure.with_advice(KEEP_DATABASE) } else { failure })

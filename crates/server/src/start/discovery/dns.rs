@@ -20,7 +20,7 @@ pub(super) fn members(
     suffix: &str,
 ) -> Result<InitialCluster, LaunchError> {
     let failed =
-        |why: String| LaunchError::Join(format!("error setting up initial cluster: {why}"));
+        |why: String| LaunchError::Discovery(format!("error setting up initial cluster: {why}"));
     let endpoints = dial::wait(srv::peers(domain, suffix, NO_LIMIT));
     let endpoints =
         endpoints.map_err(|err| failed(format!("error querying DNS SRV records: {err}")))?;

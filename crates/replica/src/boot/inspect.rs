@@ -1,0 +1,113 @@
+//! Compares the WAL with the database before a start changes any file.
+//!
+//! DIFF(etcd): etcd serves from the database of another cluster.
+
+use std::path::PathBuf;
+
+use backend::Backend;
+use platform::Disk;
+use raft::{Entry, EntryId};
+use wal::SnapshotRecord;
+
+use super::restart::newer_database;
+use super::{Error, Opened, Options};
+use crate::heal::Files;
+use crate::pairing::{Database, Older};
+
+/// A WAL that fits the database; the argument of [`Opened::open_log`].
+#[derive(Debug)]
+pub struct Inspection {
+    /// The newest snapshot.
+    pub(super) record: SnapshotRecord,
+    pub(super) catch_up: CatchUp,
+}
+
+/// How the database reaches the newest snapshot.
+#[derive(Debug)]
+pub(super) enum CatchUp {
+    NotNeeded,
+    /// The member crashed after recording a leader's snapshot, and before installing this database.
+    Install(PathBuf),
+    Replay(Vec<Entry>),
+}
+
+impl Inspection {
+    /// How many entries must be replayed because the database is older than the newest snapshot.
+    #[must_use]
+    pub fn entries_to_replay(&self) -> usize {
+        match &self.catch_up {
+            CatchUp::Replay(entries) => entries.len(),
+            CatchUp::NotNeeded | CatchUp::Install(_) => 0,
+        }
+    }
+}
+
+impl<D: Disk> Opened<D> {
+    /// Checks that the WAL and the database belong together. Returns `None` if there is no WAL yet.
+    ///
+    /// # Errors
+    /// See [`Error`]. No file has changed.
+    pub fn inspect(&self) -> Result<Option<Inspection>, Error> {
+        let disk = &self.files.disk;
+        let wal_dir = &self.files.wal_dir;
+        let applied = self.backend.consistent_index().index;
+        if !wal::exists(disk, wal_dir)? {
+            if applied == 0 {
+                return Ok(None);
+            }
+            let db = self.files.database_path();
+            return Err(Error::LostLog { wal_dir: wal_dir.clone(), db, applied });
+        }
+        let records = wal::valid_snapshots(disk, wal_dir)?;
+        let record = records.last().cloned().unwrap_or_default();
+        let is_older = match newer_database(&self.backend, &self.snapshotter, &record) {
+            Ok(Some(path)) => {
+                return Ok(Some(Inspection { record, catch_up: CatchUp::Install(path) }));
+            }
+            Ok(None) => false,
+            Err(wal::Error::NoDbSnapshot) => true,
+            Err(error) => return Err(error.into()),
+        };
+        let database = describe(&self.backend)?;
+        let log = wal::open_for_read(disk, wal_dir, &record)?;
+        if !is_older {
+            if let Some(mismatch) = database.mismatch(&record, &log) {
+                return Err(Error::Foreign(mismatch));
+            }
+            let last = log.entries.last().map_or(record.index, |entry| entry.index);
+            if applied > last {
+                return Err(Error::DatabaseAhead { wal_dir: wal_dir.clone(), applied, last });
+            }
+            return Ok(Some(Inspection { record, catch_up: CatchUp::NotNeeded }));
+        }
+        let behind = |reason| Error::DatabaseBehind { applied, snapshot: record.index, reason };
+        match database.judge_older(disk, wal_dir, &records, &log)? {
+            Older::Continued(entries) => {
+                Ok(Some(Inspection { record, catch_up: CatchUp::Replay(entries) }))
+            }
+            Older::Foreign(mismatch) => Err(Error::Foreign(mismatch)),
+            Older::Gap => Err(behind("the WAL lacks entries in between")),
+            Older::Unproven => Err(behind("nothing proves that the WAL continues this database")),
+        }
+    }
+}
+
+/// Whether a start will refuse the database as that of another cluster. Other failures are left to the start.
+pub(crate) fn has_foreign_database<D: Disk>(files: &Files<D>) -> bool {
+    // Opening would create a database that is missing.
+    if !files.disk.exists(&files.database_path()).unwrap_or(false) {
+        return false;
+    }
+    let options = Options {
+        backend: backend::Options::default(),
+        log: wal::Options::default(),
+        max_learners: 0,
+    };
+    let inspected = Opened::open(files, &files.disk, &options).and_then(|opened| opened.inspect());
+    matches!(inspected, Err(Error::Foreign(_)))
+}
+
+fn describe(backend: &Backend) -> Result<Database, cluster::RestoreError> {
+    let applied = backend.consistent_index();
+    Database::read(backend.reader(), EntryId { term: applied.term, index: applied.index })
+}

@@ -1,0 +1,274 @@
+//! Decides whether a database and a WAL belong together. Nothing here changes a file.
+//!
+//! A database stores no cluster id, and clusters with the same flags have the same ids anyway. So the evidence is the members, the
+//! term at the consistent index, and the last writes. An ordinary start needs only the absence of a contradiction. A database
+//! that is older than the newest snapshot needs proof.
+
+mod writes;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use backend::Reader;
+use cluster::{LoggedMembers, RestoreError};
+use platform::Disk;
+use raft::{ConfChange, Entry, EntryId, EntryType};
+use wal::{Replay, SnapshotRecord};
+
+use self::writes::Compare;
+use crate::founding;
+
+/// How many entries before the consistent index are searched for the last write, if the WAL has no older snapshot record.
+const SEARCHED_ENTRIES: u64 = 1000;
+
+/// What shows that a database is from another cluster than the WAL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Mismatch {
+    /// They disagree about who has been a member.
+    #[error("they have different members")]
+    Members,
+    /// They disagree about the last applied entry.
+    #[error("entry {} has term {} in the database, but term {logged} in the WAL", applied.index, applied.term)]
+    Term {
+        /// The entry according to the database.
+        applied: EntryId,
+        /// Its term in the WAL.
+        logged: u64,
+    },
+    /// The database counts the put at this index as applied, but does not have it.
+    #[error("the database has applied entry {0}, but lacks the put that the WAL has there")]
+    Write(u64),
+}
+
+/// How a database that is older than the newest snapshot relates to the WAL.
+#[derive(Debug)]
+pub(crate) enum Older {
+    /// These entries lead from the database to the snapshot.
+    Continued(Vec<Entry>),
+    Foreign(Mismatch),
+    /// The WAL lacks some of those entries.
+    Gap,
+    /// The WAL has them, but nothing shows that they continue this database.
+    Unproven,
+}
+
+/// A database, with what it says about its origin.
+pub(crate) struct Database {
+    rows: Reader,
+    applied: EntryId,
+    members: BTreeSet<u64>,
+    /// The present and the removed members.
+    known: BTreeSet<u64>,
+    /// Releases before etcd 3.7 may have left wrong members.
+    has_exact_members: bool,
+    /// etcd 3.4 updates the index without the term. It cannot have run on a database with a storage version.
+    has_exact_term: bool,
+}
+
+impl Database {
+    /// `applied` is the consistent index of `rows`.
+    pub(crate) fn read(rows: Reader, applied: EntryId) -> Result<Self, RestoreError> {
+        let (members, removed) = cluster::load_members(&rows)?;
+        let members: BTreeSet<u64> = members.into_keys().collect();
+        Ok(Self {
+            applied,
+            known: &members | &removed,
+            members,
+            has_exact_members: !LoggedMembers::count_in(&rows)?,
+            has_exact_term: applied.term > 0 && cluster::load_storage_version(&rows)?.is_some(),
+            rows,
+        })
+    }
+
+    /// Compares the database with the part of the WAL that begins at `snapshot`.
+    pub(crate) fn mismatch(&self, snapshot: &SnapshotRecord, log: &Replay) -> Option<Mismatch> {
+        if self.has_other_members(snapshot, log) {
+            return Some(Mismatch::Members);
+        }
+        let earlier = up_to(&log.entries, self.applied.index);
+        let last = earlier.last().map_or(id_of(snapshot), Entry::id);
+        if last.index != self.applied.index {
+            return None;
+        }
+        // A restore by etcdctl 3.4 leaves the term of the backup.
+        let is_just_restored = earlier.is_empty() && may_be_restore(snapshot);
+        if self.has_exact_term && last.term != self.applied.term && !is_just_restored {
+            return Some(Mismatch::Term { applied: self.applied, logged: last.term });
+        }
+        // A file without checksums may have been salvaged or edited on purpose.
+        if !self.rows.snapshot().is_sealed() {
+            return None;
+        }
+        // A wrong value may be corruption, which several members find and repair by comparing their hashes.
+        let compare = if self.members.len() > 1 { Compare::Keys } else { Compare::KeysAndValues };
+        writes::missing_put(&self.rows, earlier, compare).map(Mismatch::Write)
+    }
+
+    fn has_other_members(&self, snapshot: &SnapshotRecord, log: &Replay) -> bool {
+        let in_snapshot = members_of(snapshot);
+        let changed = changed_by(&log.entries);
+        let has_all_additions = snapshot.index == 0 && !founders(&log.entries).is_empty();
+        // The records of etcd 3.4 list no members, and its restore keeps those of the backup.
+        if self.known.is_empty() || (in_snapshot.is_empty() && !has_all_additions) {
+            return false;
+        }
+        let logged = &in_snapshot | &changed;
+        if self.known.is_disjoint(&logged) && !self.known.contains(&log.metadata.node_id) {
+            return true;
+        }
+        if !self.has_exact_members || self.applied.index < snapshot.index {
+            return false;
+        }
+        // Clusters with the same token share the ids of founders that have the same peer URLs.
+        let earlier = up_to(&log.entries, self.applied.index);
+        let certain = if has_all_additions { founders(earlier) } else { in_snapshot };
+        if !certain.is_subset(&self.known) {
+            return true;
+        }
+        // An old release may have left a stray member, but that enters the stored configuration only with a later change.
+        let is_change = |it: &Entry| it.entry_type != EntryType::Normal && it.term > founding::TERM;
+        let is_within_log = snapshot.index + earlier.len() as u64 == self.applied.index;
+        if !is_within_log || earlier.iter().any(is_change) {
+            return false;
+        }
+        let stored = cluster::load_conf_state(&self.rows).ok().flatten().unwrap_or_default();
+        stored.voters.iter().any(|id| self.members.contains(id) && !logged.contains(id))
+    }
+
+    /// Judges a database that is older than the last of `records`, which are the WAL's valid snapshots. `log` begins there.
+    pub(crate) fn judge_older<D: Disk>(
+        &self,
+        disk: &D,
+        wal_dir: &Path,
+        records: &[SnapshotRecord],
+        log: &Replay,
+    ) -> Result<Older, wal::Error> {
+        let Some(newest) = records.last() else { return Ok(Older::Gap) };
+        // The proof comes first, because the missing entries may have replaced all members.
+        Ok(match self.prove(disk, wal_dir, records, newest)? {
+            Older::Gap | Older::Unproven if self.has_other_members(newest, log) => {
+                Older::Foreign(Mismatch::Members)
+            }
+            verdict => verdict,
+        })
+    }
+
+    /// Whether the `later` entries can turn the members of the database into those of the snapshot.
+    fn members_lead_to(&self, snapshot: &SnapshotRecord, later: &[Entry]) -> bool {
+        (&self.members ^ &members_of(snapshot)).is_subset(&changed_by(later))
+    }
+
+    fn prove<D: Disk>(
+        &self,
+        disk: &D,
+        wal_dir: &Path,
+        records: &[SnapshotRecord],
+        newest: &SnapshotRecord,
+    ) -> Result<Older, wal::Error> {
+        let index = self.applied.index;
+        // An empty database shows nothing about the data with which the cluster began.
+        if index == 0 {
+            return Ok(Older::Unproven);
+        }
+        let Some(mut earlier) = entries_around(disk, wal_dir, records, index)? else {
+            return Ok(Older::Gap);
+        };
+        let later = earlier.split_off(up_to(&earlier, index).len());
+        let Some(last) = earlier.last() else { return Ok(Older::Unproven) };
+        if !self.members_lead_to(newest, &later) {
+            return Ok(if self.has_exact_members {
+                Older::Foreign(Mismatch::Members)
+            } else {
+                Older::Unproven
+            });
+        }
+        if last.term != self.applied.term {
+            let mismatch = Mismatch::Term { applied: self.applied, logged: last.term };
+            return Ok(if self.has_exact_term {
+                Older::Foreign(mismatch)
+            } else {
+                Older::Unproven
+            });
+        }
+        if let Some(index) = writes::missing_put(&self.rows, &earlier, Compare::KeysAndValues) {
+            return Ok(Older::Foreign(Mismatch::Write(index)));
+        }
+        let is_whole_history = earlier.len() as u64 == index && !records.iter().any(may_be_restore);
+        if writes::has_last_put(&self.rows, &earlier)
+            || (is_whole_history && writes::have_no_puts(&self.rows, &earlier))
+        {
+            return Ok(Older::Continued(later));
+        }
+        Ok(Older::Unproven)
+    }
+}
+
+/// Reads committed entries without a gap, from as far before `index` as possible up to the last of `records`.
+fn entries_around<D: Disk>(
+    disk: &D,
+    wal_dir: &Path,
+    records: &[SnapshotRecord],
+    index: u64,
+) -> Result<Option<Vec<Entry>>, wal::Error> {
+    let Some(newest) = records.last() else { return Ok(None) };
+    let older = records.iter().map(|record| record.index).filter(|it| *it < index);
+    let mut starts = BTreeSet::from([index.saturating_sub(SEARCHED_ENTRIES), index - 1]);
+    starts.extend(older.clone().min());
+    starts.extend(older.max());
+    for after in starts {
+        let mut entries = match wal::read_until_damage(disk, wal_dir, after) {
+            Ok((log, None)) => log.entries,
+            Ok((_, Some(error @ wal::Error::Io { .. }))) | Err(error @ wal::Error::Io { .. }) => {
+                return Err(error);
+            }
+            Ok(_) | Err(_) => continue,
+        };
+        // A leader's snapshot can replace entries that were never committed, without leaving a gap in the indexes.
+        let is_reached = |record: &SnapshotRecord| {
+            up_to(&entries, record.index).last().map(Entry::id) == Some(id_of(record))
+        };
+        if records.iter().filter(|record| record.index > after).all(is_reached) {
+            entries.retain(|entry| entry.index <= newest.index);
+            return Ok(Some(entries));
+        }
+    }
+    Ok(None)
+}
+
+/// The voters and learners of a snapshot.
+pub(crate) fn members_of(snapshot: &SnapshotRecord) -> BTreeSet<u64> {
+    snapshot
+        .conf_state
+        .iter()
+        .flat_map(|it| it.voters.iter().chain(&it.learners))
+        .copied()
+        .collect()
+}
+
+fn founders(entries: &[Entry]) -> BTreeSet<u64> {
+    let is_founding =
+        |entry: &&Entry| entry.term == founding::TERM && entry.entry_type == EntryType::ConfChange;
+    changed_by(entries.iter().take_while(is_founding))
+}
+
+/// The members that these entries add, update or remove, even if apply refuses that.
+fn changed_by<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTreeSet<u64> {
+    entries
+        .into_iter()
+        .filter(|entry| entry.entry_type == EntryType::ConfChange)
+        .filter_map(|entry| ConfChange::decode(entry.data.clone()).ok())
+        .map(|change| change.node_id)
+        .collect()
+}
+
+fn may_be_restore(snapshot: &SnapshotRecord) -> bool {
+    snapshot.term == founding::TERM
+}
+
+fn id_of(snapshot: &SnapshotRecord) -> EntryId {
+    EntryId { term: snapshot.term, index: snapshot.index }
+}
+
+fn up_to(entries: &[Entry], index: u64) -> &[Entry] {
+    &entries[..entries.partition_point(|entry| entry.index <= index)]
+}

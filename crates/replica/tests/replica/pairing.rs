@@ -1,0 +1,312 @@
+//! Starts on a WAL beside a database from another moment, or from another cluster.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use apply::{Applier, Input, Output};
+use backend::{Backend, Bucket};
+use cluster::{Cluster, Member, Version};
+use platform::{Disk, Fault, File, MemDisk, Open, Survival};
+use prost::Message as _;
+use raft::{ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
+use replica::boot::{self, Error, Mismatch, Opened};
+use replica::heal::{Files, Start};
+use replica::invariants::{Directory, Finding, check_directory};
+use wal::{SnapshotRecord, Wal};
+
+fn files(disk: &MemDisk) -> Files<MemDisk> {
+    Files { disk: disk.clone(), member_dir: "/data/member".into(), wal_dir: "/wal".into() }
+}
+
+fn options() -> boot::Options {
+    let backend = backend::Options { map_bytes: 1 << 20, alloc_bytes: 0, ..Default::default() };
+    let log = wal::Options { segment_bytes: 16 << 10, ..Default::default() };
+    boot::Options { backend, log, max_learners: 1 }
+}
+
+/// The committed entries of a cluster.
+#[derive(Clone)]
+struct History {
+    entries: Vec<Entry>,
+    term: u64,
+}
+
+impl History {
+    fn founded(ids: &[u64]) -> Self {
+        let empty = Self { entries: Vec::new(), term: 1 };
+        ids.iter().fold(empty, |it, id| it.change(ConfChangeType::AddNode, *id)).in_term(2)
+    }
+
+    fn in_term(self, term: u64) -> Self {
+        Self { term, ..self }
+    }
+
+    fn push(mut self, entry_type: EntryType, data: Vec<u8>) -> Self {
+        let index = self.entries.len() as u64 + 1;
+        self.entries.push(Entry { term: self.term, index, entry_type, data: data.into() });
+        self
+    }
+
+    fn change(self, change_type: ConfChangeType, id: u64) -> Self {
+        let member = Member { id, peer_urls: vec![format!("http://m{id}:1")], ..Member::default() };
+        let change =
+            ConfChange { change_type, node_id: id, context: member.to_json().into(), id: 0 };
+        self.push(EntryType::ConfChange, change.encode_to_vec())
+    }
+
+    fn request(self, request: pb::InternalRaftRequest) -> Self {
+        self.push(EntryType::Normal, pb::InternalRaftRequest { id: 1, ..request }.encode_to_vec())
+    }
+
+    /// Each character of `keys` is a key.
+    fn puts(self, keys: &str, value: &'static str) -> Self {
+        keys.bytes().fold(self, |it, key| it.put(put(key, value)))
+    }
+
+    fn put(self, put: pb::PutRequest) -> Self {
+        self.request(pb::InternalRaftRequest { put: Some(put), ..Default::default() })
+    }
+
+    /// A transaction that puts two keys.
+    fn txn(self, value: &'static str) -> Self {
+        let op = |key| pb::RequestOp {
+            request: Some(pb::request_op::Request::RequestPut(put(key, value))),
+        };
+        let txn = pb::TxnRequest { success: vec![op(b's'), op(b't')], ..Default::default() };
+        self.request(pb::InternalRaftRequest { txn: Some(txn), ..Default::default() })
+    }
+
+    fn no_space(self, action: pb::alarm_request::AlarmAction) -> Self {
+        let alarm = pb::AlarmRequest { action: action.into(), member_id: 1, alarm: 1 };
+        self.request(pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() })
+    }
+
+    /// A disk with the database after this many entries.
+    fn database(&self, applied: usize) -> MemDisk {
+        let disk = MemDisk::new();
+        boot::prepare(&files(&disk), &Start::Ordinary).expect("folders");
+        let pages = bolt::Options { page_size: 1024, map_bytes: 0, alloc_bytes: 0, no_sync: false };
+        bolt::Db::open(disk.clone(), &files(&disk).database_path(), pages).expect("a file");
+        let Opened { mut backend, mut committer, .. } = open(&disk).expect("a database");
+        committer.seal(&mut backend, |_| ()).expect("checksums");
+        cluster::save_storage_version(Some(Version::STORAGE_MAX), &mut backend);
+        let now = Duration::ZERO;
+        let cluster = Cluster::from_members(9, []);
+        let restored =
+            Applier::restore(backend, Default::default(), cluster, ConfState::default(), 0, now);
+        let (mut applier, _hub) = restored.expect("a state");
+        let mut output = Output::default();
+        applier.handle(Input::Entries(self.entries[..applied].to_vec()), now, &mut output);
+        while let Some(batch) = output.commit.take().or_else(|| applier.close()) {
+            let committed = committer.commit(batch).expect("a commit");
+            applier.handle(Input::Committed(committed), now, &mut output);
+        }
+        disk
+    }
+
+    /// Adds the WAL, with a snapshot at this index.
+    fn beside(&self, disk: MemDisk, snapshot: usize) -> MemDisk {
+        self.beside_with(disk, &self.entries[..snapshot], snapshot)
+    }
+
+    /// The same for a WAL that had the entries `before` when it recorded the snapshot.
+    fn beside_with(&self, disk: MemDisk, before: &[Entry], snapshot: usize) -> MemDisk {
+        let ids = wal::Metadata { node_id: 1, cluster_id: 9 };
+        let mut log =
+            Wal::create(disk.clone(), "/wal".as_ref(), &ids, options().log).expect("a WAL");
+        log.save(&HardState::default(), before, true).expect("saved");
+        if let Some(last) = self.entries[..snapshot].last() {
+            let file = open(&self.database(snapshot)).expect("a database").committer.view();
+            let conf_state = cluster::conf_state_of(&file).ok();
+            log.save_snapshot(&SnapshotRecord { index: last.index, term: last.term, conf_state })
+                .expect("saved");
+        }
+        let state = HardState { term: self.term, vote: 1, commit: self.entries.len() as u64 };
+        log.save(&state, &self.entries[snapshot..], true).expect("saved");
+        for folder in ["/", "/data", "/data/member"] {
+            disk.sync_dir(folder.as_ref()).expect("synced");
+        }
+        disk
+    }
+}
+
+fn put(key: u8, value: &'static str) -> pb::PutRequest {
+    pb::PutRequest { key: vec![key].into(), value: value.into(), ..Default::default() }
+}
+
+fn open(disk: &MemDisk) -> Result<Opened<MemDisk>, Error> {
+    Opened::open(&files(disk), disk, &options())
+}
+
+fn change(disk: MemDisk, edit: impl FnOnce(&mut Backend)) -> MemDisk {
+    let mut opened = open(&disk).expect("a database");
+    edit(&mut opened.backend);
+    opened.committer.commit(opened.backend.freeze().expect("rows")).expect("a commit");
+    disk
+}
+
+/// What a start makes of the database.
+#[derive(Debug, PartialEq)]
+struct Started {
+    applied: u64,
+    hash: mvcc::KvHash,
+    page_size: u32,
+}
+
+fn start(disk: &MemDisk) -> Result<Started, Error> {
+    let mut opened = open(disk)?;
+    opened.read_log()?;
+    let store = mvcc::Store::read_only(opened.backend.reader()).expect("a store");
+    Ok(Started {
+        applied: opened.backend.consistent_index().index,
+        hash: store.hash_kv(0).expect("a hash").0,
+        page_size: opened.committer.view().page_size(),
+    })
+}
+
+/// Checks that the start is refused, and changes no file.
+#[track_caller]
+fn refusal(disk: &MemDisk) -> Error {
+    let read = |(path, len): (PathBuf, u64)| {
+        let mut bytes = vec![0; len as usize];
+        disk.open(&path, Open::Read).expect("a file").read_exact_at(&mut bytes, 0).expect("read");
+        (path, bytes)
+    };
+    let contents = || disk.files(Path::new("/")).into_iter().map(read).collect::<Vec<_>>();
+    let before = contents();
+    let error = start(disk).expect_err("a refusal");
+    assert!(contents() == before, "{error}");
+    error
+}
+
+fn verify(disk: &MemDisk) -> Vec<Finding> {
+    let file = bolt::open_read_only(disk, &files(disk).database_path()).expect("a database");
+    let directory =
+        Directory { disk, snap_dir: "/data/member/snap".as_ref(), wal_dir: "/wal".as_ref() };
+    check_directory(&directory, &file)
+}
+
+#[test]
+fn the_database_of_any_earlier_moment_starts() {
+    use pb::alarm_request::AlarmAction::{Activate, Deactivate};
+    let deletion = pb::DeleteRangeRequest { key: "a".into(), ..Default::default() };
+    let compaction = pb::CompactionRequest { revision: 5, physical: false };
+    let history = History::founded(&[7])
+        .puts("aba", "1")
+        .txn("2")
+        .put(pb::PutRequest { lease: 404, ..put(b'c', "fails") })
+        .request(pb::InternalRaftRequest { delete_range: Some(deletion), ..Default::default() })
+        .request(pb::InternalRaftRequest { compaction: Some(compaction), ..Default::default() })
+        .change(ConfChangeType::AddNode, 1)
+        .change(ConfChangeType::RemoveNode, 7)
+        .in_term(3)
+        .no_space(Activate)
+        .puts("d", "fails")
+        .no_space(Deactivate)
+        .puts("ef", "3");
+    let last = history.entries.len();
+    for snapshot in [0, 4, last] {
+        for applied in 1..=last {
+            let disk = history.beside(history.database(applied), snapshot);
+            let needs_replay = matches!(verify(&disk)[..], [Finding::NeedsReplay(_)]);
+            assert_eq!(needs_replay, applied < snapshot, "{applied} {snapshot}");
+            let expected = start(&history.beside(history.database(applied.max(snapshot)), 0));
+            assert_eq!(start(&disk).expect("a start"), expected.expect("a start"));
+            assert!(verify(&disk).is_empty(), "{:?}", verify(&disk));
+        }
+    }
+}
+
+#[test]
+fn a_power_failure_during_a_replay_loses_nothing() {
+    let history = History::founded(&[1]).puts("abcdef", "1");
+    let expected = start(&history.beside(history.database(6), 6)).expect("a start");
+    for after in 0.. {
+        let disk = history.beside(history.database(3), 6);
+        disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
+        let is_complete = open(&disk).and_then(|mut it| it.read_log()).is_ok();
+        for survival in [Survival::Nothing, Survival::All] {
+            let crashed = disk.crashed_with(survival, |_| 0);
+            assert_eq!(start(&crashed).expect("a start"), expected, "after {after} operations");
+        }
+        if is_complete {
+            return;
+        }
+    }
+}
+
+#[test]
+fn nothing_is_replayed_without_proof() {
+    let common = History::founded(&[1]).txn("1").txn("2");
+    let deposed = common.clone().puts("xyz", "never committed");
+    let history = common.in_term(3).puts("abcd", "1");
+    let twin = History::founded(&[1]).txn("1").txn("other");
+    for disk in [
+        // A leader's snapshot has skipped entries, or replaced them.
+        history.beside_with(history.database(3), &history.entries[..4], 6),
+        history.beside_with(history.database(3), &deposed.entries, 6),
+        history.beside(history.database(0), 6),
+        history.beside(twin.database(3), 6),
+    ] {
+        assert!(matches!(refusal(&disk), Error::DatabaseBehind { .. }));
+    }
+}
+
+#[test]
+fn a_database_newer_than_the_wal_is_refused() {
+    let earlier = History::founded(&[1]).puts("ab", "1");
+    let later =
+        earlier.clone().change(ConfChangeType::AddNode, 2).change(ConfChangeType::RemoveNode, 1);
+    for snapshot in [0, 2] {
+        let error = refusal(&earlier.beside(later.database(5), snapshot));
+        assert!(matches!(error, Error::DatabaseAhead { applied: 5, last: 3, .. }), "{error}");
+    }
+}
+
+#[test]
+fn the_database_of_another_cluster_is_refused_at_any_index() {
+    let own = History::founded(&[1]).puts("abcdef", "1");
+    for other in [
+        History::founded(&[2]).puts("abcdefg", "1"),
+        History::founded(&[1]).in_term(3).puts("abcdefg", "1"),
+        History::founded(&[1]).puts("ABCDEFG", "1"),
+        History::founded(&[1]).puts("abcdefg", "2"),
+        History::founded(&[1]).puts("AbcdEfg", "1"),
+    ] {
+        for snapshot in [0, 5] {
+            for applied in [3, 6, 7] {
+                let disk = own.beside(other.database(applied), snapshot);
+                assert!(matches!(refusal(&disk), Error::Foreign(_)));
+                assert!(matches!(verify(&disk).last(), Some(Finding::Foreign(_))));
+            }
+            refusal(&own.beside(other.database(8), snapshot));
+        }
+    }
+}
+
+#[test]
+fn clusters_that_share_a_founder_are_told_apart() {
+    let own = History::founded(&[1, 2]).puts("abcd", "1");
+    for founders in [&[1][..], &[1, 3], &[1, 2, 3]] {
+        let other = History::founded(founders).puts("abcd", "1");
+        for snapshot in [0, 3, 6] {
+            let error = refusal(&own.beside(other.database(4), snapshot));
+            assert!(matches!(error, Error::Foreign(Mismatch::Members)), "{error}");
+        }
+    }
+}
+
+#[test]
+fn what_old_releases_have_stored_wrongly_is_no_contradiction() {
+    let history = History::founded(&[1, 2]).puts("ab", "1");
+    let old = change(history.database(4), |backend| {
+        cluster::save_storage_version(None, backend);
+        backend.delete(Bucket::Members, b"2");
+        backend.set_consistent_index(4, 77);
+    });
+    start(&history.beside(old, 3)).expect("a stale term, and a missing member");
+    let restored = change(history.database(4), |backend| backend.set_consistent_index(2, 77));
+    start(&History::founded(&[1, 2]).beside(restored, 2)).expect("the term of the backup");
+}
