@@ -41,9 +41,10 @@ pub const HTTP2_FIELDS_TARGET: &str = "http2";
 /// Nothing waits longer than this for an output that takes nothing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeouts after a shutdown, when waiting for a slow reader harms no client.
-const FLUSH: Timeouts = Timeouts { stall: STALL_TIMEOUT, total: Duration::from_secs(30) };
+const FLUSH: Timeouts = Timeouts { stall: STALL_TIMEOUT, total: None };
 /// The timeouts of a process that may have failed, and whose other threads still run.
-const BRIEF_FLUSH: Timeouts = Timeouts { stall: STALL_TIMEOUT, total: Duration::from_secs(5) };
+const BRIEF_FLUSH: Timeouts =
+    Timeouts { stall: STALL_TIMEOUT, total: Some(Duration::from_secs(5)) };
 
 /// Where lines are written, in which format, and from which level on.
 #[derive(Debug)]
@@ -131,7 +132,7 @@ pub fn init_with_journal(options: &LogOptions, journal: Option<Journal>) -> io::
 }
 
 /// Waits until all earlier lines are written, if the log is that of [`init`]. It gives up on an output that takes nothing
-/// for 3 seconds, and after 30 seconds in any case.
+/// for 3 seconds.
 pub fn flush() {
     with_log(|log| log.writers.flush(FLUSH));
 }
@@ -142,7 +143,7 @@ pub fn flush_briefly() {
 }
 
 /// Prints the last line of a program that fails to standard error, after the lines of its log if it has one. Unlike
-/// `eprintln!`, this gives up if nobody reads them.
+/// `eprintln!`, this gives up if standard error is stuck.
 pub fn print_error(text: &str) {
     let print = |writers: &Writers| {
         writers.push_plain(text);

@@ -38,8 +38,8 @@ impl Line {
 pub(super) struct Timeouts {
     /// For an output that takes nothing.
     pub(super) stall: Duration,
-    /// For an output that keeps taking lines.
-    pub(super) total: Duration,
+    /// For an output that keeps taking lines; `None` waits until it has them all.
+    pub(super) total: Option<Duration>,
 }
 
 /// The lines that wait for one output. Its lock is never held during a write.
@@ -130,7 +130,10 @@ impl Queue {
         let target = state.accepted;
         while state.finished < target && !state.is_stalled {
             let quiet_since = state.finished_at.unwrap_or(begun).max(begun);
-            let deadline = (quiet_since + timeouts.stall).min(begun + timeouts.total);
+            let mut deadline = quiet_since + timeouts.stall;
+            if let Some(total) = timeouts.total {
+                deadline = deadline.min(begun + total);
+            }
             if Instant::now() >= deadline {
                 state.is_stalled = true;
                 return;

@@ -10,7 +10,7 @@ use super::sink::Sink;
 use super::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
-pub(super) const PATIENT: Timeouts = Timeouts { stall: HOUR, total: HOUR };
+pub(super) const PATIENT: Timeouts = Timeouts { stall: HOUR, total: None };
 
 pub(super) fn flush_with(timeouts: Timeouts) {
     with_log(|log| log.writers.flush(timeouts)).expect("a log");
@@ -85,7 +85,7 @@ fn a_late_reader_gets_a_whole_queue_in_order_and_the_fatal_line_and_the_rest_is_
     let log = log_to(vec![Output::File(fifo.0.clone())], None);
     (0..KEPT + 7).for_each(|number| log.writers.push(line("info", &text(number))));
     log.writers.push(line("fatal", "why"));
-    log.writers.flush(Timeouts { total: Duration::ZERO, ..PATIENT });
+    log.writers.flush(Timeouts { total: Some(Duration::ZERO), ..PATIENT });
     // The output is known to be stalled, so this does not wait.
     log.writers.flush(PATIENT);
 
