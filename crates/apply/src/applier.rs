@@ -499,11 +499,13 @@ impl Applier {
         self.commits.begin_defragment(out);
     }
 
-    /// Whether not even a small batch may wait beyond the batch interval. Without a leader, an operator may be about to copy the file,
-    /// or to force a new cluster. Under an alarm, etcd 3.5 can apply an entry differently after a restart. And the quota counts only
-    /// what the file has.
+    /// Whether not even a small batch may wait beyond the batch interval. Without a leader, an
+    /// operator may be about to copy the file. A learner cannot be forced, so a takeover or a
+    /// restore continues from its database. Under an alarm, etcd 3.5 can apply an entry differently
+    /// after a restart. And the quota counts only what the file has.
     fn needs_current_file(&self) -> bool {
         !self.has_leader
+            || self.conf_state.learners.contains(&self.options.member_id)
             || !self.alarms.is_empty()
             || !has_room(self.options.settings.quota, self.backend.size(), SMALL_GROWTH_MAX)
     }

@@ -15,6 +15,7 @@ use raft::{ConfChange, ConfChangeType, ConfState, EntryType};
 
 use crate::member::Member;
 
+const LOCAL: u64 = 3;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The time between two writes of the trickle.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -29,7 +30,7 @@ fn follower(small_batches_wait: bool, quota: Option<u64>) -> Member {
     let (backend, committer) =
         Backend::open(disk.clone(), Path::new("db"), options).expect("a backend");
     let settings = Settings { quota, ..Settings::default() };
-    let options = Options { settings, ..Options::default() };
+    let options = Options { member_id: LOCAL, settings, ..Options::default() };
     let cluster = Cluster::from_members(1, []);
     let voters = ConfState::from_voters(vec![1]);
     let (applier, _) =
@@ -74,6 +75,15 @@ fn raise_alarm(member: &mut Member) {
         alarm: pb::AlarmType::Nospace.into(),
     };
     request(member, OpRef::Alarm(&alarm.encode_to_vec()));
+}
+
+fn change_member(member: &mut Member, change_type: ConfChangeType, id: u64) {
+    let peer_urls = vec![format!("http://m{id}:2380")];
+    let is_learner = change_type == ConfChangeType::AddLearnerNode;
+    let described = cluster::Member { id, peer_urls, is_learner, ..cluster::Member::default() };
+    let change =
+        ConfChange { change_type, node_id: id, context: described.to_json().into(), id: 0 };
+    member.entry(EntryType::ConfChange, change.encode_to_vec());
 }
 
 /// Lets time pass, with ticks only at the times that the applier names.
@@ -180,17 +190,7 @@ fn what_is_rare_or_large_ends_the_wait_at_once() {
             let version = membershippb::ClusterVersionSetRequest { ver: "3.7.0".to_owned() };
             request(it, OpRef::ClusterVersionSet(&version.encode_to_vec()));
         }),
-        ("a member", |it| {
-            let peer_urls = vec!["http://m2:2380".to_owned()];
-            let member = cluster::Member { id: 2, peer_urls, ..cluster::Member::default() };
-            let change = ConfChange {
-                change_type: ConfChangeType::AddNode,
-                node_id: 2,
-                context: member.to_json().into(),
-                id: 0,
-            };
-            it.entry(EntryType::ConfChange, change.encode_to_vec());
-        }),
+        ("a member", |it| change_member(it, ConfChangeType::AddNode, 2)),
         ("a large value", |it| put(it, SMALL_BATCH_BYTES)),
         ("many rows", |it| (0..SMALL_BATCH_ROWS).for_each(|_| put(it, 1))),
         ("many entries without a row", |it| {
@@ -227,4 +227,20 @@ fn a_stop_writes_the_batch_that_waits() {
     let member = waiting();
     let index = member.index;
     assert_eq!(member.restart().index, index);
+}
+
+#[test]
+fn no_batch_waits_on_a_learner() {
+    let mut member = waiting();
+    change_member(&mut member, ConfChangeType::AddLearnerNode, LOCAL);
+    assert_eq!(trickle(&mut member, 100), 100);
+}
+
+#[test]
+fn the_removal_of_a_member_does_not_wait_for_the_interval() {
+    let mut member = follower(false, None);
+    change_member(&mut member, ConfChangeType::AddLearnerNode, 4);
+    assert_eq!(lag(&member), 1);
+    change_member(&mut member, ConfChangeType::RemoveNode, 4);
+    assert_eq!(lag(&member), 0);
 }
