@@ -69,6 +69,19 @@ impl Folder {
         committer.commit(backend.freeze().expect("changes")).expect("commit");
     }
 
+    /// Appends an entry that the database lacks, and that the WAL does not show as committed.
+    fn append_to_wal(&self, request: &InternalRaftRequest) {
+        let wal_dir = self.0.join("data/member/wal");
+        let snapshot =
+            wal::valid_snapshots(&OsDisk, &wal_dir).expect("a log").pop().expect("a snapshot");
+        let (mut log, replay) =
+            wal::Wal::open(OsDisk, &wal_dir, &snapshot, wal::Options::default()).expect("a log");
+        let data = request.encode_to_vec().into();
+        let entry = raft::Entry { term: 1, index: 2, data, ..raft::Entry::default() };
+        log.save(&replay.hard_state, &[entry], true).expect("save");
+        log.close().expect("close");
+    }
+
     fn read(&self, file: &str) -> Vec<u8> {
         fs::read(self.0.join(file)).expect("read")
     }
@@ -280,17 +293,8 @@ fn a_bump_starts_at_the_compact_revision_if_no_row_has_it() {
 #[test]
 fn newer_entries_in_the_log_prevent_a_migration() {
     let folder = Folder::new("entries");
-    let wal_dir = folder.0.join("data/member/wal");
-    let snapshot =
-        wal::valid_snapshots(&OsDisk, &wal_dir).expect("a log").pop().expect("a snapshot");
-    let (mut log, replay) =
-        wal::Wal::open(OsDisk, &wal_dir, &snapshot, wal::Options::default()).expect("a log");
     let downgrade_version_test = Some(DowngradeVersionTestRequest { ver: "3.7.0".to_owned() });
-    let data =
-        InternalRaftRequest { downgrade_version_test, ..Default::default() }.encode_to_vec().into();
-    let entry = raft::Entry { term: 1, index: 2, data, ..raft::Entry::default() };
-    log.save(&replay.hard_state, &[entry], true).expect("save");
-    log.close().expect("close");
+    folder.append_to_wal(&InternalRaftRequest { downgrade_version_test, ..Default::default() });
     folder.refuses(COMMANDS[4], "WAL contains newer entries");
     folder.succeeds(&format!("{} --force", COMMANDS[4]));
     assert!(folder.succeeds(COMMANDS[0]).contains(", 3.6.0"));
@@ -305,4 +309,18 @@ fn a_defragmentation_keeps_the_owner_of_the_database() {
     folder.succeeds(COMMANDS[3]);
     let file = fs::metadata(folder.0.join(DB)).expect("the database");
     assert_eq!((file.uid(), file.gid(), file.mode() & 0o777), (1234, 5678, 0o600));
+}
+
+#[test]
+fn a_restore_warns_of_writes_that_only_the_wal_has() {
+    let folder = Folder::new("unapplied");
+    let warns = |file: &str, target: &str| {
+        let line = format!("snapshot restore {file} --skip-hash-check --data-dir {target}");
+        folder.succeeds(&line).contains("later writes, which are not restored")
+    };
+    assert!(!warns(DB, "complete"));
+    let put = api::etcdserverpb::PutRequest { key: "late".into(), ..Default::default() };
+    folder.append_to_wal(&InternalRaftRequest { put: Some(put), ..Default::default() });
+    assert!(warns(DB, "behind"));
+    assert!(!warns("backup.db", "other"));
 }
