@@ -2,7 +2,7 @@
 //!
 //! The reads are serializable. Go's client creates its watchers one after the other, so a wait for a read index would add up however
 //! many could share it. A member that lags behind would make a watcher start early, and one that is cut off does not know that for an
-//! election timeout. So a majority of the endpoints is asked, and the highest revision counts. Further ones are asked if that is
+//! election timeout. So all endpoints are asked, and the highest revision of the first majority counts. The rest is awaited if that is
 //! behind a revision that has passed this proxy, because a watcher must not get changes that its client knew of before.
 
 use std::collections::{HashMap, HashSet};
@@ -13,7 +13,8 @@ use api::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use api::service::Rpc;
 use api::{Error, Status};
 use client::relay::{Relay, Retry};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::timeout;
 
 use super::KEY_COPIES;
 use crate::grpc_proxy::call::{Call, decode, encode};
@@ -36,8 +37,8 @@ pub(super) async fn check(
 ) -> Result<ResponseHeader, Status> {
     let known = members.revision.get();
     let mut newest = ResponseHeader::default();
-    for _ in 0..members.attempts_for_all().div_ceil(majority(members)).max(1) {
-        let header = ask_majority(members, caller, range).await?;
+    for _ in 0..members.attempts_for_all().div_ceil(endpoints(members)).max(1) {
+        let header = ask_all(members, caller, range, known).await?;
         if header.revision >= known {
             members.on_header(&header);
             return Ok(header);
@@ -49,20 +50,33 @@ pub(super) async fn check(
     Ok(newest)
 }
 
-/// Returns the newest header from a majority of the endpoints.
-async fn ask_majority(
+/// Returns the newest header once a majority of the endpoints has answered, and one of them has the
+/// `known` revision. So a frozen member delays no watcher.
+async fn ask_all(
     members: &Members,
     caller: &Caller,
     range: &KeyRange,
+    known: i64,
 ) -> Result<ResponseHeader, Status> {
     // Connections are chosen round-robin, so reads that begin together go to different members.
     let mut reads = JoinSet::new();
-    for _ in 0..majority(members) {
+    for _ in 0..endpoints(members) {
         reads.spawn_local(count(members.for_calls(caller), Retry::IfUnavailable, range.clone()));
     }
     let mut answers = Vec::from_iter(reads.join_next().await.and_then(Result::ok));
-    while let Ok(Some(Ok(answer))) = dial::timeout_awake(SILENCE_MAX, reads.join_next()).await {
-        answers.push(answer);
+    loop {
+        let headers = || answers.iter().flatten();
+        let is_majority = headers().count() > endpoints(members) / 2;
+        if is_majority && headers().any(|header| header.revision >= known) {
+            // Cancelling the other reads at once would look like a rapid reset attack to their members.
+            let rest = async move { while reads.join_next().await.is_some() {} };
+            spawn_local(timeout(SILENCE_MAX, rest));
+            break;
+        }
+        match dial::timeout_awake(SILENCE_MAX, reads.join_next()).await {
+            Ok(Some(Ok(answer))) => answers.push(answer),
+            _ => break,
+        }
     }
     let newest = answers.iter().flatten().copied().reduce(newer);
     // A refusal says more than a temporary failure.
@@ -100,8 +114,8 @@ fn with_leader(members: &Members, caller: &Caller) -> Relay {
     members.for_calls(&Caller { requires_leader: true, ..caller.clone() })
 }
 
-fn majority(members: &Members) -> usize {
-    members.client().endpoints().len() / 2 + 1
+fn endpoints(members: &Members) -> usize {
+    members.client().endpoints().len().max(1)
 }
 
 fn newer(one: ResponseHeader, other: ResponseHeader) -> ResponseHeader {
@@ -115,7 +129,7 @@ pub(super) async fn check_together(
     ranges: HashSet<KeyRange>,
 ) -> Checks {
     let bytes = |range: &KeyRange| CHECK_BYTES + KEY_COPIES * (range.key.len() + range.end.len());
-    let bytes = majority(members) * ranges.iter().map(bytes).sum::<usize>();
+    let bytes = endpoints(members) * ranges.iter().map(bytes).sum::<usize>();
     let Ok(_charge) = call.charge(bytes) else { return Checks::new() };
     let mut tasks = JoinSet::new();
     for range in ranges {
