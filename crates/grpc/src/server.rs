@@ -20,4 +20,4 @@ pub use head::{Head, Refusal, accept, is_grpc};
 pub use keepalive::{Keepalive, KeepaliveAction, KeepalivePolicy};
 pub use reader::{MessageReader, ReceivedFrame, check_end, missing_request};
 pub use response::{StatusFields, TRAILERS_OK, content_type, head_fields};
-pub use retries::{deadline_error, is_context_error, may_write};
+pub use retries::{deadline_error, deadline_grace, is_context_error, may_write};

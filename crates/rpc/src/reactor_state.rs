@@ -9,7 +9,7 @@ use api::etcdserverpb::ResponseHeader;
 use api::service::Kind;
 use api::{Error, Status};
 use cluster::standby::{Denial, Need};
-use grpc::server::{Head, deadline_error};
+use grpc::server::{Head, deadline_error, deadline_grace};
 use tokio::time::Instant;
 
 use crate::call::CallInfo;
@@ -139,7 +139,7 @@ impl ReactorState {
 
     /// Why an open call must end now: its deadline has passed, the member is superseded, or its stream requires a leader and the leader is lost.
     pub(crate) fn reason_to_end(&self, call: &CallInfo) -> Option<Status> {
-        if call.is_late(self.now) {
+        if call.is_late(self.now - deadline_grace(call.rpc)) {
             return Some(deadline_error(call.rpc).into());
         }
         if self.is_superseded && Need::of(call.rpc, false) != Need::Nothing {

@@ -134,8 +134,7 @@ func serviceCases(e *env) {
 		third := tryLock(late, "leave", grant(t, 600))
 		// Client and server each have a timer for the deadline, and grpc-go's text tells which was first.
 		const byServer = "rpc error: code = DeadlineExceeded desc = stream terminated by RST_STREAM with error code: CANCEL"
-		const byQuorate = "rpc error: code = Unavailable desc = etcdserver: request timed out"
-		if err := within(t, "third", third).err; err == nil || (err.Error() != byServer && err.Error() != byQuorate) {
+		if err := within(t, "third", third).err; err == nil || err.Error() != byServer {
 			t.Error("late", err, "rpc error: code = DeadlineExceeded desc = context deadline exceeded")
 		}
 		until(t, "its key goes", func() bool { return count(t, "leave/") == 1 })

@@ -1,7 +1,12 @@
 //! Chooses statuses after which clients do not retry a write that may have taken effect.
 
+use std::time::Duration;
+
 use api::service::{Kind, Rpc};
 use api::{Code, Error};
+
+/// How late a client's timer may fire. A cgroup's CPU limit pauses a process for up to this long.
+const CLIENT_TIMER_DELAY: Duration = Duration::from_millis(100);
 
 /// Whether clientv3 retries every unary call after this code, even a write, as long as the call's context has not ended.
 #[must_use]
@@ -41,4 +46,11 @@ pub fn may_write(rpc: Rpc) -> bool {
 #[must_use]
 pub fn deadline_error(rpc: Rpc) -> Error {
     if may_write(rpc) { Error::Timeout } else { Error::ContextDeadlineExceeded }
+}
+
+/// How long after its deadline a call gets the [`deadline_error`]. Programs expect their own context
+/// error from a lock or a write that times out, so their timer should fire first.
+#[must_use]
+pub fn deadline_grace(rpc: Rpc) -> Duration {
+    if may_write(rpc) { CLIENT_TIMER_DELAY } else { Duration::ZERO }
 }

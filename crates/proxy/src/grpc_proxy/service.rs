@@ -8,7 +8,7 @@ use api::service::Rpc;
 use api::{Code, Error, Status};
 use bytes::Bytes;
 use client::relay::Retry;
-use grpc::server::{deadline_error, is_context_error, may_write};
+use grpc::server::{deadline_error, deadline_grace, is_context_error, may_write};
 
 use super::call::{Call, decode, encode};
 use super::{Proxy, streams, watch};
@@ -22,7 +22,7 @@ const TOKEN_BYTES_FREE: usize = 1024;
 pub(super) async fn serve(proxy: Rc<Proxy>, call: Call) {
     let deadline = async {
         match call.head.timeout {
-            Some(timeout) => tokio::time::sleep(timeout).await,
+            Some(timeout) => tokio::time::sleep(timeout + deadline_grace(call.head.rpc)).await,
             None => std::future::pending().await,
         }
     };
