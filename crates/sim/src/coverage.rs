@@ -12,7 +12,7 @@ use crate::{healing, mistakes, standby};
 pub const SEEDS_MANY: u64 = 300;
 
 /// Events other than faults that are counted, and must happen.
-const OTHERS: [&str; 31] = [
+const OTHERS: [&str; 32] = [
     "starved process",
     "slow leader",
     "outranked leader",
@@ -22,6 +22,7 @@ const OTHERS: [&str; 31] = [
     "served after a loss",
     "served at a distance",
     "served at a distance without batches",
+    "served by the last voter",
     "relayed renewal",
     "leader taken for gone",
     "small batch that waits",

@@ -321,7 +321,7 @@ impl Run<'_> {
         self.tidy_up();
     }
 
-    /// Runs `standby lost` at an old member that was started with `--force-new-cluster`, and then empties it. The flag drops entries, so
+    /// Runs `standby lost` at an old member that was started with `--force-new-cluster`, and then empties it. The flag starts another history, so
     /// the old cluster is not judged any further.
     fn force_old_member(&mut self) {
         self.end_faults();
