@@ -27,7 +27,7 @@ const LONG: &str = "Lists the puts and deletions after <revision> on the most re
 const USAGE: &str = "standby lost needs the old cluster's id, a revision and a standby's id, as `etcdctl standby status` prints them";
 const NO_WITNESS: &str = "no old member can be read. They need a quorum for a login, and to serve after a restart, so start a majority. \
                           If that is impossible, `etcdutl dump-logs DATA_DIR` prints the last writes in a member's log. A start with \
-                          --force-new-cluster on a copy of the directory drops the end of that log, and so misses writes";
+                          --force-new-cluster on a copy of the directory serves them, but not writes that only other voters have";
 
 /// The keys in one answer, if the history is compacted.
 const PAGE_KEYS: i64 = 500;
