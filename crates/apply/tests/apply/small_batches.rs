@@ -37,6 +37,12 @@ fn follower(small_batches_wait: bool, quota: Option<u64>) -> Member {
         Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO).expect("a state");
     let mut member = Member { disk, applier, committer, index: 0, now: Duration::ZERO };
     give(&mut member, Input::LeaderChanged { term: 1, leader: 2 });
+    // It would repeat its publication until that is applied.
+    let mut out = Output::default();
+    member.applier.tick(member.now, &mut out);
+    let publication = out.proposals.pop().expect("a publication");
+    member.commit(&mut out);
+    member.entry(EntryType::Normal, publication.to_vec());
     pass(&mut member, PAUSE);
     member
 }
