@@ -28,7 +28,7 @@ impl Line {
     }
 
     /// Whether the line says why the process ends.
-    fn is_fatal(&self) -> bool {
+    pub(super) fn is_fatal(&self) -> bool {
         matches!(self.level, "fatal" | "panic")
     }
 }

@@ -15,7 +15,7 @@ use super::{Journal, LogOptions, Output, STALL_TIMEOUT};
 pub(super) struct Writers {
     /// The queues that get every line.
     outputs: Vec<Arc<Queue>>,
-    /// Standard error has a queue even if it is no output, for plain text and for what the journal refuses.
+    /// Standard error has a queue even if it is no output, for plain text and for what other outputs refuse.
     stderr: Arc<Queue>,
     /// Held while a line is queued, so that lines have the same order everywhere.
     order: Mutex<()>,
@@ -27,13 +27,15 @@ impl Writers {
     pub(super) fn start(options: &LogOptions, journal: Option<Journal>) -> io::Result<Self> {
         let dropped = Arc::default();
         let stderr = Arc::new(Queue::new(Arc::clone(&dropped)));
-        start_output(Output::Stderr, Arc::clone(&stderr))?;
+        start_output(Output::Stderr, Arc::clone(&stderr), None)?;
         let mut writers = Self { outputs: Vec::new(), stderr, order: Mutex::new(()), dropped };
+        let has_stderr = options.outputs.contains(&Output::Stderr);
         for output in &options.outputs {
             if *output == Output::Stderr {
                 writers.outputs.push(Arc::clone(&writers.stderr));
             } else {
-                start_output(output.clone(), writers.add_queue())?;
+                let fallback = if has_stderr { None } else { Some(Arc::clone(&writers.stderr)) };
+                start_output(output.clone(), writers.add_queue(), fallback)?;
             }
         }
         if let Some(journal) = journal {
@@ -66,7 +68,7 @@ impl Writers {
         self.queues().for_each(|queue| queue.flush(begun, timeouts));
     }
 
-    /// Standard error comes last, because the journal may pass lines to it.
+    /// Standard error comes last, because other outputs may pass lines to it.
     fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
         self.outputs.iter().chain([&self.stderr])
     }
@@ -79,7 +81,8 @@ impl Drop for Writers {
 }
 
 /// Starts the thread of an output. That thread also opens it, because a FIFO without a reader blocks even there.
-fn start_output(output: Output, queue: Arc<Queue>) -> io::Result<()> {
+/// A fatal line that the output refuses goes to `fallback`.
+fn start_output(output: Output, queue: Arc<Queue>, fallback: Option<Arc<Queue>>) -> io::Result<()> {
     let (report, opened) = mpsc::channel();
     spawn(move || {
         let mut sink = None;
@@ -89,6 +92,11 @@ fn start_output(output: Output, queue: Arc<Queue>) -> io::Result<()> {
                 sink = Sink::open(&output).ok();
             }
             let written = sink.as_mut().map_or(0, |sink| sink.write(&batch));
+            if let Some(fallback) = &fallback {
+                for line in batch[written..].iter().filter(|line| line.is_fatal()) {
+                    fallback.push(line);
+                }
+            }
             queue.finish(batch.len(), written);
         }
     })?;

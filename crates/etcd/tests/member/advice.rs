@@ -107,6 +107,7 @@ fn a_refused_start_says_what_to_change() {
     for (flags, expected) in [
         (&[taken.as_str()][..], "another process listens at this address"),
         (&["--name=q", "--initial-cluster=n=http://127.0.0.1:1"], "Set --name"),
+        (&[&taken, "--log-outputs=/dev/full"], "another process listens at this address"),
         (&["--initial-cluster=default=http://127.0.0.1:1"], "write the same URLs"),
         (&[&nobody, "--initial-cluster-state=existing"], "needs a running member"),
     ] {
