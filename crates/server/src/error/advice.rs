@@ -12,17 +12,17 @@ use super::LaunchError;
 pub(super) const ADDRESS_IN_USE: &str = "another process listens at this address, perhaps another member; `ss -lp` shows which. Stop it, or choose another address in --listen-client-urls, --listen-peer-urls or --listen-metrics-urls";
 pub(super) const FOREIGN_ADDRESS: &str = "this machine does not have this address. Listen at one that `ip address` shows, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls";
 pub(super) const FORBIDDEN_ADDRESS: &str = "choose a port from 1024 on, or for a Unix socket a directory that this user may write to; `ls -ld DIRECTORY` shows who may";
-pub(super) const OTHER_MEMBERS: &str = "add a new member with `etcdctl member add NAME --peer-urls=URL` before its first start. --initial-cluster must then list exactly the members that `etcdctl member list` shows";
+pub(super) const OTHER_MEMBERS: &str = "add a new member with `etcdctl member add NAME --learner --peer-urls=URL` before its first start, and run `etcdctl member promote ID` after it. --initial-cluster must list exactly the members that `etcdctl member list` shows, each under a name of its own";
 pub(super) const CLUSTER_UNREACHABLE: &str = "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs with `curl PEER-URL/members`, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new";
-pub(super) const ALREADY_BOOTSTRAPPED: &str = "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove`, `etcdctl member add`, then start it with --initial-cluster-state=existing";
+pub(super) const ALREADY_BOOTSTRAPPED: &str = "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove`, `etcdctl member add --learner`, start it with --initial-cluster-state=existing, then `etcdctl member promote`";
 pub(crate) const DISK_FULL: &str = "the disk, or the quota of its volume, is full, as `df -h DATA-DIR` shows. The log alone reserves two files of 64 MB, so a smaller volume cannot hold a member. Enlarge the volume, or delete other files from it, but none of the member's";
 pub(super) const TOO_MANY_LEARNERS: &str = "start this member with the same --max-learners as the others. Standbys count as learners; `etcdctl member list` shows them all";
 const SETTINGS: &str = "correct the setting that the error names. `etcd --help` describes it, and `etcd check-config FLAGS` checks the result without starting";
 const FAILING_DISK: &str = "check --data-dir and --wal-dir with `ls -ld PATH`, that the volume is mounted and writable with `findmnt -T PATH`, and the disk with `dmesg`. Then start again";
 const LOCKED: &str = "another process uses this file; `fuser PATH` shows which. Stop it, or give this member its own --data-dir and --wal-dir";
 const VERIFY: &str = "run `etcdutl verify DATA-DIR`, with --wal-dir if the member has that flag. It changes nothing, and prints the commands that repair the directory";
-const REPLACE: &str = "If the other members have a quorum, replace this one: `etcdctl member remove ID`, `etcdctl member add NAME --peer-urls=URL`, then start it with an empty data directory and the flags that are printed";
-const KEEP_DATABASE: &str = "If this is the only copy, run `etcdutl snapshot restore DATA-DIR/member/snap/db --skip-hash-check --data-dir NEW-DIR --bump-revision 1000000000 --mark-compacted` with this member's --name, --initial-cluster and --initial-advertise-peer-urls, and start on NEW-DIR. Writes after the database's last commit are then lost";
+const REPLACE: &str = "If the other members have a quorum, replace this one: `etcdctl member remove ID`, `etcdctl member add NAME --learner --peer-urls=URL`, start it with an empty data directory and the flags that are printed, then `etcdctl member promote NEW-ID`";
+const RESTORE: &str = "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir NEW-DIR --name NAME --initial-cluster NAME=URL --initial-advertise-peer-urls URL --initial-cluster-token NEW-TOKEN --bump-revision 1000000000 --mark-compacted`, start it on NEW-DIR, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost";
 
 impl LaunchError {
     /// What the operator does next, with a command. Every error has advice.
@@ -47,8 +47,8 @@ fn remedy(error: &LaunchError) -> String {
         }
         E::StaleDatabase(_) => return about_stale_database(),
         E::ForeignDatabase(_) => {
-            return format!(
-                "check --data-dir and --wal-dir, or put this member's own member/snap/db back. {REPLACE}. To start a cluster from a backup or from this database, run `etcdutl snapshot restore FILE --data-dir NEW-DIR`, with --skip-hash-check for a database"
+            return recover(
+                "check --data-dir and --wal-dir, or put this member's own member/snap/db back",
             );
         }
         E::Log(_) => {
@@ -105,9 +105,9 @@ fn remedy(error: &LaunchError) -> String {
     advice.to_owned()
 }
 
-/// The advice for a sound database without a usable WAL.
+/// The advice for files that cannot start as they are.
 fn recover(first: &str) -> String {
-    format!("{first}. {REPLACE}. {KEEP_DATABASE}")
+    format!("{first}. {REPLACE}. {RESTORE}")
 }
 
 fn about_stale_database() -> String {

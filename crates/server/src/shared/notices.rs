@@ -36,7 +36,7 @@ impl Notices {
             let error = "the member has been permanently removed from the cluster";
             warn!(error, "server error");
             warn!(
-                advice = "to bring this member back, run `etcdctl member add NAME --peer-urls=URL`, and start it with an empty data directory and the flags that are printed",
+                advice = "to bring this member back, run `etcdctl member add NAME --learner --peer-urls=URL`, start it with an empty data directory and the flags that are printed, then run `etcdctl member promote NEW-ID`",
                 "data-dir used by this member must be removed"
             );
             (self.notify)(MemberNotice::Removed);

@@ -11,8 +11,9 @@ use raft::{Entry, EntryType};
 
 use crate::{database, log};
 
-const ADVICE: &str = "to keep them, start etcd with --force-new-cluster on a copy of that data \
-                      directory, stop it with SIGTERM, and restore the copy's member/snap/db";
+const ADVICE: &str = "if the WAL is intact and of the same member, they can be kept: start etcd \
+                      with --force-new-cluster on a copy of that data directory, stop it with \
+                      SIGTERM, and restore the copy's member/snap/db";
 
 pub(super) fn warn(path: &Path, database: &bolt::ReadTx) {
     let requests = count(path, database).unwrap_or(0);
