@@ -19,11 +19,11 @@ mod writers;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tracing::Level;
+use tracing::{Dispatch, Level};
 
 pub use bus_error::report_bus_errors;
 pub use fields::List;
@@ -45,6 +45,10 @@ const FLUSH: Timeouts = Timeouts { stall: STALL_TIMEOUT, total: None };
 /// The timeouts of a process that may have failed, and whose other threads still run.
 const BRIEF_FLUSH: Timeouts =
     Timeouts { stall: STALL_TIMEOUT, total: Some(Duration::from_secs(5)) };
+
+/// The global subscriber, if [`init`] has set it. `tracing` does not find that on a thread with a
+/// subscriber of its own, nor at exit, when thread-local storage is gone.
+static INSTALLED: OnceLock<Dispatch> = OnceLock::new();
 
 /// Where lines are written, in which format, and from which level on.
 #[derive(Debug)]
@@ -126,8 +130,9 @@ pub fn init_with_journal(options: &LogOptions, journal: Option<Journal>) -> io::
     extern "C" fn flush_at_exit() {
         flush_briefly();
     }
-    let log = Log::new(options, Writers::start(options, journal)?);
-    tracing::subscriber::set_global_default(log).map_err(io::Error::other)?;
+    let log = Dispatch::new(Log::new(options, Writers::start(options, journal)?));
+    tracing::dispatcher::set_global_default(log.clone()).map_err(io::Error::other)?;
+    INSTALLED.get_or_init(|| log);
     platform::at_exit(flush_at_exit)
 }
 
@@ -168,7 +173,8 @@ pub fn dropped_lines() -> Arc<AtomicU64> {
 
 /// Calls `action` if the log is that of [`init`].
 fn with_log<T>(action: impl Fn(&Log) -> T) -> Option<T> {
-    tracing::dispatcher::get_default(|log| log.downcast_ref().map(&action))
+    let call = |log: &Dispatch| log.downcast_ref().map(&action);
+    tracing::dispatcher::get_default(call).or_else(|| call(INSTALLED.get()?))
 }
 
 /// The least severe level that is written, if the log is that of [`init`]; otherwise the default.
