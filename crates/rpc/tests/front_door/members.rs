@@ -136,7 +136,10 @@ async fn voters_must_be_connected_for_a_while() {
     member.add(&voter(3, "n3"), Some(4));
     let client = Client::connect(member.address).await;
     assert_eq!(add(&client, &["http://a:1"], false).await.error(), UNHEALTHY);
+    // A learner needs only a majority, but that must have been connected for as long.
+    member.state.active_since.write().remove(&2);
     assert_eq!(add(&client, &["http://a:1"], true).await.error(), UNHEALTHY);
+    member.state.active_since.write().insert(2, long_ago());
     assert_eq!(remove(&client, 2).await.error(), UNHEALTHY);
     assert_eq!(remove(&client, 1).await.error(), UNHEALTHY);
     member.state.active_since.write().remove(&3);
