@@ -270,6 +270,9 @@ impl Exchange<'_> {
         // The server is killed, because after a clean stop the database would be up to date and the
         // log would hardly matter.
         server.kill();
+        let intact = member.with_dir(self.work.join("intact"));
+        copy_dir(&member.dir, &intact.dir)?;
+        let intact = self.fingerprint(&Server::start(&self.real, &intact, FLAGS)?)?;
         for (name, target, harm) in DAMAGES {
             let mut results = Vec::new();
             let mut harmed = PathBuf::new();
@@ -299,6 +302,8 @@ impl Exchange<'_> {
                 self.case(name, Err("the refusal does not name the file".to_owned()));
             } else if is_stricter && !results[0].starts_with("hash ") {
                 self.case(name, Err(format!("etcd {}, but is known to start", results[0])));
+            } else if harm.is_repaired_by_replay() && self.ours != self.real {
+                self.same(name, &results[1], &intact);
             } else {
                 self.same(name, &results[1], if is_stricter { "refuses" } else { &results[0] });
             }

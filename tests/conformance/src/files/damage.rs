@@ -87,6 +87,12 @@ impl Harm {
         matches!(self, Self::FlipEntryLength(_))
     }
 
+    /// Whether one meta page is lost, so that the database is at most one commit older. etcd
+    /// refuses it if that is before the newest snapshot. See docs/reference/differences.md.
+    pub(super) fn is_repaired_by_replay(self) -> bool {
+        matches!(self, Self::Zero(_, 4096))
+    }
+
     pub(super) fn apply(self, path: &Path) -> Result<(), String> {
         self.write(path).map_err(|e| format!("{}: {e}", path.display()))
     }
