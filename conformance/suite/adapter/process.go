@@ -53,6 +53,7 @@ type Process struct {
 	conn             *grpc.ClientConn
 	clients, peers   relay
 	id               atomic.Uint64
+	leader           atomic.Pointer[leaderSample]
 	launched, paused atomic.Bool
 	cut              sync.Map // ids of members
 	ready, ended     chan struct{}
@@ -195,8 +196,23 @@ func (p *Process) status() (*pb.StatusResponse, error) {
 	return pb.NewMaintenanceClient(p.conn).Status(ctx, &pb.StatusRequest{})
 }
 
-// Lead falls back on metrics, because Status needs a login once authentication is on.
+type leaderSample struct {
+	id uint64
+	at time.Time
+}
+
+// Lead gives calls in direct succession one answer. The framework takes it for a read of memory, and calls it twice in one condition.
 func (p *Process) Lead() uint64 {
+	if last := p.leader.Load(); last != nil && time.Since(last.at) < time.Millisecond {
+		return last.id
+	}
+	id := p.askLeader()
+	p.leader.Store(&leaderSample{id, time.Now()})
+	return id
+}
+
+// askLeader falls back on metrics, because Status needs a login once authentication is on.
+func (p *Process) askLeader() uint64 {
 	if status, err := p.status(); err == nil {
 		return status.Leader
 	}
