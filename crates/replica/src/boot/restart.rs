@@ -84,6 +84,12 @@ impl<D: Disk> Opened<D> {
         let State { mut cluster, hard_state, snapshot, entries, applied, .. } = state;
         cluster.set_max_learners(self.options.max_learners);
         follow_cluster_version(&cluster, &mut self.backend)?;
+        // etcd 3.4 does not store this term. A snapshot takes it from the database, and with a
+        // wrong one its receiver would reject all later appends.
+        let mut logged = entries.iter().map(Entry::id).chain([snapshot]);
+        if let Some(entry) = logged.find(|entry| entry.index == applied) {
+            self.backend.set_consistent_index(applied, entry.term);
+        }
         let ids = Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
         let peers = match start {
             // A successor may not have applied the entries that add the present members.

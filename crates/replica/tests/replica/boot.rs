@@ -369,3 +369,16 @@ fn a_standby_that_waits_for_the_data_of_a_takeover_is_not_forced() {
     disk.open(Path::new("/data/member/takeover"), Open::Create(0o600)).expect("a record");
     assert!(matches!(boot::check_force(&files(&disk)), Err(ForceError::NoData)));
 }
+
+#[test]
+fn a_database_without_a_term_gets_that_of_the_wal() {
+    for snapshot_index in [1, 2] {
+        let mut fixture = Fixture::new(&[member(LOCAL)], 2);
+        fixture.backend.set_consistent_index(2, 0);
+        fixture.entries(&[entry(1, None), entry(2, None)], 2);
+        let conf_state = Some(voters(&[LOCAL]));
+        let record = SnapshotRecord { index: snapshot_index, term: 1, conf_state };
+        fixture.log.save_snapshot(&record).expect("recorded");
+        assert_eq!(fixture.restart().storage.backend.consistent_index().term, 1);
+    }
+}
