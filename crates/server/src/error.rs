@@ -120,27 +120,6 @@ pub enum LaunchError {
     /// The cluster has more learners than `--max-learners` permits.
     #[error("{}", cluster::ConfChangeError::TooManyLearners)]
     TooManyLearners,
-    /// The database has applied entries, but there is no WAL.
-    #[error("{0}")]
-    MissingWal(String),
-    /// An interrupted first start with other flags has left an empty WAL.
-    #[error("{0}")]
-    InterruptedFirstStart(String),
-    /// The database is older than the newest snapshot, and the WAL cannot bring it up to date.
-    #[error("{0}")]
-    StaleDatabase(String),
-    /// The database and the WAL are from different clusters.
-    #[error("{0}")]
-    ForeignDatabase(String),
-    /// This release does not support the storage version of the database.
-    #[error("{0}")]
-    StorageVersion(String),
-    /// The running cluster has a version that this release cannot join.
-    #[error("incompatible with current running cluster")]
-    IncompatibleCluster,
-    /// DNS or the discovery service does not provide the initial cluster.
-    #[error("{0}")]
-    Discovery(String),
 }
 
 impl LaunchError {

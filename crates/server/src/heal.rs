@@ -92,7 +92,6 @@ fn is_damage(error: &LaunchError) -> bool {
             Corrupt { .. } | NoSegment { .. } | SequenceGap { .. } | SnapshotNotFound,
         )
         | LaunchError::Backend(backend::Error::Bolt(bolt::Error::Damaged(_)))
-        | LaunchError::StaleDatabase(_)
         | LaunchError::Database(_) => true,
         LaunchError::Boot { source, .. } => {
             !matches!(source, BootError::Config(_) | BootError::Bootstrap(_))

@@ -21,6 +21,8 @@ const SETTINGS: &str = "correct the setting that the error names. `etcd --help` 
 const FAILING_DISK: &str = "check --data-dir and --wal-dir with `ls -ld PATH`, that the volume is mounted and writable with `findmnt -T PATH`, and the disk with `dmesg`. Then start again";
 const LOCKED: &str = "another process uses this file; `fuser PATH` shows which. Stop it, or give this member its own --data-dir and --wal-dir";
 const VERIFY: &str = "run `etcdutl verify DATA-DIR`, with --wal-dir if the member has that flag. It changes nothing, and prints the commands that repair the directory";
+const STALE_DATABASE: &str = "put the current member/snap/db back, or rebuild it from a backup store with `etcdutl backup repair STORE --data-dir DATA-DIR`";
+const NEWER_RELEASE: &str = "start the release that last ran on this directory. To go back from a newer one, run `etcdctl downgrade enable VERSION` on it, and wait until `etcdctl endpoint status -w table` shows that storage version";
 const REPLACE: &str = "If the other members have a quorum, replace this one: `etcdctl member remove ID`, `etcdctl member add NAME --learner --peer-urls=URL`, start it with an empty data directory and the flags that are printed, then `etcdctl member promote NEW-ID`";
 const RESTORE: &str = "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir NEW-DIR --name NAME --initial-cluster NAME=URL --initial-advertise-peer-urls URL --initial-cluster-token NEW-TOKEN --bump-revision 1000000000 --mark-compacted`, start it on NEW-DIR, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost";
 
@@ -40,20 +42,9 @@ fn remedy(error: &LaunchError) -> String {
         E::Wal(cause) => return about_wal(cause, error),
         E::Backend(cause) => return about_backend(cause, error),
         E::Boot { source, .. } => return about_boot(source),
-        E::MissingWal(_) => {
-            return recover(
-                "check --wal-dir, and that its volume is mounted. The WAL may also be lost",
-            );
-        }
-        E::StaleDatabase(_) => return about_stale_database(),
-        E::ForeignDatabase(_) => {
-            return recover(
-                "check --data-dir and --wal-dir, or put this member's own member/snap/db back",
-            );
-        }
         E::Log(_) => {
             return recover(
-                "start without --force-new-cluster, or force another voter; `etcdutl verify DATA-DIR` checks its files",
+                "first try the step in the error. The rest applies only if the member's own files are lost",
             );
         }
         E::Corrupt(_) => {
@@ -61,9 +52,10 @@ fn remedy(error: &LaunchError) -> String {
                 "compare the other members with `etcdctl endpoint hashkv --cluster`, and go on only if they agree. {REPLACE}"
             );
         }
-        E::Database(_) => VERIFY,
-        E::InterruptedFirstStart(_) => {
-            "start with the flags of that first start. Or, since this WAL has no data yet, move it away with `mv WAL-DIR WAL-DIR.old`, and start again"
+        E::Database(_) => {
+            return recover(&format!(
+                "{VERIFY}. If the database is missing or older than the WAL, {STALE_DATABASE}"
+            ));
         }
         E::Initial(cause) => about_initial_cluster(cause),
         E::OtherMembers(_) => OTHER_MEMBERS,
@@ -71,17 +63,9 @@ fn remedy(error: &LaunchError) -> String {
         E::AlreadyBootstrapped(_) => ALREADY_BOOTSTRAPPED,
         E::TooManyLearners => TOO_MANY_LEARNERS,
         E::Join(_) => {
-            "follow the steps in the error. If other members run, `etcdctl member list -w table` shows the names and peer URLs that they expect"
+            "follow the steps in the error, or in the log line before it. If other members run, `etcdctl member list -w table` shows the names and peer URLs that they expect"
         }
-        E::Discovery(_) => {
-            "check the records of --discovery-srv with `dig _etcd-server-ssl._tcp.DOMAIN SRV _etcd-server._tcp.DOMAIN SRV`, or the discovery service with `etcdctl --endpoints=URL get --prefix /_etcd/registry/TOKEN`. Or list the members in --initial-cluster instead"
-        }
-        E::IncompatibleCluster => {
-            "compare `etcd --version` with `curl PEER-URL/version` of each running member. At least one must answer. Join with a release that supports the cluster's version, or upgrade the cluster first"
-        }
-        E::InvalidDowngrade(_) | E::StorageVersion(_) => {
-            "start the release that last ran on this directory. To go back from a newer one, run `etcdctl downgrade enable VERSION` on it, and wait until `etcdctl endpoint status -w table` shows that storage version"
-        }
+        E::InvalidDowngrade(_) => NEWER_RELEASE,
         E::Bind { kind: Some(ErrorKind::AddrInUse), .. } => ADDRESS_IN_USE,
         E::Bind { kind: Some(ErrorKind::AddrNotAvailable), .. } => FOREIGN_ADDRESS,
         E::Bind { kind: Some(ErrorKind::PermissionDenied), .. } => FORBIDDEN_ADDRESS,
@@ -100,7 +84,11 @@ fn remedy(error: &LaunchError) -> String {
         E::Resources(_) => {
             "raise the limits on open files, threads or memory that `ulimit -a` shows. Under systemd, set LimitNOFILE, TasksMax or MemoryMax with `systemctl edit etcd`"
         }
-        E::Unsupported(_) => SETTINGS,
+        E::Unsupported(_) => {
+            return format!(
+                "{SETTINGS}. If the error is about the storage version, {NEWER_RELEASE}"
+            );
+        }
     };
     advice.to_owned()
 }
@@ -111,9 +99,7 @@ fn recover(first: &str) -> String {
 }
 
 fn about_stale_database() -> String {
-    recover(
-        "the database is missing or older than the WAL. Put the current member/snap/db back, or rebuild it from a backup store with `etcdutl backup repair STORE --data-dir DATA-DIR`",
-    )
+    recover(&format!("the database is missing or older than the WAL, so {STALE_DATABASE}"))
 }
 
 fn about_boot(cause: &BootError) -> String {
@@ -225,11 +211,8 @@ mod tests {
                 E::Boot { wal_dir: "wal".into(), db: "db".into(), source },
                 "etcdutl snapshot restore",
             ),
-            (E::MissingWal(text()), "etcdutl snapshot restore"),
-            (E::StaleDatabase(text()), "etcdutl backup repair"),
-            (E::ForeignDatabase(text()), "etcdctl member remove"),
-            (E::InterruptedFirstStart(text()), "mv"),
-            (E::Log(text()), "etcdutl verify"),
+            (E::Log(text()), "etcdutl snapshot restore"),
+            (E::Database(text()), "etcdutl backup repair"),
             (E::Database(text()), "etcdutl verify"),
             (E::Corrupt(text()), "etcdctl endpoint hashkv"),
             (InitialError::Unset.into(), "etcd check-config"),
@@ -238,10 +221,8 @@ mod tests {
             (E::AlreadyBootstrapped(1), "etcdctl member remove"),
             (E::TooManyLearners, "etcdctl member list"),
             (E::Join(text()), "etcdctl member list"),
-            (E::Discovery(text()), "dig"),
-            (E::IncompatibleCluster, "etcd --version"),
             (E::InvalidDowngrade(text()), "etcdctl downgrade"),
-            (E::StorageVersion(text()), "etcdctl downgrade"),
+            (E::Unsupported(text()), "etcdctl downgrade"),
             (bind(Some(ErrorKind::AddrInUse)), "ss"),
             (bind(Some(ErrorKind::AddrNotAvailable)), "ip address"),
             (bind(Some(ErrorKind::PermissionDenied)), "ls"),

@@ -64,21 +64,15 @@ impl From<LaunchError> for StartError {
             }
             LaunchError::Disk { .. } => Self::Disk(text),
             LaunchError::Wal(error) => Self::Wal(error),
-            LaunchError::Log(_)
-            | LaunchError::MissingWal(_)
-            | LaunchError::InterruptedFirstStart(_) => Self::Log(text),
+            LaunchError::Log(_) => Self::Log(text),
             LaunchError::Backend(error) => Self::Backend(error),
-            LaunchError::Database(_)
-            | LaunchError::StaleDatabase(_)
-            | LaunchError::ForeignDatabase(_) => Self::Database(text),
+            LaunchError::Database(_) => Self::Database(text),
             LaunchError::Initial(error) => Self::Initial(error),
             LaunchError::Boot { wal_dir, db, source } => Self::Boot { wal_dir, db, source },
             LaunchError::ClusterUnreachable(_)
             | LaunchError::OtherMembers(_)
             | LaunchError::AlreadyBootstrapped(_)
             | LaunchError::TooManyLearners
-            | LaunchError::IncompatibleCluster
-            | LaunchError::Discovery(_)
             | LaunchError::Join(_) => Self::Join(text),
             LaunchError::Corrupt(_) => Self::Corrupt(text),
             LaunchError::Bind { .. }
@@ -87,9 +81,9 @@ impl From<LaunchError> for StartError {
             | LaunchError::Login(_)
             | LaunchError::AccessLog { .. }
             | LaunchError::Resources(_) => Self::Listen(text),
-            LaunchError::InvalidDowngrade(_)
-            | LaunchError::StorageVersion(_)
-            | LaunchError::Unsupported(_) => Self::Unsupported(text),
+            LaunchError::InvalidDowngrade(_) | LaunchError::Unsupported(_) => {
+                Self::Unsupported(text)
+            }
         }
     }
 }

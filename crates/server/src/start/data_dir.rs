@@ -155,15 +155,24 @@ fn launch_error(err: boot::Error, db: &Path) -> LaunchError {
         E::Backend(err) => err.into(),
         E::State(err) => LaunchError::database(db, &err),
         E::Replay(err) => LaunchError::database(db, &err),
-        E::DatabaseBehind { .. } => LaunchError::StaleDatabase(format!("{}: {err}", db.display())),
-        E::Foreign(_) => LaunchError::ForeignDatabase(format!("{}: {err}", db.display())),
+        E::DatabaseBehind { .. } => LaunchError::database(db, &err),
+        E::Foreign(_) => LaunchError::Log(format!(
+            "{}: {err}. Check --data-dir and --wal-dir, or put this member's own member/snap/db back",
+            db.display()
+        )),
         E::DatabaseAhead { wal_dir, applied, last } => {
             let source = replica::BootError::LogBehindBackend { applied, last };
             LaunchError::Boot { wal_dir, db: db.to_owned(), source }
         }
-        E::LostLog { .. } => LaunchError::MissingWal(err.to_string()),
-        E::OtherLog { .. } => LaunchError::InterruptedFirstStart(err.to_string()),
-        E::Force(_) => LaunchError::Log(err.to_string()),
+        E::LostLog { .. } => {
+            LaunchError::Log(format!("{err}. Check --wal-dir, and that its volume is mounted"))
+        }
+        E::OtherLog { .. } => LaunchError::Log(format!(
+            "{err}. Start with the flags of that first start. Or, since this WAL has no data yet, move it away with `mv WAL-DIR WAL-DIR.old`, and start again"
+        )),
+        E::Force(_) => LaunchError::Log(format!(
+            "{err}. Start without --force-new-cluster, or force another voter"
+        )),
         E::OtherId(..) => LaunchError::Join(err.to_string()),
         E::TooManyLearners => LaunchError::TooManyLearners,
     }

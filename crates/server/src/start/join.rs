@@ -50,7 +50,9 @@ pub(crate) fn join(
         return Err(LaunchError::AlreadyBootstrapped(local));
     }
     if !block_on(is_compatible(&cluster, local, pages())).map_err(LaunchError::resources)? {
-        return Err(LaunchError::IncompatibleCluster);
+        let advice = "compare `etcd --version` with `curl PEER-URL/version` of each running member. At least one must answer. Join with a release that supports the cluster's version, or upgrade the cluster first";
+        warn!(advice, "no running member reports a cluster version that this release supports");
+        return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
     }
     if !accepts_learners(&existing, config.max_learners) {
         return Err(LaunchError::TooManyLearners);

@@ -20,7 +20,7 @@ pub(crate) fn check_database(reader: &Reader, db: &Path) -> Result<(), LaunchErr
 }
 
 fn check_storage_version(storage: Version) -> Result<(), LaunchError> {
-    storage.migration_steps(VERSION).map(drop).map_err(LaunchError::StorageVersion)
+    storage.migration_steps(VERSION).map(drop).map_err(LaunchError::Unsupported)
 }
 
 /// Refuses a cluster whose version is higher than the server's. A downgrade lowers the cluster's version first.

@@ -19,8 +19,11 @@ pub(super) fn members(
     domain: &str,
     suffix: &str,
 ) -> Result<InitialCluster, LaunchError> {
-    let failed =
-        |why: String| LaunchError::Discovery(format!("error setting up initial cluster: {why}"));
+    let failed = |why: String| {
+        let advice = "check the records of --discovery-srv with `dig _etcd-server-ssl._tcp.DOMAIN SRV _etcd-server._tcp.DOMAIN SRV`, or list the members in --initial-cluster instead";
+        warn!(domain, advice, "DNS does not provide the initial cluster");
+        LaunchError::Join(format!("error setting up initial cluster: {why}"))
+    };
     let endpoints = dial::wait(srv::peers(domain, suffix, NO_LIMIT));
     let endpoints =
         endpoints.map_err(|err| failed(format!("error querying DNS SRV records: {err}")))?;

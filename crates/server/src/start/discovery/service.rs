@@ -27,7 +27,7 @@ pub(super) fn members(
 ) -> Result<InitialCluster, LaunchError> {
     if config.initial_cluster_existing {
         let text = "v3 discovery only founds new clusters; to join one, use --initial-cluster";
-        return Err(LaunchError::Discovery(text.to_owned()));
+        return Err(LaunchError::Join(text.to_owned()));
     }
     info!("Bootstrapping cluster using v3 discovery.");
     let urls = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
@@ -42,7 +42,7 @@ pub(super) fn members(
     let joined = joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     let cluster = joined.map_err(|error| {
         log_advice(&error, settings, &keys);
-        LaunchError::Discovery(format!("failed to join discovery cluster ({error})"))
+        LaunchError::Join(format!("failed to join discovery cluster ({error})"))
     })?;
     info!(%cluster, "discovery joined cluster successfully");
     Ok(cluster)
@@ -170,6 +170,9 @@ fn log_advice(error: &Error, settings: &DiscoveryService, keys: &Keys) {
                 "put the number of members into this key of the discovery service"
             );
         }
-        Error::InvalidUrl(_) | Error::DuplicateName(_) | Error::Client(_) => {}
+        Error::InvalidUrl(_) | Error::DuplicateName(_) | Error::Client(_) => {
+            let advice = "check the discovery service with `etcdctl --endpoints=URL get --prefix /_etcd/registry/TOKEN`, or list the members in --initial-cluster instead";
+            warn!(advice, "the discovery service does not provide the initial cluster");
+        }
     }
 }
