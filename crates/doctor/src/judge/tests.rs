@@ -267,7 +267,7 @@ fn a_release_is_judged_by_the_use_of_authentication_unless_it_is_allowed() {
         ("3.7.0", Some(Info), Some(Info)),
         ("3.6.8", Some(Info), Some(Critical)),
         ("3.5.17", Some(Critical), Some(Critical)),
-        ("3.7.999", Some(Warning), Some(Warning)),
+        ("3.7.999", Some(Info), Some(Info)),
         ("3.8.1", Some(Critical), Some(Critical)),
         ("3.7.0-rc.0", Some(Critical), Some(Critical)),
         ("", Some(Critical), Some(Critical)),

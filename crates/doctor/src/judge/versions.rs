@@ -94,7 +94,7 @@ fn safety(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
     if !unknown.is_empty() {
         sheet.find(
-            if is_allowed { Info } else { Warning },
+            Info,
             "a release of etcd is newer than those known to be safe beside quorate",
             unknown,
             ["# Before a move, look for a newer quorate. If there is none, run a shadow under your usual load."],
