@@ -14,9 +14,12 @@ mod bars;
 mod bootstrap;
 mod cluster;
 mod conf_change;
+mod contact;
 pub mod hashes;
+mod hex_id;
 mod initial;
 mod json;
+pub mod lineage;
 mod member;
 mod names;
 mod persist;
@@ -33,6 +36,7 @@ pub use alarm::Alarms;
 pub use bars::removal;
 pub use cluster::{Cluster, Downgrade, MEMBERS_REMOVED_VALUE};
 pub use conf_change::{ConfChangeError, MembershipChange};
+pub use contact::Contact;
 pub use initial::{InitialCluster, parse_urls};
 pub use member::{
     Attributes, JsonError, Member, SHADOW_NAME, cluster_id, hex, member_id, members_from_json,

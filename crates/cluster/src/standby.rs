@@ -23,7 +23,8 @@ pub use gate::{Denial, Gate, Need, Passage};
 pub use lag::Lag;
 pub use lookout::{Lookout, LookoutLimits, Question, Sighting};
 pub use refusal::Refusal;
-pub use report::{Contact, KnownSuccessor, Listing, Report, Seat};
+pub use report::{KnownSuccessor, Listing, Report, Seat};
 pub use survey::{Heard, Survey};
 
+pub use crate::Contact;
 use crate::is_majority;

@@ -7,11 +7,13 @@
 //!
 //! Between the steps the server logs, checks versions and asks other members.
 
+mod files;
 mod first_start;
 mod force;
 mod inspect;
 mod replay;
 mod restart;
+mod start;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,12 +25,13 @@ use raft::ConfState;
 use wal::snap::Snapshotter;
 use wal::{Metadata, Wal};
 
+pub use self::files::Files;
 pub use self::first_start::Beginning;
 pub use self::force::{ForceError, Forced, check_force};
 pub use self::inspect::Inspection;
 pub(crate) use self::inspect::has_foreign_database;
 pub use self::restart::State;
-use crate::heal::{self, Files, Start};
+pub use self::start::Start;
 pub use crate::pairing::Mismatch;
 use crate::{Boot, DIR_MODE, FILE_MODE};
 
@@ -282,8 +285,17 @@ pub fn accepts_learners(cluster: &Cluster, max_learners: usize) -> bool {
 pub fn check_pages(start: &Start, database: &backend::Reader) -> Result<(), String> {
     match start {
         Start::Damaged(_) | Start::Forced => Ok(()),
-        _ => heal::check_pages(database),
+        _ => check_all_pages(database),
     }
+}
+
+/// Checks the structure of a database.
+///
+/// # Errors
+/// The first damage that was found.
+pub fn check_all_pages(backend: &backend::Reader) -> Result<(), String> {
+    let found = bolt::check(&backend.snapshot());
+    found.first().map_or(Ok(()), |damage| Err(damage.to_string()))
 }
 
 /// The members except `local`, with their peer URLs.

@@ -45,18 +45,22 @@ mod monitor;
 mod obstacle;
 mod precheck;
 mod status;
-pub(crate) mod successor;
+mod successor;
 mod vacancy;
 mod witness;
 
-pub use audit::{Audit, Verdict, check_database, check_pages};
-pub use clearance::{Answer, Applicant, Clearance, Join, Round, Start, Step};
+pub use audit::{Audit, Verdict, check_database};
+pub use clearance::{Answer, Applicant, Clearance, Join, Round, Step};
 pub use copy::revision_to_compare;
-pub use files::{Files, Loss};
+pub use files::Loss;
 pub use history::History;
 pub use monitor::{Action, Facts, Monitor, MonitorOptions};
 pub use obstacle::{Obstacle, Refusal};
 pub use precheck::Precheck;
 pub use status::{LastAudit, Repairs, Replacement, Status};
 pub use successor::is_replaced;
-pub use witness::{PeerHash, Testimony, Witness, to_hash};
+pub use witness::{PeerHash, Testimony, Witness};
+
+// These paths are released.
+pub use crate::boot::{Files, Start, check_all_pages as check_pages};
+pub use crate::to_hash;

@@ -16,6 +16,7 @@ mod backlog;
 pub mod boot;
 mod forwarded;
 pub mod founding;
+mod hashes;
 pub mod heal;
 pub mod invariants;
 pub mod lazy;
@@ -30,11 +31,12 @@ mod reads;
 pub mod relay;
 mod replica;
 mod reserve;
+mod role;
 pub mod standby;
-mod standby_notes;
 mod time_limits;
 mod writes;
 
+pub use hashes::to_hash;
 pub use log_writer::LogWriter;
 pub use message::{
     ConfProposal, Effect, Event, LeaseAnswer, LeaseQuestion, LogStep, Persist, Proposal, ReadDelay,

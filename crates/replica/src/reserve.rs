@@ -15,7 +15,7 @@ use known_bugs::known_bug;
 use platform::{Call, Disk, File, Open};
 
 use crate::FILE_MODE;
-use crate::heal::Files;
+use crate::boot::Files;
 
 /// etcd ignores this name in the log's folder.
 const NAME: &str = "reserve.tmp";

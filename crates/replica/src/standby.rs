@@ -3,6 +3,8 @@
 //! The running member only records the plan. Its next start moves the old files aside, and makes those of the new cluster. The record
 //! says how far that has come, and each stage can be repeated after a crash.
 
+mod limits;
+mod notes;
 mod rebuild;
 mod rehearsal;
 
@@ -15,9 +17,8 @@ use known_bugs::known_bug;
 use platform::{Disk, File, Open};
 use serde::{Deserialize, Serialize};
 
-use crate::heal::Files;
+use crate::boot::Files;
 
-const RECORD: &str = "takeover";
 /// The file with the last time at which the member was known to be current, in seconds since 1970.
 const CURRENT_AT: &str = "standby-current-at";
 
@@ -160,10 +161,10 @@ impl<D: Disk> StandbyFiles<D> {
     }
 
     fn load(&self) -> Result<Option<Record>, Error> {
-        if !has_record(&self.0) {
+        if !self.0.has_takeover() {
             return Ok(None);
         }
-        let path = self.0.member_dir.join(RECORD);
+        let path = self.0.takeover_path();
         let bytes = self.0.read(&path)?.unwrap_or_default();
         let record = serde_json::from_slice::<Record>(&bytes).ok();
         record.filter(|record| record.plan.is_valid()).map(Some).ok_or(Error::Record(path))
@@ -171,13 +172,8 @@ impl<D: Disk> StandbyFiles<D> {
 
     fn save(&self, record: &Record) -> Result<(), Error> {
         let json = serde_json::to_vec(record).expect("numbers and text can be written");
-        Ok(self.0.replace(&self.0.member_dir.join(RECORD), &json)?)
+        Ok(self.0.replace(&self.0.takeover_path(), &json)?)
     }
-}
-
-/// Whether the member has ever accepted a takeover. A data directory that cannot be examined fails later in the start, with etcd's error.
-pub(crate) fn has_record<D: Disk>(files: &Files<D>) -> bool {
-    files.disk.exists(&files.member_dir.join(RECORD)).unwrap_or(false)
 }
 
 fn aside_name(plan: &Plan) -> String {

@@ -1,11 +1,9 @@
 //! The time limits that follow from etcd's flags.
 //!
 //! An operator describes the network with `--election-timeout`. So each limit that includes a round trip, a handshake or a
-//! sync is derived from that flag, here and nowhere else.
+//! sync is derived from that flag, by a method of [`TimeLimits`].
 
 use std::time::Duration;
-
-use cluster::standby::LookoutLimits;
 
 /// How long a member waits for other members and for disks.
 #[derive(Clone, Copy, Debug)]
@@ -72,16 +70,6 @@ impl TimeLimits {
     #[must_use]
     pub fn lease_attempt(self) -> Duration {
         3 * self.lease_answer()
-    }
-
-    /// The limits of the lookout for a takeover. A standby gives its leader up after the longest time for which a voter waits.
-    #[must_use]
-    pub fn lookout(self) -> LookoutLimits {
-        LookoutLimits {
-            silence: 2 * self.election_timeout,
-            question: self.short_request(),
-            hurried_question: Self::GRACE,
-        }
     }
 
     /// The limit for opening a connection to a peer, without the handshake of TLS, as in etcd.

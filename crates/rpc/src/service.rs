@@ -29,6 +29,8 @@ mod standby;
 pub(crate) mod txn;
 pub(crate) mod watch;
 
+use std::sync::atomic::Ordering;
+
 use api::error::transport;
 use api::frame::TooLarge;
 use api::service::Rpc;
@@ -41,6 +43,12 @@ pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
 
 /// The result of a handler. An error is the status of the call.
 pub(crate) type Result<T> = std::result::Result<T, Status>;
+
+/// Refuses a request as etcd's learners do, which makes clients try another endpoint.
+fn refuse_any_learner(reactor: &ReactorState) -> Result<()> {
+    let is_learner = reactor.link.state.is_learner.load(Ordering::Relaxed);
+    if is_learner { Err(Error::NotSupportedForLearner.into()) } else { Ok(()) }
+}
 
 /// Handles the request of a call that has only one, if the member serves it and the user may make it.
 pub(crate) fn dispatch(

@@ -6,9 +6,11 @@
 
 mod audit;
 mod clearance;
+pub(crate) mod donor;
 mod inquiry;
 mod metrics;
 pub(crate) mod monitor;
+mod testimony;
 
 use std::fmt::Display;
 use std::io;
@@ -16,7 +18,8 @@ use std::sync::Arc;
 
 use platform::OsDisk;
 use replica::BootError;
-use replica::heal::{Files, Loss, Start};
+use replica::boot::{Files, Start};
+use replica::heal::Loss;
 use settings::ExtraSettings;
 use tracing::{error, warn};
 use transport::Tls;
@@ -40,7 +43,7 @@ pub(crate) fn launch<T>(
     report: &StartReport,
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
 ) -> Result<T, LaunchError> {
-    let files = files(config);
+    let files = config.files();
     let failed = |err| disk_error(&files, err);
     loop {
         let admitted = clearance::admit(config, extra, tls, &files, report)?;
@@ -61,9 +64,9 @@ pub(crate) fn launch_dry<T>(
     config: &Config,
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
 ) -> Result<T, LaunchError> {
-    let files = files(config);
+    let files = config.files();
     let history = files.history().map_err(|err| disk_error(&files, err))?;
-    let started = start(&plain_start(config), Some(Arc::new(HealRecord::new(history, true))));
+    let started = start(&config.plain_start(), Some(Arc::new(HealRecord::new(history, true))));
     started.inspect_err(|error| {
         if is_damage(error) {
             warn!(%error, "self-heal: without the dry run, this member would now try to be repaired or replaced");
@@ -71,13 +74,8 @@ pub(crate) fn launch_dry<T>(
     })
 }
 
-/// How a member starts without a clearance.
-pub(crate) fn plain_start(config: &Config) -> Start {
-    if config.force_new_cluster { Start::Forced } else { Start::Ordinary }
-}
-
 pub(crate) fn files(config: &Config) -> Files<OsDisk> {
-    Files { disk: OsDisk, member_dir: config.data_dir().join("member"), wal_dir: config.wal_dir() }
+    config.files()
 }
 
 fn disk_error(files: &Files<OsDisk>, err: io::Error) -> LaunchError {
@@ -114,7 +112,7 @@ pub(crate) struct DamageExit(Option<Files<OsDisk>>);
 
 impl DamageExit {
     pub(crate) fn new(config: &Config) -> Self {
-        Self(config.self_heal.then(|| files(config)))
+        Self(config.self_heal.then(|| config.files()))
     }
 
     pub(crate) fn exit(&self, what: &str, err: &dyn Display) -> ! {

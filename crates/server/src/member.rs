@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, SyncSender};
 
 use cluster::standby::takeover::Plan;
 use platform::{OsClock, Resources};
-use replica::heal::Start;
+use replica::boot::Start;
 use rpc::{SettingsRequest, State};
 use tracing::info;
 
@@ -22,7 +22,7 @@ use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::standby::SharedLookout;
 use crate::start::announce;
-use crate::start::restore::restore;
+use crate::start::restore::{DataCheck, restore};
 use crate::start::systemd_report::StartReport;
 use crate::threads::access_log::AccessLogWriter;
 use crate::threads::certificate_check::CertificateCheck;
@@ -162,7 +162,8 @@ impl Member {
         let pipes = StartPipes::find(&config);
         let security = Security::load(&config)?;
         let report = match options.reports_to_systemd {
-            true => StartReport::begin(&config)?,
+            // Self-healing restarts the program in its process.
+            true => StartReport::begin(&config, config.self_heal)?,
             false => StartReport::default(),
         };
         if options.extra.standby() {
@@ -202,7 +203,7 @@ impl Member {
                 assemble,
             ),
             false if options.extra.self_heal_dry_run() => heal::launch_dry(config, assemble),
-            false => assemble(&heal::plain_start(config), None),
+            false => assemble(&config.plain_start(), None),
         }
     }
 
@@ -246,7 +247,11 @@ impl Member {
         let reporters = Reporters { exporter, access_log, certificate_check };
         announce::starting(config, &loaded.cluster, loaded.member_id);
         let settings = launch.apply_settings.clone();
-        let restored = restore(&shared, &security.peers, loaded, settings, start, hold)?;
+        let check = data_check(config);
+        let restored = restore(&shared, &security.peers, loaded, settings, start, check, hold)?;
+        if let Some(record) = &shared.self_heal {
+            record.start_at(&restored.applier, &restored.replica);
+        }
 
         let (ready, became_ready) = mpsc::channel();
         let descriptors = ports.descriptors();
@@ -311,5 +316,16 @@ impl Member {
         announce::stop(&self.reconfigurer.config, "closed etcd server");
         info!("stopped");
         daemon::log::flush();
+    }
+}
+
+fn data_check(config: &Config) -> DataCheck {
+    if config.self_heal {
+        // The first audit replaces etcd's comparison, which cannot tell which member is wrong.
+        DataCheck::Pages
+    } else if config.feature_gates.initial_corrupt_check {
+        DataCheck::Hashes
+    } else {
+        DataCheck::Skipped
     }
 }

@@ -2,7 +2,6 @@
 
 mod answer;
 pub(crate) mod ask_leader;
-pub(crate) mod donor;
 pub(crate) mod members;
 pub(crate) mod pages;
 pub(crate) mod promotion;

@@ -29,7 +29,7 @@ pub(crate) use self::startup::Startup;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 use crate::start::systemd_report::StartReport;
-use crate::{Config, LaunchError, heal};
+use crate::{Config, LaunchError};
 
 /// The copy of the database is logged after each so many bytes.
 const PROGRESS_BYTES: u64 = 256 << 20;
@@ -53,7 +53,7 @@ pub(crate) fn complete_takeover(
             info!("copied-bytes" = bytes, "{TEXT}");
         }
     };
-    let files = StandbyFiles(heal::files(config));
+    let files = StandbyFiles(config.files());
     files.complete(wal::Options::default(), progress).map_err(|err| {
         LaunchError::data_dir(
             "complete the takeover in",
@@ -111,7 +111,7 @@ impl Tasks {
         takeover: Option<Plan>,
         lookout: Arc<SharedLookout>,
     ) -> Self {
-        let files = StandbyFiles(heal::files(config));
+        let files = StandbyFiles(config.files());
         let limits = config.time_limits();
         let age = files.age(OsClock::new().unix_time(), uptime());
         let lag = Lag::new(extra.standby_max_staleness(), limits.lookout().silence, age);

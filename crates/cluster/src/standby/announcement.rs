@@ -6,8 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Seat;
-use super::report::hex_id;
-use crate::Cluster;
+use crate::{Cluster, hex_id};
 
 /// The two sites of a move, as each member that stays stores them. The default stands for no move.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::takeover::Plan;
 use super::{Announcement, Refusal};
-use crate::{Cluster, Member, hex, is_majority};
+use crate::{Cluster, Contact, Member, hex, hex_id, is_majority};
 
 /// The state of a member with `--standby`, as its page shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,53 +222,5 @@ impl From<Seat> for Member {
 impl fmt::Display for Seat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.name.is_empty() { write!(f, "{:x}", self.id) } else { f.write_str(&self.name) }
-    }
-}
-
-/// What answers at the peer URLs of a member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Contact {
-    /// Nothing.
-    #[default]
-    Silent,
-    /// A member without `--standby`.
-    Ordinary,
-    /// A member with `--standby`, in the cluster with this id.
-    Standby(#[serde(with = "hex_id")] u64),
-    /// A member with `--standby` that is deciding about a takeover, or has accepted one.
-    Busy,
-}
-
-impl Contact {
-    /// The header with which a member answers in this way.
-    #[must_use]
-    pub fn to_header(self) -> Option<String> {
-        match self {
-            Self::Silent | Self::Ordinary => None,
-            Self::Standby(cluster_id) => Some(hex(cluster_id)),
-            Self::Busy => Some("busy".to_owned()),
-        }
-    }
-
-    /// Reads the header of an answer. One that is not understood holds a takeover up.
-    #[must_use]
-    pub fn from_header(header: Option<&[u8]>) -> Self {
-        let Some(header) = header else { return Self::Ordinary };
-        u64::from_str_radix(&String::from_utf8_lossy(header), 16).map_or(Self::Busy, Self::Standby)
-    }
-}
-
-/// Ids are hexadecimal texts, because many readers of JSON round numbers of 64 bits.
-pub(super) mod hex_id {
-    use serde::de::Error;
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub(crate) fn serialize<S: Serializer>(id: &u64, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&crate::hex(*id))
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-        u64::from_str_radix(&String::deserialize(deserializer)?, 16).map_err(Error::custom)
     }
 }

@@ -1,37 +1,11 @@
 //! The *successor* of a cluster, which a takeover has made from it.
-//!
-//! Its id shows from which cluster it descends, whatever has become of the members' disks, flags or programs. Its low 32 bits are
-//! those of the first cluster, the next 8 count the takeovers, and the highest 24 tell apart two takeovers from the same cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::report::hex_id;
-use crate::{Cluster, Member, is_majority};
-
-const FAMILY_BITS: u32 = 32;
-const FAMILY_MASK: u64 = (1 << FAMILY_BITS) - 1;
-const ENTROPY_SHIFT: u32 = FAMILY_BITS + u8::BITS;
-
-/// The id of the cluster that takes over from `old_cluster_id`. It is never 0. The highest 24 bits of `entropy` are used.
-#[must_use]
-pub fn successor_id(old_cluster_id: u64, entropy: u64) -> u64 {
-    let generation = u64::from(generation(old_cluster_id).wrapping_add(1));
-    let entropy = (entropy >> ENTROPY_SHIFT).max(1);
-    (entropy << ENTROPY_SHIFT) | (generation << FAMILY_BITS) | (old_cluster_id & FAMILY_MASK)
-}
-
-/// Whether `cluster_id` has come from `old_cluster_id` by 1 to 127 takeovers.
-#[must_use]
-pub fn succeeds(cluster_id: u64, old_cluster_id: u64) -> bool {
-    let ahead = generation(cluster_id).wrapping_sub(generation(old_cluster_id));
-    cluster_id & FAMILY_MASK == old_cluster_id & FAMILY_MASK && ahead.cast_signed() > 0
-}
-
-fn generation(cluster_id: u64) -> u8 {
-    (cluster_id >> FAMILY_BITS) as u8
-}
+pub use crate::lineage::{succeeds, successor_id};
+use crate::{Cluster, Member, hex_id, is_majority};
 
 /// A cluster that has taken over from a member's own, as that member stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,11 +17,10 @@ use serde::{Deserialize, Serialize};
 
 pub use self::loss::Loss;
 pub use self::steps::{Ending, Step, Takeover};
-use super::report::hex_id;
 use super::succession::successor_id;
 use super::survey::check_without;
 use super::{Contact, Refusal, Report, Seat, Survey, is_majority};
-use crate::{Cluster, Member, cluster_id, hex, parse_urls};
+use crate::{Cluster, Member, cluster_id, hex, hex_id, parse_urls};
 
 /// The least rise of the revision.
 const RISE_MIN: i64 = 1_000_000_000;

@@ -5,9 +5,8 @@ use platform::Disk;
 use raft::{ConfState, Peer};
 use wal::Metadata;
 
-use super::{Error, Loaded, Opened, others};
+use super::{Error, Loaded, Opened, Start, others};
 use crate::Boot;
-use crate::heal::Start;
 
 /// How a member without a log begins.
 #[derive(Debug)]

@@ -22,9 +22,8 @@ use raft::{ConfChange, Entry, EntryType, HardState};
 use wal::Wal;
 use wal::snap::Snapshotter;
 
+use super::Files;
 use super::restart::{State, newer_database};
-use crate::heal::Files;
-use crate::standby;
 
 /// The peer URL of a member that its own log does not know, as in etcd.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
@@ -105,7 +104,7 @@ impl Forced {
 pub fn check_force<D: Disk>(files: &Files<D>) -> Result<(), ForceError> {
     let Some(mut state) = read_state(files) else { return Ok(()) };
     // A standby that follows a takeover begins without data, and would serve an empty cluster under the new id.
-    if force_new_cluster(&mut state)?.adds_member && standby::has_record(files) {
+    if force_new_cluster(&mut state)?.adds_member && files.has_takeover() {
         return Err(ForceError::NoData);
     }
     Ok(())

@@ -10,8 +10,7 @@ use raft::{Entry, EntryId};
 use wal::SnapshotRecord;
 
 use super::restart::newer_database;
-use super::{Error, Opened, Options};
-use crate::heal::Files;
+use super::{Error, Files, Opened, Options};
 use crate::pairing::{Database, Older};
 
 /// A WAL that fits the database; the argument of [`Opened::open_log`].

@@ -11,9 +11,8 @@ use wal::snap::Snapshotter;
 use wal::{Metadata, Replay, SnapshotRecord, Wal};
 
 use super::inspect::{CatchUp, Inspection};
-use super::{Error, Loaded, Opened, accepts_learners, force, others};
+use super::{Error, Loaded, Opened, Start, accepts_learners, force, others};
 use crate::Boot;
-use crate::heal::Start;
 
 /// The state of a member that has been started before.
 #[derive(Debug)]

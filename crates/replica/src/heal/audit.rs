@@ -6,17 +6,9 @@ use cluster::Cluster;
 use cluster::hashes::majority;
 use mvcc::KvHash;
 
-use super::witness::{Claim, Relation, to_hash};
-use super::{PeerHash, Testimony, Witness};
-
-/// Checks the structure of a database.
-///
-/// # Errors
-/// The first damage that was found.
-pub fn check_pages(backend: &backend::Reader) -> Result<(), String> {
-    let found = bolt::check(&backend.snapshot());
-    found.first().map_or(Ok(()), |damage| Err(damage.to_string()))
-}
+use super::witness::{Claim, Relation};
+use super::{PeerHash, Testimony, Witness, check_pages};
+use crate::to_hash;
 
 /// This member's part of an audit: its hashes at these revisions, as far as it still has them.
 ///

@@ -11,7 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::standby::succession::succeeds;
+use cluster::lineage::succeeds;
 use cluster::{Cluster, Member, PeerRelease, Version};
 use known_bugs::known_bug;
 use platform::Disk;
@@ -24,6 +24,7 @@ use super::holdings::Holdings;
 use super::journal::{Journal, Notes, Stage};
 use super::vacancy::Vacancy;
 use super::{Files, History, Obstacle, Refusal, Replacement, Witness, successor};
+use crate::boot::Start;
 
 /// The pause before a repeated replacement begins at one second, and doubles this many times: to 17 minutes.
 const DOUBLINGS_MAX: u32 = 10;
@@ -90,23 +91,6 @@ pub struct Round {
     pub standby_urls: BTreeSet<String>,
     /// The highest cluster version that a member has reported, if [`Clearance::needs_releases`].
     pub cluster_version: Option<Version>,
-}
-
-/// How the member starts.
-#[derive(Clone, Debug)]
-pub enum Start {
-    /// On its data, as without self-healing.
-    Ordinary,
-    /// On its data, as the only member of a new cluster.
-    Forced,
-    /// On its data, without checking the pages, because it cannot be replaced for this reason.
-    Damaged(String),
-    /// For the first time, as a founder.
-    Founder,
-    /// For the first time, and only under this id.
-    First(u64),
-    /// As the local member of this cluster, with data from the others. The flags about the initial cluster do not count.
-    Successor(Cluster),
 }
 
 /// What the owner of a [`Clearance`] does next.

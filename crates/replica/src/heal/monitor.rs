@@ -12,9 +12,9 @@ use platform::Disk;
 use raft::Message;
 
 use super::journal::{Journal, Stage};
-use super::successor::Role;
 use super::witness::{Claim, Relation, Witness};
 use super::{Audit, Files, History, LastAudit, Loss, Obstacle, Repairs, Start, Status, Verdict};
+use crate::role::Role;
 use crate::{ConfProposal, Event};
 
 /// The least pause before an audit without a result, or a promotion, is repeated.

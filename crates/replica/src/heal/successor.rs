@@ -4,44 +4,16 @@
 use cluster::{Cluster, Member, member_id};
 use known_bugs::known_bug;
 
-/// The half of an id that follows from the predecessor. The other half is a checksum of this half and the role.
-const SERIAL: u64 = 0xffff_ffff;
-
-/// What a successor is meant to be in the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
-    Voter,
-    Learner,
-}
-
-impl Role {
-    /// The role that an id shows; `None` if it is not that of a successor.
-    pub(crate) fn of(id: u64) -> Option<Self> {
-        [Self::Voter, Self::Learner].into_iter().find(|role| role.id(id & SERIAL) == id)
-    }
-
-    /// The role of the member that replaces `old`.
-    pub(super) fn after(old: &Member) -> Self {
-        if old.is_learner { Self::of(old.id).unwrap_or(Self::Learner) } else { Self::Voter }
-    }
-
-    fn id(self, serial: u64) -> u64 {
-        let role = match self {
-            Self::Voter => "voter",
-            Self::Learner => "learner",
-        };
-        member_id(&[], &format!("{role} {serial}")) & !SERIAL | serial
-    }
-}
+use crate::role::Role;
 
 /// The id of the member that replaces `old`.
 pub(super) fn id_after(old: &Member) -> u64 {
-    Role::after(old).id(member_id(&old.peer_urls, &old.id_text()) & SERIAL)
+    Role::after(old).id(member_id(&old.peer_urls, &old.id_text()))
 }
 
 /// The id of a member that joins by itself. It has no predecessor, but verifies its data and takes its role as a successor does.
 pub(super) fn id_to_join(peer_urls: &[String], seed: u64, role: Role) -> u64 {
-    role.id(member_id(peer_urls, &seed.to_string()) & SERIAL)
+    role.id(member_id(peer_urls, &seed.to_string()))
 }
 
 /// Whether `theirs`, the members as another one lists them, has a successor in the place of the local member of `own`. A

@@ -7,7 +7,8 @@ use cluster::Member;
 use raft::{ConfChange, ConfChangeType, Entry, EntryType};
 use serde::{Deserialize, Serialize};
 
-use super::successor::{self, Role};
+use super::successor;
+use crate::role::Role;
 
 /// More than any cluster can do without.
 const VACANCIES_MAX: usize = 16;

@@ -2,12 +2,12 @@
 
 use apply::TablesHash;
 use cluster::Cluster;
-use cluster::hashes::Hash;
 use known_bugs::known_bug;
 use mvcc::KvHash;
 use serde::{Deserialize, Serialize};
 
 use super::History;
+use crate::to_hash;
 
 /// What another member says about a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,10 +179,4 @@ impl Claim<'_> {
         };
         to_hash(own).contradicts(to_hash(theirs))
     }
-}
-
-/// A store's hash in the form that [`cluster::hashes`] compares.
-#[must_use]
-pub fn to_hash(hash: KvHash) -> Hash {
-    Hash { value: hash.hash, compact_revision: hash.compact_revision, revision: hash.revision }
 }

@@ -3,7 +3,7 @@
 use cluster::{Cluster, Member};
 
 use super::Replica;
-use crate::heal::successor::Role;
+use crate::role::Role;
 
 /// Finds learners that have caught up. It works in rounds of one election timeout: a learner has caught up if it stores,
 /// within a round, all entries that were committed when the round began. As a voter it then delays no commit for longer

@@ -8,7 +8,7 @@ use raft::HardState;
 use wal::Wal;
 
 use super::Error;
-use crate::heal::Files;
+use crate::boot::Files;
 use crate::{FILE_MODE, founding};
 
 const PART_BYTES: u64 = 1 << 20;

@@ -6,7 +6,7 @@ use std::path::Path;
 use platform::{Disk, File, Open};
 
 use super::{Error, StandbyFiles};
-use crate::heal::Files;
+use crate::boot::Files;
 use crate::{DIR_MODE, FILE_MODE};
 
 /// The room for a new log and its next segment. Both are reserved at their full size.

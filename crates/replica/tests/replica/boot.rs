@@ -11,8 +11,7 @@ use raft::{
     SnapshotMetadata,
 };
 use replica::Boot;
-use replica::boot::{self, Beginning, ForceError, Loaded, Opened};
-use replica::heal::{Files, Start};
+use replica::boot::{self, Beginning, Files, ForceError, Loaded, Opened, Start};
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 

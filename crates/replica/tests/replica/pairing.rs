@@ -11,8 +11,7 @@ use cluster::{Cluster, Member, Version};
 use platform::{Disk, Fault, File, MemDisk, Open, Survival};
 use prost::Message as _;
 use raft::{ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
-use replica::boot::{self, Error, Mismatch, Opened};
-use replica::heal::{Files, Start};
+use replica::boot::{self, Error, Files, Mismatch, Opened, Start};
 use replica::invariants::{Directory, Finding, check_directory};
 use wal::{SnapshotRecord, Wal};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use platform::{Call, Disk, File, MemDisk, MemFile, Open};
 use raft::{ConfState, Entry, HardState};
-use replica::heal::Files;
+use replica::boot::Files;
 use replica::{Recourse, Reserve};
 use wal::{Metadata, SnapshotRecord, Wal};
 

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use platform::{Disk, File, MemDisk, MemFile, Open};
-use replica::heal::Files;
+use replica::boot::Files;
 use replica::standby::StandbyFiles;
 
 const MB: u64 = 1_000_000;

@@ -187,7 +187,7 @@ pub(crate) fn authenticate(
     let login = LoginAttempt { name, password: Zeroizing::new(password), checked: 0 };
     if !reactor.link.state.has_leader() {
         // A learner that is cut off sends the client to its other endpoints at once.
-        super::standby::refuse_any_learner(reactor)?;
+        super::refuse_any_learner(reactor)?;
     }
     ask::read_holding(reactor, call, request.len(), ReadOp::Authenticate(Box::new(login)))
 }

@@ -30,7 +30,7 @@ pub(crate) fn member_list(
     let request: pb::MemberListRequest = decode_for_voter(reactor, request)?;
     if request.linearizable {
         // Clients sync their endpoints with this call and keep only the voters, so they would leave a standby for the first site.
-        super::standby::refuse_any_learner(reactor)?;
+        super::refuse_any_learner(reactor)?;
         return Ok(ask::read(reactor, call, ReadOp::MemberList));
     }
     serve_member_list(reactor)

@@ -1,8 +1,5 @@
 //! Asks the [gate](cluster::standby::Gate) whether a member that has `--standby` or is superseded serves a call.
 
-use std::sync::atomic::Ordering;
-
-use api::Error;
 use api::request::RangeRequestRef;
 use api::service::Rpc;
 use api::txn::decode_txn_request;
@@ -44,10 +41,4 @@ fn is_serializable(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> bool {
     }
     let txn = decode_txn_request(&Bytes::copy_from_slice(request), reactor.link.limits.max_txn_ops);
     txn.is_ok_and(|txn| apply::is_serializable(&txn))
-}
-
-/// Refuses a request as etcd's learners do, which makes clients try another endpoint.
-pub(super) fn refuse_any_learner(reactor: &ReactorState) -> Result<()> {
-    let is_learner = reactor.link.state.is_learner.load(Ordering::Relaxed);
-    if is_learner { Err(Error::NotSupportedForLearner.into()) } else { Ok(()) }
 }

@@ -15,9 +15,9 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use transport::{Declined, Donor, Tls};
 
+use super::donor::Data;
 use super::inquiry::{EMPTY, HEALING, Inquiry, Replies, WAITING};
 use super::{disk_error, log_mended};
-use crate::peers::donor::Data;
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::listener::Stopper;
 use crate::ports::peer_port::PeerPort;

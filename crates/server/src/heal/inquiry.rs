@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use api::page::PeerPage;
 use bytes::Bytes;
-use cluster::standby::Contact;
-use cluster::{Cluster, Member, PeerRelease};
+use cluster::{Cluster, Contact, Member, PeerRelease};
 use mvcc::KvHash;
 use platform::OsDisk;
 use replica::TimeLimits;

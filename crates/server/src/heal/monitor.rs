@@ -69,7 +69,7 @@ pub(crate) fn start(
     ready: Sender<bool>,
 ) -> Result<MonitorHandle, LaunchError> {
     let config = shared.config;
-    let files = super::files(config);
+    let files = config.files();
     let interval = Some(config.corrupt_check_time).filter(|time| !time.is_zero());
     let options = MonitorOptions {
         interval: interval.unwrap_or(AUDIT_INTERVAL),

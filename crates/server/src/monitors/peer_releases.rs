@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::releases::{Condition, Verdict};
-use cluster::standby::Contact;
-use cluster::{Cluster, Member, PeerRelease};
+use cluster::{Cluster, Contact, Member, PeerRelease};
 use metrics::Metrics;
 use prometheus::{IntGauge, IntGaugeVec, Opts};
 use rpc::State;

@@ -4,13 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use api::page::PeerPage;
-use cluster::standby::{Contact, Sighting};
-use cluster::{Cluster, InitialError, Member, PeerRelease, Version, hashes, hex};
+use cluster::{Cluster, Contact, InitialError, Member, PeerRelease, Version, hashes, hex};
 use http::{HeaderName, HeaderValue};
 use tracing::warn;
 use transport::{
     AWAITS_REDUNDANCY_HEADER, Answer, Call, Connections, HashKv, MAX_LEARNERS_HEADER, PeerUrl,
-    STANDBY_HEADER, SUCCESSOR_HEADER, Tls,
+    STANDBY_HEADER, Tls,
 };
 
 use super::waits::first_answer;
@@ -109,16 +108,7 @@ impl PageClient {
 
     /// The cluster as the member at `url` knows it.
     pub(crate) async fn members(&self, url: &str) -> Result<Cluster, PageError> {
-        Ok(self.sighting(url).await?.cluster)
-    }
-
-    /// Like [`PageClient::members`], with the successor of that cluster if the member knows of one.
-    pub(crate) async fn sighting(&self, url: &str) -> Result<Sighting, PageError> {
-        let page = expect_status(self.get(url, PeerPage::Members).await?, 200)?;
-        let members = cluster::members_from_json(&page.body)?;
-        let successor = page.headers.get(SUCCESSOR_HEADER);
-        let successor = successor.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
-        Ok(Sighting { cluster: Cluster::from_members(cluster_id(&page)?, members), successor })
+        read_members(self.get(url, PeerPage::Members).await?)
     }
 
     /// Has a member apply everything that is committed. `/downgrade/enabled` is the one page of etcd's peer port that makes a
@@ -206,6 +196,13 @@ impl VersionPage {
             awaits_redundancy: page.headers.contains_key(AWAITS_REDUNDANCY_HEADER),
         }
     }
+}
+
+/// The cluster in an answer of `/members`.
+pub(crate) fn read_members(page: Answer) -> Result<Cluster, PageError> {
+    let page = expect_status(page, 200)?;
+    let members = cluster::members_from_json(&page.body)?;
+    Ok(Cluster::from_members(cluster_id(&page)?, members))
 }
 
 pub(crate) fn expect_status(page: Answer, status: u16) -> Result<Answer, PageError> {

@@ -5,7 +5,6 @@ mod waiting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
@@ -19,7 +18,6 @@ use metrics::Metrics;
 use parking_lot::Mutex;
 use platform::Clock;
 use prost::Message as _;
-use replica::heal::Testimony;
 use replica::{ConfProposal, Event, TimeLimits};
 use rpc::{AccessLog, PEER_REACTOR, RequestIds, State};
 use tokio::sync::Semaphore;
@@ -28,7 +26,6 @@ use transport::Tls;
 use self::leases::KEY_LISTS_MAX;
 use self::waiting::Waiting;
 use crate::shared::Shared;
-use crate::shared::heal_record::HealRecord;
 use crate::shared::own_request_durations::OwnRequestDurations;
 use crate::shared::queues::{LEASE_QUESTIONS_MAX, leader_questions_max};
 
@@ -175,17 +172,6 @@ impl PeerRequests {
         let (token, receiver) = self.waiting.lock().add_command();
         self.apply.try_send(apply::Input::Command { token, command }).ok()?;
         receiver.await.ok()
-    }
-
-    /// What this member says about itself for self-healing; `None` if apply is busy or has stopped.
-    pub(crate) async fn testify(&self, record: &HealRecord) -> Option<Testimony> {
-        let hashing = self.command(apply::Command::HashTables);
-        let answer = tokio::time::timeout(self.timeout, hashing).await.ok()??;
-        let apply::Answer::Tables { index, hash } = answer else { return None };
-        let cluster = self.state.cluster();
-        let history = record.history.lock().for_testimony(&cluster);
-        let is_sound = record.is_sound.load(Ordering::SeqCst);
-        Some(Testimony { index, history, is_sound, tables: hash, repairs: !record.is_dry_run })
     }
 
     /// Whether a member has said since it last connected that it is not a standby.

@@ -2,7 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use apply::Applier;
 use parking_lot::Mutex;
+use replica::Replica;
 use replica::heal::History;
 use tokio::sync::Notify;
 
@@ -32,5 +34,12 @@ impl HealRecord {
             mended: AtomicU64::new(0),
             removed: Notify::new(),
         }
+    }
+
+    /// Tells the history where the restored member begins. No thread may have started yet.
+    pub(crate) fn start_at(&self, applier: &Applier, replica: &Replica) {
+        let mut history = self.history.lock();
+        history.start_at(applier.applied(), applier.reader().current_revision());
+        history.set_opening(replica.opening());
     }
 }

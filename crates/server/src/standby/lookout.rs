@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::standby::Lookout;
+use api::page::PeerPage;
 use cluster::standby::succession::Successor;
+use cluster::standby::{Lookout, Sighting};
 use cluster::{Cluster, hex};
 use metrics::Metrics;
 use parking_lot::{Mutex, MutexGuard};
@@ -17,11 +18,12 @@ use tokio::sync::Notify;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
+use transport::SUCCESSOR_HEADER;
 
-use crate::peers::pages::PageClient;
+use crate::Config;
+use crate::peers::pages::{PageClient, read_members};
 use crate::peers::requests::PeerRequests;
 use crate::peers::waits;
-use crate::{Config, heal};
 
 /// The time after which the warning is logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
@@ -36,7 +38,7 @@ pub(crate) struct SharedLookout {
 
 impl SharedLookout {
     pub(crate) fn new(config: &Config, is_standby: bool, cluster_id: u64) -> Arc<Self> {
-        let files = StandbyFiles(heal::files(config));
+        let files = StandbyFiles(config.files());
         let limits = config.time_limits().lookout();
         let mut lookout = Lookout::new(is_standby, limits, files.successor(cluster_id), uptime());
         if is_standby {
@@ -92,7 +94,7 @@ impl SharedLookout {
             for question in std::mem::take(&mut questions) {
                 let pages = PageClient::new(&requests.tls, question.limit);
                 asking.spawn(async move {
-                    let answer = pages.sighting(&question.url).await.ok();
+                    let answer = sighting(&pages, &question.url).await;
                     (question, answer)
                 });
             }
@@ -189,4 +191,12 @@ fn log_successor(id: u64, is_superseded: bool) {
             "standby: another cluster has taken over from this one, and lacks the writes that this one takes"
         );
     }
+}
+
+/// The cluster of the member at `url`, with its successor if the member knows of one.
+async fn sighting(pages: &PageClient, url: &str) -> Option<Sighting> {
+    let page = pages.get(url, PeerPage::Members).await.ok()?;
+    let successor = page.headers.get(SUCCESSOR_HEADER);
+    let successor = successor.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
+    Some(Sighting { cluster: read_members(page).ok()?, successor })
 }

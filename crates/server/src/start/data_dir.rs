@@ -12,8 +12,7 @@ use bytes::Bytes;
 use gotext::std_duration;
 use platform::Disk;
 pub(crate) use replica::boot::Loaded;
-use replica::boot::{self, Beginning, ForceError, Inspection, Opened, State};
-use replica::heal::{Files, Start};
+use replica::boot::{self, Beginning, Files, ForceError, Inspection, Opened, Start, State};
 use tracing::{error, info, warn};
 use transport::Tls;
 
@@ -23,12 +22,12 @@ use crate::storage::defrag;
 use crate::{Config, LaunchError};
 
 /// Opens the data directory, or creates it. The database may be opened through a disk of its own, because another
-/// thread writes to it.
+/// thread writes to it. With `joins_only_once`, a member that has run and lost its directory is refused.
 pub(crate) fn load<D: Disk>(
     disk: &D,
     backend_disk: &D,
     config: &Config,
-    is_standby: bool,
+    joins_only_once: bool,
     tls: &Tls,
     start: &Start,
 ) -> Result<Loaded<D>, LaunchError> {
@@ -39,7 +38,7 @@ pub(crate) fn load<D: Disk>(
     boot::prepare(&files, start).map_err(failed)?;
     let find_beginning = || match Beginning::admitted(start) {
         Some(beginning) => Ok(beginning),
-        None => first_start::by_flags(config, is_standby, tls),
+        None => first_start::by_flags(config, joins_only_once, tls),
     };
     // DIFF(etcd): etcd creates the database before it asks the other members, and leaves it if they refuse or do not answer. k0s takes
     // that file for proof that the member has joined, and next starts it without the flags for joining.

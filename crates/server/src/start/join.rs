@@ -26,7 +26,7 @@ const MEMBERS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// Gets the ids of the cluster and of this member from the other members, and checks that this member may join.
 pub(crate) fn join(
     config: &Config,
-    is_standby: bool,
+    joins_only_once: bool,
     initial: &InitialCluster,
     tls: &Tls,
 ) -> Result<Beginning, LaunchError> {
@@ -44,9 +44,8 @@ pub(crate) fn join(
         LaunchError::OtherMembers(format!("{}: {err}", describe(&existing)))
     })?;
     let local = cluster.member_by_name(&config.name).expect("verified above").id;
-    // A standby that has lost its directory may have left this cluster in a takeover.
     let has_run = existing.member(local).is_some_and(Member::is_published);
-    if is_standby && has_run && !wal::exists(&OsDisk, &config.wal_dir())? {
+    if joins_only_once && has_run && !wal::exists(&OsDisk, &config.wal_dir())? {
         return Err(LaunchError::AlreadyBootstrapped(local));
     }
     if !block_on(is_compatible(&cluster, local, pages())).map_err(LaunchError::resources)? {

@@ -7,8 +7,7 @@ use backend::Committer;
 use cluster::Version;
 use mvcc::watch::Hub;
 use platform::{Clock, Disk};
-use replica::boot::{Forced, Loaded, Storage, check_pages};
-use replica::heal::Start;
+use replica::boot::{Forced, Loaded, Start, Storage, check_pages};
 use replica::{Boot, LogWriter, Replica};
 use rpc::{RequestIds, SERVER_REACTOR};
 use tracing::info;
@@ -37,20 +36,31 @@ pub(crate) struct Restored<D: Disk> {
     pub(crate) peers: Vec<(u64, Vec<String>)>,
 }
 
-/// Restores everything. A member that is started again may first compare its data with that of the other members.
+/// How a start checks the data before the member uses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DataCheck {
+    Skipped,
+    /// It reads all pages of the database.
+    Pages,
+    /// A member that has run before compares its hash with those of the other members.
+    Hashes,
+}
+
+/// Checks the data, and restores everything.
 pub(crate) fn restore<D: Disk>(
     shared: &Shared<'_>,
     tls: &Tls,
     loaded: Loaded<D>,
     settings: apply::Settings,
     start: &Start,
+    check: DataCheck,
     hold: VersionHold,
 ) -> Result<Restored<D>, LaunchError> {
     let Shared { config, extra, resources, clock, .. } = *shared;
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
     let Storage { mut backend, mut committer, log, snapshotter, wal_dir, db } = storage;
     seal(&mut backend, &mut committer)?;
-    if config.self_heal {
+    if check == DataCheck::Pages {
         check_pages(start, &backend.reader()).map_err(LaunchError::Database)?;
     }
     let first_request_id = RequestIds::new(member_id, SERVER_REACTOR, clock.unix_time()).next_id();
@@ -78,13 +88,8 @@ pub(crate) fn restore<D: Disk>(
         WrittenFile::new(config)
             .load(|record| applier.resume_written(record, clock.monotonic(), clock.unix_time()));
     }
-    if let Some(record) = &shared.self_heal {
-        record.history.lock().start_at(applier.applied(), applier.reader().current_revision());
-    }
     let reader = applier.reader();
-    // With self-healing the first audit takes the place of this check, which cannot tell which member is wrong.
-    let compares = config.feature_gates.initial_corrupt_check && !config.self_heal;
-    if compares && matches!(boot, Boot::Restart { .. }) {
+    if check == DataCheck::Hashes && matches!(boot, Boot::Restart { .. }) {
         corruption::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
     }
     info!("current-rev" = reader.current_revision(), "kvstore restored");
@@ -94,9 +99,6 @@ pub(crate) fn restore<D: Disk>(
         Ok(replica) => replica,
         Err(source) => return Err(LaunchError::Boot { wal_dir, db, source }),
     };
-    if let Some(record) = &shared.self_heal {
-        record.history.lock().set_opening(replica.opening());
-    }
     let writer = LogWriter { log, snapshotter };
     Ok(Restored { applier, hub, replica, committer, writer, wal_dir, forced, peers })
 }

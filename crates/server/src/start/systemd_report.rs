@@ -49,12 +49,11 @@ struct ReporterHandle {
 
 impl StartReport {
     /// Begins the reports, if a service manager has started this process.
-    pub(crate) fn begin(config: &Config) -> Result<Self, LaunchError> {
+    /// `has_status` says that it may still show the status of an earlier start.
+    pub(crate) fn begin(config: &Config, has_status: bool) -> Result<Self, LaunchError> {
         let Some(manager) = Manager::find() else { return Ok(Self::default()) };
         let (sender, stages) = mpsc::channel();
         let snap_dir = config.data_dir().join("member/snap");
-        // Self-healing restarts the program in its process, for which systemd may still show an earlier status.
-        let has_status = config.self_heal;
         let reporter = Reporter { manager, snap_dir, has_status };
         let thread = start_thread("systemd", move || reporter.run(&stages))?;
         Ok(Self(Arc::new(Mutex::new(Some(ReporterHandle { stages: sender, thread })))))

@@ -16,9 +16,9 @@ use wal::snap::Snapshotter;
 
 use crate::LaunchError;
 use crate::config::version_hold::VersionHold;
+use crate::heal::donor::RunningMember;
 use crate::monitors::defrag_slots::SlotTaker;
 use crate::monitors::{cluster_version, corruption, peer_releases, redundancy};
-use crate::peers::donor::RunningMember;
 use crate::peers::promotion::OwnPromotions;
 use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, ask_leader, members};

@@ -8,7 +8,7 @@ use platform::Disk;
 
 use super::{Answer, Clearance, Round, Start, Step};
 use crate::heal::Obstacle;
-use crate::heal::successor::Role;
+use crate::role::Role;
 
 impl<D: Disk> Clearance<D> {
     /// A new cluster has no quorum yet, and neither has one that grows to two voters. Then every other member must confirm

@@ -8,8 +8,8 @@ use raft::{ConfChange, ConfChangeType};
 
 use super::{Clearance, Contact, Round, Step};
 use crate::heal::journal::Stage;
-use crate::heal::successor::Role;
 use crate::heal::{Obstacle, Refusal, successor};
+use crate::role::Role;
 
 /// The old id in [`Stage::Replacing`] for a member that joins. No member has it.
 const NO_PREDECESSOR: u64 = 0;

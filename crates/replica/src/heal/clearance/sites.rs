@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::standby::succession::succeeds;
+use cluster::lineage::succeeds;
 use cluster::{Cluster, Member};
 use known_bugs::known_bug;
 use platform::Disk;
@@ -14,7 +14,7 @@ use platform::Disk;
 use super::join::founders;
 use super::{Answer, Clearance, Round};
 use crate::heal::Obstacle;
-use crate::heal::successor::Role;
+use crate::role::Role;
 
 /// More cluster ids than the answers of sound members show.
 const SEEN_MAX: usize = 256;

@@ -4,7 +4,7 @@ use cluster::hashes::{majority, tally};
 use cluster::hex;
 use gotext::std_duration;
 use mvcc::KvHash;
-use replica::heal::to_hash;
+use replica::to_hash;
 use tracing::{error, info, warn};
 
 use super::hashes::{Peer, fetch_all, hash_in};

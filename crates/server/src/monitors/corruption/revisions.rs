@@ -2,7 +2,7 @@
 
 use cluster::hex;
 use mvcc::KvHash;
-use replica::heal::to_hash;
+use replica::to_hash;
 use tracing::{info, warn};
 
 use super::hashes::{Peer, fetch_all, hash_in};

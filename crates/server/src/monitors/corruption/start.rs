@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster::{Cluster, hex};
 use gotext::std_duration;
 use mvcc::{KvHash, Reader};
-use replica::heal::to_hash;
+use replica::to_hash;
 use tracing::{error, info, warn};
 use transport::Tls;
 

@@ -10,12 +10,12 @@ use crate::{Config, LaunchError};
 /// Finds the beginning from the flags and from the other members.
 pub(super) fn by_flags(
     config: &Config,
-    is_standby: bool,
+    joins_only_once: bool,
     tls: &Tls,
 ) -> Result<Beginning, LaunchError> {
     let (initial, token) = discovery::initial_cluster(config)?;
     if config.initial_cluster_existing {
-        return join::join(config, is_standby, &initial, tls);
+        return join::join(config, joins_only_once, &initial, tls);
     }
     let advertised: Vec<String> =
         config.advertise_peer_urls.iter().map(ToString::to_string).collect();

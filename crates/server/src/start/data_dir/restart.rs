@@ -4,8 +4,7 @@ use std::path::Path;
 
 use cluster::Correction;
 use platform::Disk;
-use replica::boot::{Loaded, Opened, State};
-use replica::heal::Start;
+use replica::boot::{Loaded, Opened, Start, State};
 use tracing::{info, warn};
 
 use super::launch_error;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use transport::{Donor, SnapshotDb};
 
-use super::requests::PeerRequests;
+use crate::peers::requests::PeerRequests;
 
 /// How long a donor waits for the commit of its last rows. After that it gives what its file has.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);

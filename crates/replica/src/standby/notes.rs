@@ -7,7 +7,7 @@ use cluster::standby::Announcement;
 use cluster::standby::succession::Successor;
 use platform::Disk;
 
-use crate::standby::StandbyFiles;
+use super::StandbyFiles;
 
 const ANNOUNCEMENT: &str = "move";
 const SUCCESSOR: &str = "successor";
@@ -83,7 +83,7 @@ mod tests {
     use platform::MemDisk;
 
     use super::*;
-    use crate::heal::Files;
+    use crate::boot::Files;
 
     #[test]
     fn the_age_is_unknown_if_the_wall_clock_was_set_back() {

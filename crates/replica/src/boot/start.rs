@@ -1,0 +1,20 @@
+//! The ways in which a member can start.
+
+use cluster::Cluster;
+
+/// How the member starts.
+#[derive(Clone, Debug)]
+pub enum Start {
+    /// On its data, or as the flags say if it has none.
+    Ordinary,
+    /// On its data, as the only member of a new cluster.
+    Forced,
+    /// On its data, without checking the pages, because it cannot be replaced for this reason.
+    Damaged(String),
+    /// For the first time, as a founder.
+    Founder,
+    /// For the first time, and only under this id.
+    First(u64),
+    /// As the local member of this cluster, with data from the others. The flags about the initial cluster do not count.
+    Successor(Cluster),
+}

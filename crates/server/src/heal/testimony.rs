@@ -1,0 +1,21 @@
+//! Collects the local member's [`Testimony`].
+
+use std::sync::atomic::Ordering;
+
+use replica::heal::Testimony;
+
+use crate::peers::requests::PeerRequests;
+use crate::shared::heal_record::HealRecord;
+
+impl PeerRequests {
+    /// What this member says about itself for self-healing; `None` if apply is busy or has stopped.
+    pub(crate) async fn testify(&self, record: &HealRecord) -> Option<Testimony> {
+        let hashing = self.command(apply::Command::HashTables);
+        let answer = tokio::time::timeout(self.timeout, hashing).await.ok()??;
+        let apply::Answer::Tables { index, hash } = answer else { return None };
+        let cluster = self.state.cluster();
+        let history = record.history.lock().for_testimony(&cluster);
+        let is_sound = record.is_sound.load(Ordering::SeqCst);
+        Some(Testimony { index, history, is_sound, tables: hash, repairs: !record.is_dry_run })
+    }
+}
