@@ -74,10 +74,6 @@ pub(crate) fn launch_dry<T>(
     })
 }
 
-pub(crate) fn files(config: &Config) -> Files<OsDisk> {
-    config.files()
-}
-
 fn disk_error(files: &Files<OsDisk>, err: io::Error) -> LaunchError {
     LaunchError::data_dir("self-heal in", &files.member_dir, err)
 }

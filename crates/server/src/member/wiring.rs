@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use apply::Applier;
 use backend::Committer;
 use platform::{Layered, OsClock};
-use replica::heal::Start;
+use replica::boot::Start;
 use replica::{Event, LogWriter};
 use rpc::Tracer;
 use wal::snap::Snapshotter;
@@ -207,12 +207,14 @@ impl Disks {
         start: &Start,
     ) -> Result<(Self, Loaded<MemberDisk>), LaunchError> {
         let Launch { config, security, options, .. } = launch;
-        let guard = DiskGuard::new(heal::files(config), config.request_timeout(), clock);
+        let guard = DiskGuard::new(config.files(), config.request_timeout(), clock);
         let guarded = || Layered::new(SystemDisk::default(), guard.clone());
         let log = MeteredDisk::new(guarded(), Metered::new(clock));
         let backend = MeteredDisk::new(guarded(), Metered::new(clock));
-        let is_standby = options.extra.standby();
-        let loaded = data_dir::load(&log, &backend, config, is_standby, &security.peers, start)?;
+        // A standby that has lost its directory may have left this cluster in a takeover.
+        let joins_only_once = options.extra.standby();
+        let loaded =
+            data_dir::load(&log, &backend, config, joins_only_once, &security.peers, start)?;
         let memory_lock = config.memory_mlock.then(|| MemoryLock::new(&loaded.storage));
         let reclaimer = threads::reclaim::start(clock)?;
         Ok((Self { log, backend, guard, memory_lock, reclaimer }, loaded))

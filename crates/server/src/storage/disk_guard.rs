@@ -13,7 +13,7 @@ use std::time::Duration;
 use apply::DiskSpace;
 use parking_lot::Mutex;
 use platform::{Call, Clock, Layer, OsClock, OsDisk};
-use replica::heal::Files;
+use replica::boot::Files;
 use replica::{Recourse, Reserve};
 use tracing::warn;
 
