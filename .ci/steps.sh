@@ -22,7 +22,7 @@ readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
 readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring})
-readonly PART_SUITES=(known-bugs faults cases manual peers runner raft-scripts)
+readonly PART_SUITES=(known-bugs faults faults-chart cases manual peers runner raft-scripts)
 readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver)
 readonly PART_SIMULATOR=(sim sim-heal sim-mistakes sim-space sim-standby sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 
@@ -269,10 +269,12 @@ step_manual() {
     "$debug/manual" --ours "$debug/etcd"
 }
 
+install_helm() { from_conda kubernetes-helm 4.2.0 || true; }
+
 install_for_chart() {
     from_debian curl
     # Without micromamba, the test takes these programs from PATH, or says which it lacks.
-    from_conda kubernetes-helm 4.2.0 || true
+    install_helm
     if [[ ! -w /sys/fs/cgroup/memory ]]; then return; fi
     from_debian ip iproute2
     from_debian nft nftables
@@ -420,6 +422,14 @@ step faults 15m 'kills, cut links and failing disks' --needs 'build release' --t
 step_faults() {
     install_for_tests
     "$debug/faults"
+}
+
+step faults-chart 20m "the same faults with the Helm chart's default flags" --needs 'build release' --totals 'faults: ' \
+    --waits --ignores "$DOCUMENTS $(other_tests tests/faults crates/sim)"
+step_faults_chart() {
+    install_for_tests
+    install_helm
+    "$debug/faults" --chart
 }
 
 # Up to 28 members run at once, and their times are compared.
