@@ -110,18 +110,19 @@ impl Contents {
         }
     }
 
-    /// Refuses quotas by prefix after the first document, which is the only one that is read.
+    /// Warns of quotas by prefix after the first document, which is the only one that is read.
     fn check_later_documents(&mut self, text: &str, first_line: usize) {
         let key = table::PREFIX_QUOTAS.name;
         let lines = (1..).zip(text.lines()).skip(first_line);
         let mut later = lines.skip_while(|(_, line)| !line.starts_with("---"));
         if let Some((line, _)) = later.find(|(_, line)| fold(line).starts_with(key)) {
-            self.errors
-                .push(format!("line {line}: {key} is not read after a line ---; remove that line"));
+            self.notes.push(Note::Warning(format!(
+                "line {line}: {key} is not read after a line ---; remove that line"
+            )));
         }
     }
 
-    /// Refuses a second key for the quotas by prefix, which would silently drop the rules of the first.
+    /// Warns of a second key for the quotas by prefix, which drops the rules of the first.
     fn check_repeated_rules(&mut self, entries: &[(String, Rc<Node>)]) {
         let setting = &table::PREFIX_QUOTAS;
         let mut given = entries.iter().filter(|(key, _)| fold(key) == setting.name);
@@ -130,7 +131,7 @@ impl Contents {
         let kept = rules(last);
         if given.filter_map(|(_, node)| rules(node)).any(|text| Some(&text) != kept.as_ref()) {
             let line = last.line;
-            self.errors.push(format!("line {line}: {key} is given twice; put all rules into one"));
+            self.notes.push(Note::Warning(format!("line {line}: {key} is given twice, and only the last counts; put all rules into one")));
         }
     }
 

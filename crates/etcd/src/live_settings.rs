@@ -67,7 +67,7 @@ impl LiveSettings {
             SettingsAction::List => Ok(self.list().into()),
             SettingsAction::Set(wanted) => {
                 let permit = Permit { rights: Some(rights), force };
-                self.change(wanted, permit, Vec::new()).map(SettingsReply::from)
+                self.change(wanted, permit, Vec::new())
             }
             SettingsAction::Reload => self.reload(force),
         };
@@ -158,10 +158,13 @@ impl LiveSettings {
             .map(|setting| (setting.name.to_owned(), in_file.text(setting).to_owned()))
             .collect();
         match self.change(&wanted, Permit { rights: None, force }, need_restart) {
-            Ok(answer) => {
-                let mut reply = SettingsReply::from(answer);
+            Ok(mut reply) => {
                 reply.unknown_keys = unknown_keys;
-                Ok(reply)
+                let warnings = contents.notes.into_iter().filter_map(|note| match note {
+                    Note::Warning(text) => Some(text),
+                    _ => None,
+                });
+                Ok(reply.with_warnings(warnings))
             }
             Err(refusal) if unknown_keys.is_empty() => Err(refusal),
             // A mistyped key leaves its setting at the default, which may be the cause.
@@ -177,7 +180,7 @@ impl LiveSettings {
         wanted: &Wanted,
         permit: Permit,
         need_restart: Vec<&'static str>,
-    ) -> Result<SettingsAnswer, SettingsRefusal> {
+    ) -> Result<SettingsReply, SettingsRefusal> {
         let mut values = self.values.clone();
         let mut changed = Vec::new();
         for (name, value) in wanted {
@@ -215,8 +218,15 @@ impl LiveSettings {
         for name in &need_restart {
             warn!(name, "a setting in the configuration file has changed, and needs a restart");
         }
+        let rules = changed.iter().filter(|change| change.name == table::PREFIX_QUOTAS.name);
+        let warnings: Vec<_> =
+            rules.flat_map(|change| options::rule_warnings(&change.to)).collect();
+        for warning in &warnings {
+            warn!("{warning}");
+        }
         server::log::set_level(log.level);
-        Ok(SettingsAnswer::Changed { changed, need_restart })
+        Ok(SettingsReply::from(SettingsAnswer::Changed { changed, need_restart })
+            .with_warnings(warnings))
     }
 
     /// Checks a new quota. One that the database has reached stops the writes of the whole cluster.

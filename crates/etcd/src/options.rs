@@ -159,6 +159,11 @@ pub(crate) fn convert(values: &Values) -> Result<(Config, ExtraSettings, LogOpti
     Ok((config, ExtraSettings::from_values(values), log))
 }
 
+/// A warning for each likely typo in a value of `--prefix-quotas`.
+pub(crate) fn rule_warnings(rules: &str) -> impl Iterator<Item = String> {
+    mvcc::quota::Rules::warnings(rules).into_iter().map(|why| format!("--prefix-quotas: {why}"))
+}
+
 /// The options of the pages under `/debug`.
 pub(crate) fn debug_pages(values: &Values) -> DebugPages {
     DebugPages::default()
@@ -172,6 +177,7 @@ impl Options {
         let given = settings::all().filter(|setting| values.given(setting).is_some());
         let warnings = given.filter_map(|setting| setting.deprecation);
         self.notes.extend(warnings.map(|warning| Note::Warning(warning.to_owned())));
+        self.notes.extend(rule_warnings(values.text(&table::PREFIX_QUOTAS)).map(Note::Warning));
         self.extra = ExtraSettings::from_values(values);
         self.uses_journal = logging::uses_journal(values);
         match logging::read(values) {

@@ -8,14 +8,17 @@ mod account;
 mod admission;
 mod claims;
 mod ledger;
+mod pins;
 mod prefix_map;
 mod rules;
 mod written;
 
 use std::collections::VecDeque;
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use backend::Bucket;
 use parking_lot::RwLock;
 
 pub use self::account::Usage;
@@ -23,12 +26,14 @@ pub use self::admission::{Sharing, UPDATES_MIN, Verdict, puts};
 pub use self::claims::{Claim, Doubts, Place};
 pub use self::ledger::CHILDREN_MAX;
 use self::ledger::Ledger;
+pub use self::pins::Pins;
 use self::rules::Scope;
 pub use self::rules::{Limits, Rules, RulesError};
 pub use self::written::PERIOD_STEPS;
 use self::written::step_start;
 use crate::index::Found;
 use crate::live_keys::LiveKeys;
+use crate::view::decode;
 use crate::{Reader, Rev, Store};
 
 /// The time until a count reads a damaged page again.
@@ -57,6 +62,8 @@ pub struct Report {
 /// The work that only the store's owner does.
 #[derive(Debug, Default)]
 pub(crate) struct Upkeep {
+    /// Whether the rules have been set since the store was restored.
+    is_configured: bool,
     /// The new rules whose stored keys are not all counted.
     counts: VecDeque<(Scope, LiveKeys)>,
     /// The shortest period of `written=`.
@@ -137,6 +144,26 @@ impl Reader {
         self.shared.index.read().get(key, i64::MAX).map(|found| found.modified)
     }
 
+    /// Counts the current rows of a restored store, in the order of the file. Nothing tells whether a full prefix has used its
+    /// margin, so it gets no new one.
+    fn count_restored(&self) -> Result<(), backend::Error> {
+        self.shared.quotas.change(|ledger| {
+            self.backend.scan_at_start(Bucket::Key, &Rev::first_of(1).to_key(), |name, row| {
+                if let Some((rev, false)) = Rev::from_key(name)
+                    && let Ok(row) = decode(row)
+                    && ledger.find(row.key).is_some()
+                    && self.current_row(row.key) == Some(rev)
+                {
+                    ledger.count_stored(row.key, size(row.key, row.value), rev);
+                }
+                ControlFlow::Continue(())
+            })?;
+            ledger.base_margins_on_limits();
+            ledger.is_counting = false;
+            Ok(())
+        })
+    }
+
     /// The state of the quotas; `None` if there are none.
     #[must_use]
     pub fn quotas(&self) -> Option<Report> {
@@ -146,6 +173,8 @@ impl Reader {
 
 impl Store {
     /// Replaces the quotas. Prefixes that stay keep their figures; the keys of new ones are counted in [`Store::tick_quotas`].
+    ///
+    /// The first call on a store counts before it returns. Otherwise each restart would let a full tenant write during the count.
     pub fn set_quotas(&mut self, rules: &Rules, now: Duration) {
         let quotas = &self.reader.shared.quotas;
         let upkeep = &mut self.quota_upkeep;
@@ -157,6 +186,11 @@ impl Store {
             ledger.set_rules(rules);
             ledger.is_counting = !upkeep.counts.is_empty();
         });
+        // After a read error, the count in steps takes over and retries.
+        if !upkeep.is_configured && !rules.is_empty() && self.reader.count_restored().is_ok() {
+            upkeep.counts.clear();
+        }
+        upkeep.is_configured = true;
         quotas.has_rules.store(!rules.is_empty(), Ordering::Relaxed);
         upkeep.period = rules.iter().filter_map(|(_, limits)| limits.period()).min();
         upkeep.age(quotas, now);

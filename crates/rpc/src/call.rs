@@ -41,6 +41,8 @@ pub(crate) struct CallInfo {
     pub(crate) requires_leader: bool,
     /// Whether the call's connection had room only for a small response. A range is then put off if it proves large.
     pub(crate) is_congested: bool,
+    /// Whether its puts with `ignore_value` may get [`mvcc::quota::Pins`].
+    pub(crate) may_be_pinned: bool,
     /// The credentials with which the call is made.
     pub(crate) credentials: CredentialsId,
     pub(crate) flow: Flow,
@@ -62,6 +64,7 @@ impl CallInfo {
             deadline: head.timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
             requires_leader: head.requires_leader,
             is_congested: false,
+            may_be_pinned: true,
             credentials,
             flow,
         }

@@ -81,11 +81,22 @@ pub struct SettingsReply {
     /// The keys of the configuration file that a reload has ignored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unknown_keys: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+impl SettingsReply {
+    /// Adds warnings about values that were accepted, but look like typos.
+    #[must_use]
+    pub fn with_warnings(mut self, warnings: impl IntoIterator<Item = String>) -> Self {
+        self.warnings.extend(warnings);
+        self
+    }
 }
 
 impl From<SettingsAnswer> for SettingsReply {
     fn from(answer: SettingsAnswer) -> Self {
-        Self { answer, unknown_keys: Vec::new() }
+        Self { answer, unknown_keys: Vec::new(), warnings: Vec::new() }
     }
 }
 

@@ -106,7 +106,7 @@ fn lists_may_be_one_text() {
 }
 
 #[test]
-fn the_rules_of_quotas_stay_apart_and_none_is_dropped() {
+fn the_rules_of_quotas_stay_apart_and_none_is_dropped_silently() {
     for (value, expected) in [
         ("\n- /a/ keys=1 # one, two\n- /b/ keys=2", "/a/ keys=1,/b/ keys=2"),
         ("\n- /a/ keys=1\n- 100 bytes=2", "/a/ keys=1\n100 bytes=2"),
@@ -117,14 +117,18 @@ fn the_rules_of_quotas_stay_apart_and_none_is_dropped() {
     ] {
         check(&format!("prefix-quotas: {value}"), &format!("prefix-quotas={expected}"));
     }
+    for (value, cause) in
+        [("\n- /a/: keys=1", "without a colon"), ("\n  /a/: keys=1", "without a colon")]
+    {
+        let error = read(format!("prefix-quotas: {value}").as_bytes()).expect_err(value);
+        assert!(error.contains(cause), "{error}");
+    }
     for (value, cause) in [
-        ("\n- /a/: keys=1", "without a colon"),
-        ("\n  /a/: keys=1", "without a colon"),
         ("/a/ keys=1\nprefix-quotas: /b/ keys=2", "line 2: prefix-quotas is given twice"),
         ("[]\n---\nprefix-quotas: /b/ keys=2", "line 3: prefix-quotas is not read after"),
     ] {
-        let error = read(format!("prefix-quotas: {value}").as_bytes()).expect_err(value);
-        assert!(error.contains(cause), "{error}");
+        let notes = parse(format!("prefix-quotas: {value}").as_bytes()).expect(value).notes;
+        assert!(matches!(&notes[..], [Note::Warning(text)] if text.contains(cause)), "{notes:?}");
     }
 }
 

@@ -11,7 +11,7 @@ use crate::live_settings::post;
 const MISTAKES: [(&str, &str); 3] = [
     ("/t/* keys=1,000 bytes=1GiB", "comma in a number"),
     ("# small, large keys=1", "comma in a comment"),
-    ("“/t/” keys=1", "quotation mark"),
+    ("\"/t/\" keys=1", "quotation mark"),
 ];
 
 /// Writes a configuration file with this value of `prefix-quotas`.
@@ -35,8 +35,6 @@ fn a_doubtful_rule_stops_the_start_wherever_it_is_given() {
         check(with_file(&scratch, &format!("['{text}']")), cause);
     }
     check(with_file(&scratch, "[/t/* keys=1,000 bytes=1GiB]"), "comma in a number");
-    check(with_file(&scratch, ">\n  # tenants\n  /t/* keys=1"), "may hide a rule");
-    check(with_file(&scratch, &format!("/{} keys=1", "a".repeat(1_000_000))), "at most 16384");
     let unquoted = ["--prefix-quotas", "/t/*", "keys=1"];
     check(Launch::new(&scratch.data()).flags(&unquoted), "put quotes around");
 }
@@ -55,10 +53,21 @@ fn a_doubtful_or_huge_rule_changes_nothing_in_a_running_member() {
             assert!(status == 400 && why.contains(cause), "{why}");
         }
     }
-    for (bytes, cause) in [(1_000_000, "at most 16384"), (1 << 20, "at most 1048576 bytes")] {
-        with_file(&scratch, &format!("/{} keys=1", "a".repeat(bytes)));
+    for (bytes, cause) in [(1_000_000, "a whole number"), (1 << 20, "at most 1048576 bytes")] {
+        with_file(&scratch, &format!("/a/ keys={}", "9".repeat(bytes)));
         let (status, why) = post(&server, &reload);
         assert!(status == 400 && why.contains(cause) && why.len() < 1000, "{why}");
     }
     assert_eq!(server.page("/debug/settings"), before);
+}
+
+#[test]
+fn a_change_with_a_likely_typo_succeeds_and_its_answer_has_the_warning() {
+    let scratch = Scratch::new("quota-rules-warning");
+    let server = with_file(&scratch, "$SYS/ keys=5").start();
+    with_file(&scratch, "/t/:id/ keys=1");
+    for body in [json!({"set": {"prefix-quotas": "/a/: keys=1"}}), json!({"reload": true})] {
+        let (status, answer) = post(&server, &body);
+        assert!(status == 200 && answer.contains("looks like a typo"), "{answer}");
+    }
 }

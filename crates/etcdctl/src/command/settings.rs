@@ -66,6 +66,9 @@ struct Changes {
     /// The keys of the configuration file that the member does not know.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unknown_keys: Vec<String>,
+    /// The likely typos in the values that the member has accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]

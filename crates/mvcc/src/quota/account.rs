@@ -69,7 +69,7 @@ pub(super) struct Account {
     /// The size of each current row. The index does not have it, and reading a replaced row would cost more than the put.
     sizes: FxHashMap<RowId, u32>,
     /// The bytes at which growth ends, while the limit of bytes is reached. It follows what was stored then, so that
-    /// a quota far below that leaves a margin, too.
+    /// a quota far below that leaves a margin, too. See also [`Account::base_margin_on_limit`].
     pub(super) ceiling: Option<u64>,
     /// Whether the log has said that a limit is reached, and the usage has stayed near it.
     is_logged: bool,
@@ -150,6 +150,12 @@ impl Account {
 
     pub(super) fn renew_margin(&mut self) {
         self.ceiling = None;
+    }
+
+    /// Ends the margin a tenth above the limit, however much is stored.
+    pub(super) fn base_margin_on_limit(&mut self, totals: &mut Totals) {
+        self.ceiling = self.usage.limits.bytes.map(with_margin);
+        self.judge_near_limit(totals);
     }
 
     #[inline]

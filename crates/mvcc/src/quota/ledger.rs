@@ -90,6 +90,16 @@ impl Ledger {
         });
     }
 
+    /// See [`Account::base_margin_on_limit`].
+    pub(super) fn base_margins_on_limits(&mut self) {
+        for accounts in [&mut self.tenants, &mut self.parents] {
+            accounts.retain(|account| {
+                account.base_margin_on_limit(&mut self.totals);
+                true
+            });
+        }
+    }
+
     /// Removes the row `replaced`, and lets `add` change the key's account.
     pub(super) fn book(
         &mut self,

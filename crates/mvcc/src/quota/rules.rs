@@ -11,7 +11,9 @@ use std::time::Duration;
 use api::range::{parse_prefix, show_prefix};
 
 const RULES_MAX: usize = 4096;
-const RULE_BYTES_MAX: usize = 16 << 10;
+/// A longer rule gets a warning.
+const USUAL_RULE_BYTES_MAX: usize = 16 << 10;
+const WARNINGS_MAX: usize = 16;
 /// An error quotes only the beginning of a longer text, so that the cause is not cut off.
 const EXCERPT_CHARS_MAX: usize = 64;
 /// A child with a longer name has no account of its own, because the name goes into metrics.
@@ -57,29 +59,6 @@ pub enum RulesError {
         /// What is wrong with it.
         why: &'static str,
     },
-    /// A prefix has a character that the keys are unlikely to have.
-    #[error(
-        "{mark:?} in the prefix of the rule {rule:?} {why}. If the keys really have it, write {} in its place; {EXAMPLE}",
-        escape(.mark)
-    )]
-    Mark {
-        /// The rule, or its beginning.
-        rule: String,
-        /// The character.
-        mark: char,
-        /// What is wrong with it.
-        why: &'static str,
-    },
-    /// A rule is too long.
-    #[error(
-        "the rule {rule:?} has {bytes} bytes, but may have at most {RULE_BYTES_MAX}; {EXAMPLE}"
-    )]
-    TooLong {
-        /// The beginning of the rule.
-        rule: String,
-        /// Its length.
-        bytes: usize,
-    },
     /// Two rules are about the same keys.
     #[error(
         "the prefixes {0} and {1} overlap, but a key can have only one quota; remove or narrow one rule. Only a rule for one child, like /tenants/a/, may stand beside /tenants/*"
@@ -108,7 +87,7 @@ fn excerpt(text: &str) -> String {
     }
 }
 
-fn escape(mark: &char) -> String {
+fn escape(mark: char) -> String {
     mark.to_string().bytes().map(|byte| format!(r"\x{byte:02x}")).collect()
 }
 
@@ -116,9 +95,16 @@ impl Rules {
     /// Checks a text before it is split at its commas for [`Self::parse`].
     ///
     /// # Errors
-    /// If a comma may be part of a number or of a comment, or if a comment may have taken in a rule.
+    /// If a comma may be part of a number or of a comment.
     pub fn check_list(text: &str) -> Result<(), RulesError> {
         list::check(text)
+    }
+
+    /// Describes the first few likely typos in a text that is not split at its commas yet. They do not change how it is read.
+    #[must_use]
+    pub fn warnings(text: &str) -> Vec<String> {
+        let rules = text.split([',', '\n']).map(str::trim).filter(|rule| !rule.starts_with('#'));
+        list::warnings(text).chain(rules.filter_map(rule_warning)).take(WARNINGS_MAX).collect()
     }
 
     /// Reads rules. Each text may have several, one on each line. Lines that begin with `#` are comments.
@@ -181,18 +167,27 @@ fn check_overlaps<'a>(mut scopes: impl Iterator<Item = &'a Scope>) -> Result<(),
     Ok(())
 }
 
-fn parse_rule(rule: &str) -> Result<(Scope, Limits), RulesError> {
-    if rule.len() > RULE_BYTES_MAX {
-        return Err(RulesError::TooLong { rule: excerpt(rule), bytes: rule.len() });
+fn rule_warning(rule: &str) -> Option<String> {
+    let shown = excerpt(rule);
+    if rule.len() > USUAL_RULE_BYTES_MAX {
+        let bytes = rule.len();
+        return Some(format!(
+            "the rule {shown:?} has {bytes} bytes; check that the keys really have such a long prefix"
+        ));
     }
+    let (mark, why) = marks::in_prefix(rule.split_whitespace().next()?)?;
+    Some(format!(
+        "the prefix of the rule {shown:?} is taken literally, but looks like a typo: {mark:?} {why}. If the keys really have it, write {} in its place to silence this warning",
+        escape(mark)
+    ))
+}
+
+fn parse_rule(rule: &str) -> Result<(Scope, Limits), RulesError> {
     let wrong = |word: &str, why| RulesError::word(rule, word, why);
     let mut words = rule.split_whitespace();
     let first = words.next().unwrap_or_default();
     if is_limit(first) {
         return Err(wrong(first, "stands where the prefix should"));
-    }
-    if let Some((mark, why)) = marks::in_prefix(first) {
-        return Err(RulesError::Mark { rule: excerpt(rule), mark, why });
     }
     let scope = Scope::parse(first).map_err(|why| wrong(first, why))?;
     let mut limits = Limits::default();
@@ -291,6 +286,9 @@ impl Scope {
         let text = word.strip_suffix('*').unwrap_or(word);
         if text.contains('*') {
             return Err("may have a * only at its end");
+        }
+        if text.contains(['"', '\'']) {
+            return Err(r"has a quotation mark; if the keys really have it, write \x22 or \x27");
         }
         let prefix =
             parse_prefix(text).ok_or(r"has a backslash that begins no escape like \x20")?;

@@ -1,4 +1,4 @@
-//! The text of quotas by prefix: a rule means what was typed, or is refused with the cause.
+//! The text of quotas by prefix: a rule means what was typed, or is refused with the cause. A likely typo gets a warning.
 
 use api::range::show_prefix;
 use mvcc::quota::{Rules, RulesError};
@@ -61,6 +61,7 @@ const REFUSALS: &[(&str, &[&str])] = &[
             "/t/* bytes=1,5GiB keys=100000",
             "/t/* bytes=2,000MB written=50MiB/1m",
             "/a/ keys=1,000",
+            "#/a/ keys=1,000 bytes=2",
             "/a/ keys=1,000,000 bytes=1GB",
             "/a/ keys=1,00,000 bytes=1GB",
             "/a/ keys=1,0000 bytes=1GB",
@@ -89,6 +90,8 @@ const REFUSALS: &[(&str, &[&str])] = &[
             "/a/ bytes=1 GiB",
             "/a/ keys = 1",
             "/a/ KEYS=1",
+            "\u{feff}# jobs\n/a/ keys=1",
+            "- /a/ keys=1",
             "/a b/ keys=1",
             "/a/ keys=1 /b/ keys=2",
             "/a/ keys=1\r/b/ keys=2",
@@ -101,15 +104,36 @@ const REFUSALS: &[(&str, &[&str])] = &[
         &[
             "# small, large keys=5\n/a/ keys=1",
             "# /a/ keys=1, /b/ keys=2",
-            "#/a/ keys=1,#/b/ keys=2,/c/ keys=3",
-            "#/a/ keys=1,000 bytes=2",
             "/a/ keys=1, # jobs, cron keys=5",
             "# one, two\n/a/ keys=1",
         ],
     ),
+    ("comment after a rule", &["/a/ keys=1 # jobs", "/a/ keys=1 #report-only", "/a/ keys=1 // a"]),
+    (
+        "only at its end",
+        &[
+            "/t/*/ keys=1",
+            "/t/** keys=1",
+            "/t/*: keys=1",
+            "„/t/*“ keys=1",
+            "/t/*written=1MB/1m keys=1",
+        ],
+    ),
+    ("invisible", &["/a/ keys=1\u{200e}"]),
+    ("only looks like", &["/a/ keys=1，000"]),
+    (
+        "quotation mark",
+        &["'/a/' keys=1", "`/a/ keys=1`", "/a/ keys=\"1\"", r#"["/a/ keys=1","/b/ keys=2"]"#],
+    ),
+];
+
+/// Causes, and the texts that are accepted with a warning about them.
+const WARNINGS: &[(&str, &[&str])] = &[
+    ("ends at its first comma", &["#/a/ keys=1,#/b/ keys=2,/c/ keys=3", "# jobs,/a/ keys=1"]),
     (
         "may hide a rule",
         &[
+            "# was keys=100 before",
             "# jobs /a/ keys=1\n",
             "/a/ keys=1, # jobs /b/ keys=2",
             r"# jobs\n/a/ keys=1",
@@ -117,12 +141,10 @@ const REFUSALS: &[(&str, &[&str])] = &[
             "/a/ keys=1\n# jobs\u{2028}/b/ keys=2",
         ],
     ),
-    ("comment after a rule", &["/a/ keys=1 # jobs", "/a/ keys=1 #report-only", "/a/ keys=1 // a"]),
     (
         "invisible",
         &[
             "\u{feff}/a/ keys=1",
-            "\u{feff}# jobs\n/a/ keys=1",
             "/a/\u{200b} keys=1",
             "/a\u{200d}/ keys=1",
             "/ten\u{ad}ants/* keys=1",
@@ -131,28 +153,11 @@ const REFUSALS: &[(&str, &[&str])] = &[
             "/a/\u{fe0f} keys=1",
             "/a/\0 keys=1",
             "\x1b[200~/a/ keys=1",
-            "/a/ keys=1\u{200e}",
         ],
     ),
     ("another encoding", &["/m\u{fffd}ller/ keys=1"]),
-    (
-        "quotation mark",
-        &[
-            "'/a/' keys=1",
-            "“/a/” keys=1",
-            "„/t/*“ keys=1",
-            "‘/a/’ keys=1",
-            "«/a/» keys=1",
-            "`/a/` keys=1",
-            "`/a/ keys=1`",
-            "/a/ keys=\"1\"",
-            r#"["/a/ keys=1","/b/ keys=2"]"#,
-        ],
-    ),
-    (
-        "only looks like",
-        &["/t/＊ keys=1", "／a／ keys=1", "/a\u{2013}b/ keys=1", "/a/… keys=1", "/a/ keys=1，000"],
-    ),
+    ("quotation mark", &["“/a/” keys=1", "‘/a/’ keys=1", "«/a/» keys=1", "`/a/` keys=1"]),
+    ("only looks like", &["/t/＊ keys=1", "／a／ keys=1", "/a\u{2013}b/ keys=1", "/a/… keys=1"]),
     (
         "follows a name",
         &[
@@ -167,13 +172,7 @@ const REFUSALS: &[(&str, &[&str])] = &[
     ),
     (
         "belongs to a limit",
-        &[
-            "/a/keys=1 bytes=2",
-            "/a/:bytes=1GB keys=1",
-            "/t/*written=1MB/1m keys=1",
-            "Bytes=1GB keys=1",
-            "bytes=0 keys=1",
-        ],
+        &["/a/keys=1 bytes=2", "/a/:bytes=1GB keys=1", "Bytes=1GB keys=1", "bytes=0 keys=1"],
     ),
     (
         "placeholder",
@@ -191,7 +190,6 @@ const REFUSALS: &[(&str, &[&str])] = &[
     (
         "stands before the prefix",
         &[
-            "- /a/ keys=1",
             "-/a/ keys=1",
             "•/a/ keys=1",
             "[/a/] keys=1",
@@ -204,10 +202,9 @@ const REFUSALS: &[(&str, &[&str])] = &[
     ),
     (
         "only a space there",
-        &["/a/: keys=1", "/a: keys=1", "/t/*: keys=1", "a; keys=1", "/a/= keys=1", "/a/-> keys=1"],
+        &["/a/: keys=1", "/a: keys=1", "a; keys=1", "/a/= keys=1", "/a/-> keys=1"],
     ),
     ("a pattern", &["/a/.* keys=1", "/a/% keys=1", "/a/# keys=1", "/a/... keys=1"]),
-    ("only at its end", &["/t/*/ keys=1", "/t/** keys=1"]),
 ];
 
 /// Reads a text as the server reads its flag.
@@ -230,10 +227,12 @@ fn meaning(text: &str) -> Result<u32, RulesError> {
 fn each_spelling_means_what_was_typed() {
     for (text, rules) in MEANINGS {
         assert_eq!(meaning(text), Ok(checksum(rules)), "{text:?}");
+        assert!(Rules::warnings(text).is_empty(), "{text:?}");
     }
     for prefix in PREFIXES.split_whitespace() {
         let rule = format!("{prefix} keys=1");
         assert_eq!(meaning(&rule), Ok(checksum(&[&rule])), "{rule}");
+        assert!(Rules::warnings(&rule).is_empty(), "{rule}");
     }
     // A program that embeds a member gives each rule on its own, so a comma separates nothing there.
     let rules = Rules::parse(&["/a,b/ keys=1"]).expect("a rule");
@@ -251,25 +250,43 @@ fn each_refusal_names_the_cause_and_shows_a_rule() {
 }
 
 #[test]
-fn the_escape_that_a_refusal_advises_is_accepted() {
-    for prefix in [
-        "/a/:",
-        "prefix=/a/",
-        "/a/\u{200b}",
-        "/t/{name}/",
-        "/t/:id/",
-        "/t/%i/",
-        "/a/keys=1",
-        "//a/",
-        "`a",
+fn a_likely_typo_is_accepted_with_a_warning() {
+    for (cause, texts) in WARNINGS {
+        for text in *texts {
+            read(text).expect(text);
+            let warnings = Rules::warnings(text);
+            assert!(warnings.concat().contains(cause), "{text:?}: {warnings:?}");
+        }
+    }
+    let long = format!("/{} keys=1", "a".repeat(1 << 20));
+    read(&long).expect("a long rule");
+    let warning = Rules::warnings(&long).concat();
+    assert!(warning.contains("long prefix") && warning.len() < 550, "{warning}");
+}
+
+#[test]
+fn the_escape_that_a_warning_advises_silences_it_and_keeps_the_meaning() {
+    for (prefix, mark) in [
+        ("/registry/clusterroles/system:", ":"),
+        ("$SYS/", "$"),
+        ("prefix=/a/", "="),
+        ("/a/\u{200b}", "\u{200b}"),
+        ("/t/{name}/", "{"),
+        ("/t/:id/", ":"),
+        ("/t/%i/", "%"),
+        ("/a/keys=1", "="),
+        ("//a/", "/"),
+        ("`a", "`"),
     ] {
-        let error = read(&format!("{prefix} bytes=1")).expect_err(prefix);
-        let RulesError::Mark { mark, .. } = &error else { panic!("{error}") };
-        let escaped = escape(mark.to_string().as_bytes());
-        assert!(error.to_string().contains(&escaped), "{error}");
-        let rule = format!("{} bytes=1", prefix.replacen(*mark, &escaped, 1));
+        let typed = format!("{prefix} bytes=1");
+        let escaped = escape(mark.as_bytes());
+        assert!(Rules::warnings(&typed).concat().contains(&escaped), "{typed}");
+        let advised = typed.replacen(mark, &escaped, 1);
+        assert!(Rules::warnings(&advised).is_empty(), "{advised}");
         let plain = format!("{} bytes=1", show_prefix(prefix.as_bytes()));
-        assert_eq!(meaning(&rule), Ok(checksum(&[plain])), "{rule}");
+        for rule in [typed, advised] {
+            assert_eq!(meaning(&rule), Ok(checksum(&[&plain])), "{rule}");
+        }
     }
 }
 
@@ -279,9 +296,8 @@ fn a_huge_text_gets_a_short_message_with_the_cause() {
     let long = "é".repeat(5000);
     let many: Vec<_> = (0..5000).map(|number| format!("/{number}/ keys=1")).collect();
     for (text, cause) in [
-        (format!("/{} keys=1", huge("a")), "at most 16384"),
-        (format!("/a/ keys={}", huge("9")), "at most 16384"),
-        (huge("/a/ keys=1 "), "at most 16384"),
+        (format!("/a/ keys={}", huge("9")), "a whole number"),
+        (huge("/a/ keys=1 "), "is none of"),
         (format!("/a/ keys=1,{} bytes=1", huge("0")), "comma in a number"),
         (format!("# a, {}", huge("é")), "comma in a comment"),
         (format!("/a/ {long}"), "is none of"),
@@ -318,7 +334,7 @@ proptest! {
     })]
 
     #[test]
-    fn a_list_means_its_rules_and_any_slip_in_one_is_refused(
+    fn a_list_means_its_rules_and_any_slip_in_one_is_reported(
         drawn in vec(
             (select(PREFIX_FORMS), "[a-z0-9]{0,4}", select(LIMIT_FORMS), 1000..1_000_000_u32),
             1..5,
@@ -352,7 +368,7 @@ proptest! {
         ] {
             rules[at] = slip;
             let text = rules.join(separator);
-            prop_assert!(read(&text).is_err(), "{:?}", text);
+            prop_assert!(read(&text).is_err() || !Rules::warnings(&text).is_empty(), "{:?}", text);
         }
     }
 
@@ -363,8 +379,6 @@ proptest! {
     ) {
         let plain = |prefix: &[u8]| checksum(&[format!("{} keys=1", show_prefix(prefix))]);
         prop_assert_eq!(meaning(&format!("{} keys=1", escape(&bytes))), Ok(plain(&bytes)));
-        if let Ok(found) = meaning(&format!("{typed} keys=1")) {
-            prop_assert_eq!(found, plain(typed.as_bytes()));
-        }
+        prop_assert_eq!(meaning(&format!("{typed} keys=1")), Ok(plain(typed.as_bytes())));
     }
 }

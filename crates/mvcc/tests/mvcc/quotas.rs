@@ -103,18 +103,24 @@ fn a_quota_below_what_is_stored_leaves_the_margin_and_can_be_lifted() {
 }
 
 #[test]
-fn each_restart_gives_a_full_prefix_one_more_tenth_but_no_new_key() {
-    let text = "a/ bytes=1000";
-    let mut member = with_rules(text);
-    put(&mut member, "a/1", 1000);
-    for ceiling in [1101, 1212, 1334] {
-        for (size, grows) in [(ceiling - 1, true), (ceiling, false)] {
+fn a_restored_store_gives_a_full_prefix_no_new_room_even_before_its_first_tick() {
+    for text in ["a/ bytes=1000", "* bytes=1000", "a/* bytes=1000"] {
+        let mut member = with_rules(text);
+        put(&mut member, "a/deleted", 500);
+        delete(&mut member, "a/deleted");
+        for (size, grows) in [(1000, true), (1100, true), (1101, false), (1900, false)] {
             put(&mut member, "a/1", size);
-            assert_eq!(admits(&member, ["a/1", "a/new"]), [grows, false], "{size}");
+            member.commit();
+            let before = used(&member);
+            member = member.restart();
+            // A change of any other setting sets the same rules again.
+            for _ in 0..2 {
+                member.store.set_quotas(&rules(text), START);
+                assert_eq!(used(&member), before);
+                assert_eq!(admits(&member, ["a/1", "a/new"]), [grows, false], "{text} {size}");
+                assert!(member.store.reader().admits(b"a/1", &vec![0; size - 3]));
+            }
         }
-        member.commit();
-        member = member.restart();
-        set_rules(&mut member, text);
     }
 }
 

@@ -10,7 +10,8 @@ use super::connection::Connection;
 use crate::call::CallKey;
 use crate::message::Frame;
 use crate::observe::{KeptMessage, ProposalFailure, Reply};
-use crate::reactor_state::{PendingCommand, PendingProposal, ReadBatch, ReadOp};
+use crate::reactor_state::{Attachment, PendingCommand, PendingProposal, ReadBatch, ReadOp};
+use crate::service::kv::pinned;
 use crate::service::{self, Next};
 use crate::task::internal_client::is_internal;
 use crate::task::{TaskMessage, WorkerResult};
@@ -54,13 +55,13 @@ impl EventLoop {
     fn on_replies(&mut self, replies: Vec<apply::Reply>) {
         let mut counted = 0;
         let may_have_orphans = self.reactor.pending.proposals.may_have_orphans();
-        for apply::Reply { id, result, side_effect, took } in replies {
+        for mut reply in replies {
+            let apply::Reply { id, took, .. } = reply;
             let reactor = &mut self.reactor;
             let taken =
                 reactor.pending.proposals.take_applied(id, took, &reactor.link, reactor.now);
             let Some(mut proposal) = taken else {
-                reactor.pending.proposals.on_unawaited_reply(id);
-                reactor.observer.on_late_result(id, result, side_effect);
+                self.on_unawaited_reply(reply);
                 continue;
             };
             let call = proposal.call;
@@ -69,6 +70,13 @@ impl EventLoop {
             if may_have_orphans && proposal.is_counted() && !self.is_open(call.key) {
                 self.reactor.link.metrics.server_proposals_failed_total.inc();
             }
+            if matches!(proposal.attachment, Attachment::Pinned(_))
+                && !pinned::unwrap_reply(&mut reply)
+            {
+                self.retry_unpinned(proposal);
+                continue;
+            }
+            let apply::Reply { result, side_effect, .. } = reply;
             let next = match &result {
                 Ok(outcome) => service::outcome::respond(&mut self.reactor, &mut proposal, outcome),
                 Err(error) => {
@@ -95,6 +103,30 @@ impl EventLoop {
         }
         self.reactor.link.metrics.server_proposals_pending.sub(counted);
         self.reactor.pending.proposals.forget_orphans();
+    }
+
+    fn on_unawaited_reply(&mut self, mut reply: apply::Reply) {
+        let was_pinned = self.reactor.pending.proposals.on_unawaited_reply(reply.id);
+        if was_pinned && !pinned::unwrap_reply(&mut reply) {
+            reply = apply::Reply::new(reply.id, Err(Error::TooManyRequests));
+        }
+        self.reactor.observer.on_late_result(reply.id, reply.result, reply.side_effect);
+    }
+
+    /// Continues a call whose write has not run, because a pinned value has changed.
+    #[cold]
+    fn retry_unpinned(&mut self, proposal: PendingProposal) {
+        let call = proposal.call;
+        self.reactor.observer.fail_proposal(&call, &proposal.data, ProposalFailure::Withdrawn);
+        if self.is_open(call.key) {
+            let request = Some(KeptMessage::Entry(proposal.data.clone()));
+            let result = if call.is_late(self.reactor.now) {
+                Err(Error::ContextDeadlineExceeded.into())
+            } else {
+                pinned::retry(&mut self.reactor, proposal)
+            };
+            self.complete(call.key, result, request);
+        }
     }
 
     /// Handles the writes again that have waited for earlier writes to their prefixes.

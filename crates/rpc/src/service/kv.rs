@@ -1,5 +1,7 @@
 //! `etcdserverpb.KV`, except for `Txn` and `RangeStream`.
 
+pub(crate) mod pinned;
+
 use api::error::transport;
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
@@ -173,8 +175,9 @@ pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     let mut attachment = Attachment::None;
     if reactor.link.reader.has_quotas() {
         check_put(&put)?;
-        match quota::judge(reactor, call, std::slice::from_ref(&put))? {
-            Verdict::Go(claim) => attachment = attachment.with(claim),
+        let judged = pinned::judge(reactor, call, OpRef::Put(request), std::slice::from_ref(&put))?;
+        match judged.verdict {
+            Verdict::Go(claim) => attachment = judged.attachment.with(claim),
             Verdict::Wait(place) => return quota::hold(reactor, call, request, place),
         }
     }

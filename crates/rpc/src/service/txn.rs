@@ -36,9 +36,13 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     refuse_learner(reactor)?;
     let checked = check(&txn, max_ops);
     let mut claim = None;
+    let mut attachment = Attachment::None;
     if reactor.link.reader.has_quotas() && !apply::is_read_only(&txn) {
         checked.clone()?;
-        match quota::judge(reactor, call, &mvcc::quota::puts(&txn))? {
+        let puts = mvcc::quota::puts(&txn);
+        let judged = kv::pinned::judge(reactor, call, OpRef::Txn(request), &puts)?;
+        attachment = judged.attachment;
+        match judged.verdict {
             Verdict::Go(claimed) => claim = claimed,
             Verdict::Wait(place) => return quota::hold(reactor, call, request, place),
         }
@@ -49,18 +53,14 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     checked?;
     reactor.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
-        let attachment = if has_range(&txn) {
-            reactor
+        if has_range(&txn) {
+            attachment = reactor
                 .pending
                 .proposals
-                .range_attachment(call, || apply::is_short(&reactor.link.reader, &txn))
-        } else {
-            Attachment::None
-        };
+                .range_attachment(call, || apply::is_short(&reactor.link.reader, &txn));
+        }
         let attachment = attachment.with(claim);
-        let is_restricted = reactor.users.is_restricted(call.credentials);
-        let version = || reactor.link.state.cluster().version();
-        if precautions::is_due_for_txn(&txn, is_restricted, version, || may_have_3_7_0(reactor)) {
+        if needs_precautions(reactor, call, &txn) {
             return ask::prepare(reactor, call, OpRef::Txn(request), attachment);
         }
         return ask::propose_with(reactor, call, OpRef::Txn(request), attachment);
@@ -71,6 +71,17 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     let parts =
         size_of_val(&*txn.compare) + size_of_val(&*txn.success) + size_of_val(&*txn.failure);
     ask::read_holding(reactor, call, request.len() + parts, ReadOp::Txn(Box::new(txn)))
+}
+
+#[inline]
+pub(super) fn needs_precautions(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    txn: &pb::TxnRequest,
+) -> bool {
+    let is_restricted = reactor.users.is_restricted(call.credentials);
+    let version = || reactor.link.state.cluster().version();
+    precautions::is_due_for_txn(txn, is_restricted, version, || may_have_3_7_0(reactor))
 }
 
 /// Whether a member of a cluster at version 3.7 may run etcd 3.7.0. One that is away may return with that release. It counts
@@ -176,7 +187,7 @@ fn respond(
 }
 
 /// Whether a condition or an operation is about a range of keys, at any depth.
-fn has_range(txn: &pb::TxnRequest) -> bool {
+pub(super) fn has_range(txn: &pb::TxnRequest) -> bool {
     txn.compare.iter().any(|compare| !compare.range_end.is_empty())
         || txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
             Some(Request::RequestRange(range)) => !range.range_end.is_empty(),

@@ -148,6 +148,50 @@ async fn writes_at_once_get_the_answers_that_they_would_get_one_after_the_other(
     settle(&member).await;
 }
 
+/// Sends `first`, and then puts with `ignore_value` of the same key, before anything is applied. Returns the calls of the latter.
+async fn copy_behind(member: &Member, client: &Client, first: &pb::PutRequest) -> Vec<Call> {
+    assert_eq!(client.call(PUT, &put_of("t/1".to_owned())).await.code, 0);
+    member.machine.pause();
+    let first = begin(client, PUT, frame(first)).await;
+    assert_eq!(count_keys(client).await, 1);
+    let copy = pb::PutRequest { ignore_value: true, prev_kv: true, ..put_of("t/1".to_owned()) };
+    let mut calls = Vec::new();
+    for _ in 0..20 {
+        calls.push(begin(client, PUT, frame(&copy)).await);
+        assert_eq!(count_keys(client).await, 1);
+    }
+    member.machine.resume();
+    assert_eq!(first.answer().await.code, 0);
+    calls
+}
+
+#[tokio::test]
+async fn pinned_puts_run_once_and_get_the_responses_of_puts() {
+    let (member, client) = Member::start_with_client().await;
+    member.machine.set_prefix_quota("t/ written=100kB/24h");
+    let calls = copy_behind(&member, &client, &put_of("t/1".to_owned())).await;
+    for (version, call) in (2..).zip(calls) {
+        let response: pb::PutResponse = call.answer().await.ok();
+        assert_eq!(response.prev_kv.expect("the key exists").version, version);
+        assert_eq!(response.header.expect("a header").revision, version + 2);
+    }
+    settle(&member).await;
+    assert_eq!(member.machine.asked().0, 2 + 20);
+}
+
+#[tokio::test]
+async fn pinned_puts_whose_value_has_grown_are_judged_again() {
+    let (member, client) = Member::start_with_client().await;
+    member.machine.set_prefix_quota("t/ written=100kB/24h");
+    let large = pb::PutRequest { value: vec![0; 30_000].into(), ..put_of("t/1".to_owned()) };
+    for (number, call) in copy_behind(&member, &client, &large).await.into_iter().enumerate() {
+        assert_eq!(call.answer().await.error(), if number < 3 { "0 " } else { FULL }, "{number}");
+    }
+    settle(&member).await;
+    // All twenty were proposed without waiting, and three of them a second time.
+    assert_eq!(member.machine.asked().0, 2 + 20 + 3);
+}
+
 #[tokio::test]
 async fn a_write_that_has_timed_out_keeps_its_room() {
     let (member, client) = Member::start_with_client().await;

@@ -35,6 +35,13 @@ pub(super) fn changes(answers: &[Answer<Changes>], format: Format) -> String {
             let line = format!("{name} differs in the configuration file, but needs a restart");
             rows.push(Row::new(endpoint, line, &[name, "", NEEDS_RESTART]));
         }
+        for warning in &page.warnings {
+            rows.push(Row::new(
+                endpoint,
+                format!("warning: {warning}"),
+                &["(warning)", "", warning],
+            ));
+        }
         for key in &page.unknown_keys {
             let line = format!("{key} is an unknown key in the configuration file, and is ignored");
             rows.push(Row::new(endpoint, line, &[key, "", "(unknown key)"]));

@@ -1,8 +1,8 @@
-//! Finds the commas and comments with which a list of rules has two readings.
+//! Finds the commas with which a list of rules has two readings, and the comments that may not end where they were meant to.
 
 use known_bugs::known_bug;
 
-use super::{RulesError, is_limit, parse_rule};
+use super::{RulesError, excerpt, is_limit, parse_rule};
 
 /// What ends a line in some editors, but does not end a comment.
 const OTHER_LINE_ENDS: [char; 6] = ['\r', '\x0b', '\x0c', '\u{85}', '\u{2028}', '\u{2029}'];
@@ -10,39 +10,72 @@ const OTHER_LINE_ENDS: [char; 6] = ['\r', '\x0b', '\x0c', '\u{85}', '\u{2028}', 
 const COMMA_IN_NUMBER: &str = "has a comma in a number; write it like 1000 or 1.5GiB. If a new rule begins at the comma, put that first or on a line of its own";
 const COMMA_IN_COMMENT: &str =
     "follows a comma in a comment; remove the comma, or put a rule on a line of its own";
-const RULE_IN_COMMENT: &str = "is a comment that may hide a rule; end the comment with a line feed (in YAML, write | and not >), or remove it";
+const RULE_IN_COMMENT: &str =
+    "may hide a rule; if it does, end the comment with a line feed (in YAML, write | and not >)";
+const RULE_AFTER_COMMENT: &str =
+    "ends at its first comma, so the rules after that apply; put it on a line of its own";
 
 pub(super) fn check(text: &str) -> Result<(), RulesError> {
     if known_bug!("space-rule-commas") {
         return Ok(());
     }
-    let is_one_line = !text.trim().contains('\n');
-    text.lines().try_for_each(|line| check_line(line, is_one_line))
+    text.lines().try_for_each(check_line)
 }
 
-fn check_line(line: &str, is_only_line: bool) -> Result<(), RulesError> {
+fn entries(line: &str) -> impl Iterator<Item = &str> {
+    line.split(',').filter(|entry| !entry.trim().is_empty())
+}
+
+fn comment_of(entry: &str) -> Option<&str> {
+    entry.trim().strip_prefix('#')
+}
+
+fn is_disabled_rule(comment: &str) -> bool {
+    parse_rule(comment.trim_start_matches('#')).is_ok()
+}
+
+fn check_line(line: &str) -> Result<(), RulesError> {
     let mut before = "";
     let mut is_in_comment = false;
-    for entry in line.split(',').filter(|entry| !entry.trim().is_empty()) {
-        if let Some(comment) = entry.trim().strip_prefix('#') {
-            let is_rule = parse_rule(comment.trim_start_matches('#')).is_ok();
-            // Shells and YAML can join lines, after which a comment takes in the rules below it.
-            let may_be_joined = is_only_line && !is_rule;
-            let mut parts = comment.split(OTHER_LINE_ENDS).skip(usize::from(!may_be_joined));
-            if parts.any(has_amount) {
-                return Err(RulesError::word(line, entry, RULE_IN_COMMENT));
-            }
+    for entry in entries(line) {
+        if let Some(comment) = comment_of(entry) {
             // A comment that stands between commas like any other entry ends at the next one.
-            let is_entry = !before.is_empty() && (is_rule || entry.starts_with('#'));
+            let is_entry =
+                !before.is_empty() && (is_disabled_rule(comment) || entry.starts_with('#'));
             is_in_comment |= !is_entry;
-        } else if is_in_comment {
+        } else if is_in_comment && may_be_prose(entry) {
             return Err(RulesError::word(line, entry, COMMA_IN_COMMENT));
         } else if let Some(number) = split_number(before, entry) {
             return Err(RulesError::word(&format!("{before},{entry}"), &number, COMMA_IN_NUMBER));
+        } else {
+            is_in_comment = false;
         }
         before = entry;
     }
     Ok(())
+}
+
+/// Whether the text after a comma may continue a comment. A list that a program has joined has no space there.
+fn may_be_prose(entry: &str) -> bool {
+    entry.starts_with(char::is_whitespace) || parse_rule(entry).is_err()
+}
+
+pub(super) fn warnings(text: &str) -> impl Iterator<Item = String> {
+    let is_one_line = !text.trim().contains('\n');
+    text.lines().filter_map(move |line| line_warning(line, is_one_line))
+}
+
+fn line_warning(line: &str, is_only_line: bool) -> Option<String> {
+    for comment in entries(line).filter_map(comment_of) {
+        // Shells and YAML can join lines, after which a comment takes in the rules below it.
+        let may_be_joined = is_only_line && !is_disabled_rule(comment);
+        if comment.split(OTHER_LINE_ENDS).skip(usize::from(!may_be_joined)).any(has_amount) {
+            return Some(format!("the comment {:?} {RULE_IN_COMMENT}", excerpt(comment)));
+        }
+    }
+    let comment = comment_of(line)?;
+    let has_rule = entries(line).any(|entry| comment_of(entry).is_none());
+    has_rule.then(|| format!("the comment {:?} {RULE_AFTER_COMMENT}", excerpt(comment)))
 }
 
 fn has_amount(text: &str) -> bool {

@@ -117,6 +117,28 @@ fn a_value_that_is_stored_again_claims_what_it_may_have_become() {
 }
 
 #[test]
+fn a_thousand_small_values_are_stored_again_in_one_round_trip_if_they_are_pinned() {
+    let mut member = with_rules("a/ written=50MiB/1m");
+    put(&mut member, "a/small", 10);
+    put(&mut member, "a/medium", 60_000);
+    put(&mut member, "a/large", 1 << 20);
+    let reader = member.store.reader();
+    let sharing = Sharing { members: 3, request_bytes_max: 3 << 19 };
+    // A member's share is a third of 54 MiB, and a put that is not pinned claims 1.5 MiB of it.
+    for (key, expected) in [("a/small", 1000), ("a/medium", 290), ("a/large", 12)] {
+        assert!(reader.pin_values(&[copy(key)]).is_none(), "a single put needs no pin");
+        let send = |_| {
+            let pins = reader.pin_values(&[copy(key)]);
+            let put = pins.as_ref().map_or(copy(key), |pins| pins.resolve(copy(key)));
+            reader.admit(&[put], None, sharing, |_| Ok(()))
+        };
+        let verdicts: Vec<_> = (0..1000).map(send).collect();
+        let sent = verdicts.iter().filter(|verdict| matches!(verdict, Ok(Verdict::Go(_))));
+        assert_eq!(sent.count(), expected, "{key}");
+    }
+}
+
+#[test]
 fn a_claim_in_doubt_lasts_until_a_later_probe_is_applied() {
     let member = with_rules("a/ keys=1");
     let mut doubts = Doubts::default();

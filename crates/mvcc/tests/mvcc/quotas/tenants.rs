@@ -140,7 +140,7 @@ struct World {
     seed: u64,
     rng: Rng,
     rules: Rules,
-    /// The limits of bytes, keys and written bytes. The first follows what is stored at a restart.
+    /// The limits of bytes, keys and written bytes.
     limits: [Option<u64>; 3],
     keys: u64,
     sites: Vec<Site>,
@@ -411,9 +411,6 @@ impl World {
         if let Some(record) = &site.record {
             site.member.store.resume_written(record, now, now);
         }
-        let usages = site.member.store.reader().quotas().expect("quotas").usages;
-        let stored = usages.iter().map(|usage| usage.bytes).max().unwrap_or(0);
-        self.limits[0] = self.limits[0].map(|limit| limit.max(stored));
         self.sites[at] = site;
         self.apply(at, usize::MAX);
         self.sites[at].member.store.count_writes(true);

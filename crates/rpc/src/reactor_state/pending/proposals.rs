@@ -1,6 +1,7 @@
 //! Changes: proposals to consensus, which leave the reactor in one batch at the end of a turn, and the calls that wait for
 //! their outcome. [`Admission`] decides when a proposal goes and when it ends; this module encodes, sends and reports.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -39,12 +40,31 @@ pub(crate) enum Attachment {
     Claim(Claim),
     /// The same for a change that visits a range of keys.
     RangeClaim(Box<(Reach, Claim)>),
+    /// The change is proposed inside the transaction of its [`mvcc::quota::Pins`].
+    Pinned(Box<Pinned>),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Pinned {
+    /// The encoded transaction, until it has become `entry`.
+    wrapper: Vec<u8>,
+    /// The log entry that is proposed in place of the request's own.
+    entry: Bytes,
+    claim: Option<Claim>,
 }
 
 impl Attachment {
+    pub(crate) fn pinned(wrapper: Vec<u8>) -> Self {
+        Self::Pinned(Box::new(Pinned { wrapper, ..Pinned::default() }))
+    }
+
     /// Adds a claim to the attachment of a put or a transaction.
     #[inline]
-    pub(crate) fn with(self, claim: Option<Claim>) -> Self {
+    pub(crate) fn with(mut self, claim: Option<Claim>) -> Self {
+        if let Self::Pinned(pinned) = &mut self {
+            pinned.claim = claim;
+            return self;
+        }
         match (claim, self.reach()) {
             (None, _) => self,
             (Some(claim), Reach::Keys) => Self::Claim(claim),
@@ -115,7 +135,10 @@ impl Call for PendingProposal {
 
     #[inline]
     fn data(&self) -> &Bytes {
-        &self.data
+        match &self.attachment {
+            Attachment::Pinned(pinned) => &pinned.entry,
+            _ => &self.data,
+        }
     }
 
     #[inline]
@@ -174,6 +197,8 @@ pub(crate) struct Proposals {
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
     doubts: Doubts,
+    /// The ids of the pinned proposals among the doubts.
+    pinned_doubts: BTreeSet<u64>,
     /// When the last probe for the doubts was proposed.
     probed_at: Option<Instant>,
 }
@@ -186,6 +211,7 @@ impl Proposals {
             silent: 0,
             may_have_orphans: false,
             doubts: Doubts::default(),
+            pinned_doubts: BTreeSet::new(),
             probed_at: None,
         }
     }
@@ -216,7 +242,7 @@ impl Proposals {
         call: &CallInfo,
         user: &auth::Identity,
         op: OpRef<'_>,
-        attachment: Attachment,
+        mut attachment: Attachment,
         link: &Link,
         now: Instant,
     ) -> Result<u64, Error> {
@@ -224,6 +250,9 @@ impl Proposals {
         let data = encode(id, user, op);
         if data.len() > link.limits.max_request_bytes {
             return Err(Error::RequestTooLarge);
+        }
+        if let Attachment::Pinned(pinned) = &mut attachment {
+            pinned.entry = encode(id, user, OpRef::Txn(&std::mem::take(&mut pinned.wrapper)));
         }
         // Health checks list the alarms.
         let is_urgent = matches!(op, OpRef::Alarm(_))
@@ -260,9 +289,14 @@ impl Proposals {
         id
     }
 
-    /// Notes that a proposal is applied for which no call waits.
-    pub(crate) fn on_unawaited_reply(&mut self, id: u64) {
+    /// Notes that a proposal is applied for which no call waits. Returns whether it was pinned.
+    pub(crate) fn on_unawaited_reply(&mut self, id: u64) -> bool {
+        let was_pinned = self.pinned_doubts.remove(&id);
         self.doubts.on_applied(id);
+        if self.doubts.is_empty() {
+            self.pinned_doubts.clear();
+        }
+        was_pinned
     }
 
     /// Keeps the claim of a write that ends without a result, if it may still be applied.
@@ -273,6 +307,12 @@ impl Proposals {
         match std::mem::take(&mut ended.call.attachment) {
             Attachment::Claim(claim) => self.doubts.add(claim),
             Attachment::RangeClaim(claimed) => self.doubts.add(claimed.1),
+            Attachment::Pinned(pinned) => {
+                self.pinned_doubts.insert(ended.id);
+                if let Some(claim) = pinned.claim {
+                    self.doubts.add(claim);
+                }
+            }
             other => ended.call.attachment = other,
         }
     }
