@@ -244,23 +244,35 @@ impl<D: Disk> Wal<D> {
         must_sync: bool,
     ) -> Result<(), Error> {
         self.guarded(|wal| {
-            for entry in entries {
-                wal.encoder.entry(entry);
-                wal.last_index = entry.index;
-            }
-            if !state.is_empty() {
-                wal.encoder.state(state);
-                wal.state = *state;
-            }
+            wal.encode(state, entries);
             let is_full = wal.offset + wal.encoder.buf.len() as u64 >= wal.tail_bytes_max();
             if is_full {
-                return wal.roll().map(|()| wal.handle_synced());
+                return wal.roll(&HardState::default(), &[]).map(|()| wal.handle_synced());
             }
             if must_sync {
                 return wal.flush_and_sync();
             }
             if wal.encoder.buf.len() > PENDING_BYTES_MAX { wal.flush() } else { Ok(()) }
         })
+    }
+
+    /// Like [`Wal::save`] with a sync, but a power failure keeps either all of it or nothing. It begins a new segment for that.
+    ///
+    /// # Errors
+    /// If the disk fails, after which the log cannot be used.
+    pub fn save_atomically(&mut self, state: &HardState, entries: &[Entry]) -> Result<(), Error> {
+        self.guarded(|wal| wal.roll(state, entries).map(|()| wal.handle_synced()))
+    }
+
+    fn encode(&mut self, state: &HardState, entries: &[Entry]) {
+        for entry in entries {
+            self.encoder.entry(entry);
+            self.last_index = entry.index;
+        }
+        if !state.is_empty() {
+            self.encoder.state(state);
+            self.state = *state;
+        }
     }
 
     /// Records that a snapshot was saved, and syncs.
@@ -445,8 +457,8 @@ impl<D: Disk> Wal<D> {
         Error::Io { action, path: self.tail_path(), source }
     }
 
-    /// Finishes the segment and begins the next one, which gets its name when its head is on disk.
-    fn roll(&mut self) -> Result<(), Error> {
+    /// Finishes the segment and begins the next one, which gets its name when its head, `entries` and `state` are on disk.
+    fn roll(&mut self, state: &HardState, entries: &[Entry]) -> Result<(), Error> {
         self.flush()?;
         let end = self.offset;
         self.tail().file.set_len(end).map_err(|err| self.io_error("truncate", err))?;
@@ -465,6 +477,7 @@ impl<D: Disk> Wal<D> {
         if !self.state.is_empty() {
             self.encoder.state(&self.state);
         }
+        self.encode(state, entries);
         self.segments.push(Segment { name, file });
         self.offset = 0;
         self.reserved = reserved;

@@ -1,14 +1,14 @@
 //! `--force-new-cluster`: one member forms a new cluster alone, with the data that it has.
 //!
-//! All entries of its WAL become committed. The commit index on disk lags behind, so any of them
-//! may have been acknowledged. The others were in doubt for their clients, and a new leader would
-//! commit them, too.
+//! The member commits all entries of its WAL, and appends entries that remove the other members. The commit index on disk lags
+//! behind, so any entry after it may have been acknowledged. Only an uncommitted removal of the member itself is cancelled.
 //!
 //! DIFF(etcd): etcd drops the entries after the commit index.
 //!
-//! That works only for a member which is a voter after these entries, or which they do not list yet.
+//! The start is refused if the member would then be a learner, or removed, because the new cluster would have no voter.
+//! A member that its own data does not list yet adds itself.
 //!
-//! DIFF(etcd): for any other member etcd changes the log, too, and then panics at each start because no voter is left.
+//! DIFF(etcd): etcd does not refuse. It changes the WAL, and then panics at each start.
 
 use std::collections::BTreeMap;
 
@@ -69,6 +69,8 @@ pub enum ForceError {
 pub struct Forced {
     hard_state: HardState,
     entries: Vec<Entry>,
+    /// Whether the first of `entries` replaces one that the WAL has.
+    replaces_entries: bool,
     /// Whether the member is not listed in its own data.
     adds_member: bool,
     uncommitted: u64,
@@ -93,6 +95,10 @@ impl Forced {
     /// # Errors
     /// If the disk fails.
     pub fn write<D: Disk>(&self, log: &mut Wal<D>) -> Result<(), wal::Error> {
+        if self.replaces_entries {
+            // Replacing an entry drops all later ones, so a torn write would lose them.
+            return log.save_atomically(&self.hard_state, &self.entries);
+        }
         log.save(&self.hard_state, &self.entries, true)
     }
 }
@@ -141,6 +147,7 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError>
         entries.retain(|entry| entry.index <= commit);
     }
     let first_changed = cancel_removal(cluster.local_id(), entries, commit);
+    let replaces_entries = first_changed < entries.len();
     let members = members_after(cluster, entries.iter().filter(|entry| entry.index > *applied))?;
     let last = entries.last().map_or(*snapshot, Entry::id);
     // A torn write can keep the entries of a new term without the hard state that follows them.
@@ -161,6 +168,7 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError>
     Ok(Forced {
         hard_state: *hard_state,
         entries: entries[first_changed..].to_vec(),
+        replaces_entries,
         adds_member: !members.contains_key(&cluster.local_id()),
         uncommitted: last.index - commit,
     })

@@ -325,6 +325,36 @@ fn a_forced_start_keeps_every_write_of_the_wal() {
 }
 
 #[test]
+fn a_power_failure_during_a_forced_start_loses_no_write() {
+    let change_type = ConfChangeType::RemoveNode;
+    let removal = ConfChange { change_type, node_id: LOCAL, ..ConfChange::default() };
+    let write = Entry { data: vec![7; 2000].into(), ..entry(3, None) };
+    let force = |disk: &MemDisk| restart(open(disk), &Start::Forced).expect("a member");
+    for change in [None, Some(removal)] {
+        for after in 0.. {
+            let mut fixture = Fixture::new(&[member(LOCAL), member(2)], 1);
+            fixture.entries(&[entry(1, None), entry(2, change.clone()), write.clone()], 1);
+            let disk = fixture.stop();
+            let mut loaded = force(&disk);
+            disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
+            let written = loaded.forced.expect("changes").write(&mut loaded.storage.log);
+            for seed in 0..32 {
+                let mut state = seed;
+                let crashed = disk.crashed_with(Survival::Some, |bound| {
+                    state = crc32c::crc32c_append(state, b"next");
+                    u64::from(state) % bound
+                });
+                let Boot::Restart { entries, .. } = force(&crashed).boot else { panic!("begins") };
+                assert!(entries.contains(&write), "after {after} operations, with seed {seed}");
+            }
+            if written.is_ok() {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
 fn a_forced_start_that_could_not_serve_is_refused_before_any_file_changes() {
     use ConfChangeType::{AddLearnerNode, RemoveNode};
     let local = Member { peer_urls: vec!["http://localhost:2380".to_owned()], ..member(2) };
