@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::internal::{InternalRequestRef, OpRef};
+use backend::LastRequest;
 use bytes::Bytes;
 use known_bugs::known_bug;
 use raft::{Entry, EntryType};
@@ -69,10 +70,14 @@ impl Applier {
 
     fn apply_request(&mut self, entry: &Entry, out: &mut Output, observer: &mut Observer<'_>) {
         let applied = match InternalRequestRef::decode(&entry.data) {
-            Ok(request) => self.run(&request, &entry.data, out).or_else(|reason| {
-                let data = Bytes::from(api::unknown_fields::blank(&entry.data).ok_or(reason)?);
-                self.run(&InternalRequestRef::decode(&data)?, &data, out)
-            }),
+            Ok(request) => {
+                let Entry { index, term, .. } = *entry;
+                self.backend.set_last_request(LastRequest { index, term, id: request.id });
+                self.run(&request, &entry.data, out).or_else(|reason| {
+                    let data = Bytes::from(api::unknown_fields::blank(&entry.data).ok_or(reason)?);
+                    self.run(&InternalRequestRef::decode(&data)?, &data, out)
+                })
+            }
             Err(err) => match legacy::translate(&entry.data) {
                 Some(data) => {
                     let request = InternalRequestRef::decode(&data).expect("written just now");

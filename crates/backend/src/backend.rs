@@ -10,7 +10,7 @@ use platform::Disk;
 
 use crate::allowance::{Allowance, SMALL_BATCH_BYTES, SMALL_BATCH_ROWS};
 use crate::reader::Layers;
-use crate::{Batch, Bucket, Committed, Committer, Error, Reader};
+use crate::{Batch, Bucket, Committed, Committer, Error, LastRequest, Reader};
 
 /// A commit loads and writes again every page from which it removes a row. So a compaction ends its batch when the rows that stay
 /// beside the removed ones have this many bytes.
@@ -69,6 +69,17 @@ pub struct ConsistentIndex {
     pub term: u64,
 }
 
+impl ConsistentIndex {
+    /// Reads it from a database file.
+    pub fn of_file(file: &bolt::ReadTx) -> Result<Self, bolt::Error> {
+        let number = |key| -> Result<u64, bolt::Error> {
+            let value = file.get(Bucket::Meta.name(), key)?;
+            Ok(value.and_then(<[u8]>::first_chunk).copied().map_or(0, u64::from_be_bytes))
+        };
+        Ok(Self { index: number(CONSISTENT_INDEX_KEY)?, term: number(TERM_KEY)? })
+    }
+}
+
 /// Takes the writes, and keeps them in the open batch until it is frozen.
 #[derive(Debug)]
 pub struct Backend {
@@ -100,6 +111,7 @@ pub struct Backend {
     consistent_index: ConsistentIndex,
     /// The consistent index in the batch that was frozen last, or in the file if there was none.
     consistent_index_frozen: ConsistentIndex,
+    last_request: Option<LastRequest>,
     /// See [`Backend::set_leaves`].
     leaves: Option<Box<bolt::Leaves>>,
 }
@@ -134,13 +146,7 @@ impl Backend {
         let db = bolt::Db::open(disk.clone(), path, bolt_options)?;
         db.sync_inherited()?;
         let file = db.begin_read();
-        let mark = |key| -> Result<u64, Error> {
-            let value = file.get(Bucket::Meta.name(), key)?;
-            let number = value.and_then(|value| value.first_chunk().copied());
-            Ok(number.map_or(0, u64::from_be_bytes))
-        };
-        let consistent_index =
-            ConsistentIndex { index: mark(CONSISTENT_INDEX_KEY)?, term: mark(TERM_KEY)? };
+        let consistent_index = ConsistentIndex::of_file(&file)?;
         let mut missing = 0;
         for bucket in Bucket::ALL {
             missing += usize::from(file.bucket(bucket.name())?.is_none());
@@ -163,6 +169,7 @@ impl Backend {
             batches: 0,
             consistent_index,
             consistent_index_frozen: consistent_index,
+            last_request: None,
             leaves: None,
         };
         Ok((backend, Committer::new(disk, db)))
@@ -208,6 +215,12 @@ impl Backend {
     /// entries that it covers.
     pub fn set_consistent_index(&mut self, index: u64, term: u64) {
         self.consistent_index = ConsistentIndex { index, term };
+    }
+
+    /// Records the last applied request, which every later commit stores.
+    #[inline]
+    pub fn set_last_request(&mut self, request: LastRequest) {
+        self.last_request = Some(request);
     }
 
     /// The last applied entry: the one that was set last, or that of the file after opening.
@@ -348,7 +361,12 @@ impl Backend {
         self.frozen_bytes = std::mem::take(&mut self.pending_bytes);
         self.batches += 1;
         self.in_flight = Some(self.batches);
-        Some(Batch { id: self.batches, rows, leaves: self.leaves.take() })
+        Some(Batch {
+            id: self.batches,
+            rows,
+            last_request: self.last_request,
+            leaves: self.leaves.take(),
+        })
     }
 
     /// Takes the result of a commit or of a defragmentation. From then on, readers see the new

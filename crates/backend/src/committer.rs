@@ -7,7 +7,7 @@ use platform::Disk;
 
 use crate::defrag::Defrag;
 use crate::overlay::Overlay;
-use crate::{Backend, Bucket, Error, Options};
+use crate::{Backend, Bucket, Error, LastRequest, Options};
 
 /// The size of the steps of a defragmentation that runs alone.
 const DEFRAG_STEP_BYTES: usize = 4 << 20;
@@ -21,6 +21,7 @@ const SEAL_SPARE_BYTES: u64 = 64 << 10;
 pub struct Batch {
     pub(crate) id: u64,
     pub(crate) rows: Arc<Overlay>,
+    pub(crate) last_request: Option<LastRequest>,
     /// See [`Backend::set_leaves`].
     pub(crate) leaves: Option<Box<bolt::Leaves>>,
 }
@@ -123,6 +124,7 @@ impl<D: Disk> Committer<D> {
         if let Some(leaves) = &batch.leaves {
             self.db.find_free_pages(leaves)?;
         }
+        self.db.set_note(batch.last_request.map(LastRequest::to_note));
         let mut tx = self.db.begin_write()?;
         let reshaped_pages = tx.misshapen().len();
         for bucket in Bucket::ALL {

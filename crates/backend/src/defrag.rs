@@ -68,6 +68,7 @@ impl<D: Disk> Defrag<D> {
     /// Copies about `bytes` bytes, and syncs them so that a sync of the log never waits behind much data. Returns whether
     /// the copy is complete.
     pub(crate) fn step(&mut self, old: &bolt::ReadTx, bytes: usize) -> Result<bool, Error> {
+        self.db.set_note(old.note());
         let is_complete = loop {
             let free_bytes = self.temporary.free_bytes();
             if free_bytes < self.reserve_bytes {

@@ -10,8 +10,8 @@ use platform::{Disk, File, Open};
 
 use crate::freelist::Freelist;
 use crate::layout::{
-    FLAG_FREELIST, FLAG_LEAF, Meta, PAGE_BYTES_MAX, PAGE_BYTES_MIN, PageHeader, Pointer,
-    SEALED_META_BYTES, StoredBucket,
+    FLAG_FREELIST, FLAG_LEAF, Meta, NOTED_META_BYTES, Note, PAGE_BYTES_MAX, PAGE_BYTES_MIN,
+    PageHeader, Pointer, StoredBucket,
 };
 use crate::pages::{Mapped, Pages};
 use crate::read::{ReadTx, Snapshot};
@@ -69,6 +69,8 @@ pub struct Db<D: Disk> {
     buffer: Vec<u8>,
     /// Set while a commit or a renaming is in progress; stays set if it fails.
     failed: bool,
+    /// See [`Db::set_note`].
+    pub(crate) note: Option<Note>,
 }
 
 impl<D: Disk> Db<D> {
@@ -103,6 +105,7 @@ impl<D: Disk> Db<D> {
             misshapen: Vec::new(),
             buffer: Vec::new(),
             failed: false,
+            note: None,
         })
     }
 
@@ -155,6 +158,11 @@ impl<D: Disk> Db<D> {
         WriteTx::new(self, last.pages.clone())
     }
 
+    /// Sets the note that the next commits store. It is not inherited: a commit after reopening the file removes it, and copies lack it.
+    pub fn set_note(&mut self, note: Option<Note>) {
+        self.note = note;
+    }
+
     /// The database's file.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -180,7 +188,7 @@ impl<D: Disk> Db<D> {
         // Like any commit, this needs the free pages, and is refused after a failure.
         drop(self.begin_write()?);
         let meta = self.last().pages.meta;
-        let meta = Meta { txid: meta.txid + 1, ..meta };
+        let meta = Meta { txid: meta.txid + 1, note: self.note, ..meta };
         let (_, buffer) = self.begin_commit();
         self.write_pages(&[], Vec::new(), &meta)?;
         self.adopt(meta, BTreeMap::new())?;
@@ -285,9 +293,7 @@ impl<D: Disk> Db<D> {
         if !known_bug!("B11") {
             self.sync_data()?;
         }
-        let mut page = meta.encode(meta.slot());
-        page.resize(meta.page_size as usize, 0);
-        self.write_at(&page, meta.slot() * page_size)?;
+        self.write_at(&meta.encode_with_note(), meta.slot() * page_size)?;
         self.sync_data()
     }
 
@@ -440,7 +446,8 @@ fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), E
     bytes.clear();
     for txid in [0, 1] {
         let root = StoredBucket { root: Pointer::unchecked(3), sequence: 0 };
-        let meta = Meta { page_size, root, freelist: 2, high_water: PAGES_AT_FIRST, txid };
+        let meta =
+            Meta { page_size, root, freelist: 2, high_water: PAGES_AT_FIRST, txid, note: None };
         bytes.extend(page(meta.encode(txid)));
     }
     file.write_all_at(&bytes, 0).map_err(Error::disk("write", path))?;
@@ -452,8 +459,8 @@ fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), E
 /// possible page size.
 pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
     let read =
-        |offset: u64| -> Result<Result<(Meta, [u8; SEALED_META_BYTES]), &'static str>, Error> {
-            let mut bytes = [0; SEALED_META_BYTES];
+        |offset: u64| -> Result<Result<(Meta, [u8; NOTED_META_BYTES]), &'static str>, Error> {
+            let mut bytes = [0; NOTED_META_BYTES];
             let mut len = 0;
             while len < bytes.len() {
                 let offset = offset + len as u64;
@@ -465,7 +472,8 @@ pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
             Ok(Meta::decode(&bytes[..len]).map(|meta| (meta, bytes)))
         };
     // The older meta page is no way around a damaged seal: it lacks a commit that was complete.
-    let with_seal = |(meta, bytes): (Meta, [u8; SEALED_META_BYTES])| {
+    let with_seal = |(meta, bytes): (Meta, [u8; NOTED_META_BYTES])| {
+        let meta = Meta { note: meta.note_in(&bytes), ..meta };
         meta.with_seal(&bytes).map_err(|what| Error::damaged(path, meta.slot(), what))
     };
     let what = match read(0)? {

@@ -19,6 +19,12 @@
 //! ```text
 //! seal    twice: checksum of the root page u32 | lower half of the meta page's FNV-1a u32 | CRC-32C of these two u32
 //! ```
+//!
+//! A [`Note`] may follow the seal. bbolt's first commit removes that, too.
+//!
+//! ```text
+//! note    three u64 | CRC-32C of these and of the meta page's FNV-1a u32
+//! ```
 #![deny(clippy::indexing_slicing)]
 
 use std::ops::Range;
@@ -32,6 +38,8 @@ pub(crate) const BUCKET_HEADER_BYTES: usize = 16;
 pub(crate) const META_BYTES: usize = PAGE_HEADER_BYTES + 64;
 /// The same with the seal. They lie in one sector, so that a power failure cannot part them.
 pub(crate) const SEALED_META_BYTES: usize = META_BYTES + 2 * SEAL_COPY_BYTES;
+/// The same with the note.
+pub(crate) const NOTED_META_BYTES: usize = SEALED_META_BYTES + size_of::<Note>() + CHECKSUM_BYTES;
 const SEAL_COPY_BYTES: usize = 12;
 pub(crate) const CHECKSUM_BYTES: usize = 4;
 
@@ -88,6 +96,9 @@ pub enum InvalidMeta {
     Checksum,
 }
 
+/// Numbers that a commit stores outside of all buckets; see [`Db::set_note`](crate::Db::set_note).
+pub type Note = [u64; 3];
+
 /// The contents of a valid meta page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Meta {
@@ -99,6 +110,7 @@ pub(crate) struct Meta {
     /// One more than the highest page in use.
     pub(crate) high_water: u64,
     pub(crate) txid: u64,
+    pub(crate) note: Option<Note>,
 }
 
 /// The header of a bucket, which tells where its root page is.
@@ -252,7 +264,7 @@ impl RawMeta {
 }
 
 impl Meta {
-    /// Encodes the used part of the meta page `id`, which is 0 or 1.
+    /// Encodes the used part of the meta page `id`, which is 0 or 1, without the note.
     pub(crate) fn encode(&self, id: u64) -> Vec<u8> {
         let raw = self.raw();
         let mut page = raw.encode(id);
@@ -262,8 +274,34 @@ impl Meta {
         page
     }
 
+    /// Encodes the whole meta page of a commit.
+    pub(crate) fn encode_with_note(&self) -> Vec<u8> {
+        let mut page = self.encode(self.slot());
+        if let Some(note) = self.note {
+            page.resize(SEALED_META_BYTES, 0);
+            page.extend(self.encode_note(note));
+        }
+        page.resize(self.page_size as usize, 0);
+        page
+    }
+
+    fn encode_note(&self, note: Note) -> Vec<u8> {
+        let mut bytes = note.map(u64::to_le_bytes).concat();
+        let checksum =
+            crc32c::crc32c_append(crc32c::crc32c(&bytes), &self.raw().checksum.to_le_bytes());
+        bytes.extend(checksum.to_le_bytes());
+        bytes
+    }
+
+    /// Reads the note of the meta page from which this was decoded. A damaged note counts as none.
+    pub(crate) fn note_in(&self, page: &[u8]) -> Option<Note> {
+        let bytes = page.get(SEALED_META_BYTES..NOTED_META_BYTES)?;
+        let note = [u64_at(bytes, 0)?, u64_at(bytes, 8)?, u64_at(bytes, 16)?];
+        (self.encode_note(note) == bytes).then_some(note)
+    }
+
     fn raw(&self) -> RawMeta {
-        let Self { page_size, root, freelist, high_water, txid } = *self;
+        let Self { page_size, root, freelist, high_water, txid, .. } = *self;
         let root = BucketHeader { root: root.root.id, sequence: root.sequence };
         RawMeta { page_size, root, freelist, high_water, txid, ..RawMeta::default() }.completed()
     }
@@ -305,7 +343,7 @@ impl Meta {
         })?;
         let RawMeta { page_size, root, freelist, high_water, txid, .. } = raw;
         let root = StoredBucket { root: Pointer::unchecked(root.root), sequence: root.sequence };
-        Self { page_size, root, freelist, high_water, txid }.validated()
+        Self { page_size, root, freelist, high_water, txid, note: None }.validated()
     }
 
     fn validated(self) -> Result<Self, &'static str> {
@@ -572,7 +610,22 @@ mod tests {
         freelist: FREELIST_NONE,
         high_water: 9,
         txid: 3,
+        note: None,
     };
+
+    #[test]
+    fn a_note_counts_only_if_it_is_intact_and_of_the_same_commit() {
+        let meta = Meta { note: Some([1, 2, 3]), ..META };
+        let mut page = meta.encode_with_note();
+        assert_eq!(META.note_in(&page), meta.note);
+        assert_eq!(META.note_in(&META.encode_with_note()), None);
+        assert_eq!(Meta { txid: 5, ..META }.note_in(&page), None);
+        for byte in SEALED_META_BYTES..NOTED_META_BYTES {
+            page[byte] ^= 1;
+            assert_eq!(META.note_in(&page), None);
+            page[byte] ^= 1;
+        }
+    }
 
     #[test]
     fn a_meta_page_reads_back_and_every_flipped_bit_shows() {

@@ -69,6 +69,7 @@ pub use db::{Db, Options, open_read_only, open_to_mend, read_file};
 pub use error::{Damage, Error};
 pub use freelist::free_pages;
 pub use image::Image;
+pub use layout::Note;
 pub use leaves::Leaves;
 pub use mend::LEAF_PAGES_MAX;
 pub use read::{Bucket, ReadTx};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::cursor::Cursor;
 use crate::find_many::find_many;
-use crate::layout::{Page, StoredBucket};
+use crate::layout::{Note, Page, StoredBucket};
 use crate::pages::Pages;
 use crate::{Error, Item};
 
@@ -128,6 +128,12 @@ impl ReadTx {
     #[must_use]
     pub fn is_sealed(&self) -> bool {
         self.pages().meta.is_sealed()
+    }
+
+    /// The note of this commit, see [`Db::set_note`](crate::Db::set_note).
+    #[must_use]
+    pub fn note(&self) -> Option<Note> {
+        self.pages().meta.note
     }
 
     /// Forgets that damage was met, since it has been mended.

@@ -154,6 +154,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
             return Ok(db);
         }
         meta.txid += 1;
+        meta.note = db.note;
         if meta.freelist != FREELIST_NONE {
             let (header, _) = before.pages.raw(Pointer::unchecked(meta.freelist))?;
             before.freed.insert(meta.freelist, u64::from(header.overflow) + 1);

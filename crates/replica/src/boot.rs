@@ -30,9 +30,10 @@ pub use self::first_start::Beginning;
 pub use self::force::{ForceError, Forced, check_force};
 pub use self::inspect::Inspection;
 pub(crate) use self::inspect::has_foreign_database;
+pub use self::replay::apply_entries;
 pub use self::restart::State;
 pub use self::start::Start;
-pub use crate::pairing::Mismatch;
+pub use crate::pairing::{Mismatch, SEARCHED_ENTRIES, has_last_write};
 use crate::{Boot, DIR_MODE, FILE_MODE};
 
 /// The size of a database without a commit, on a system with the largest pages.

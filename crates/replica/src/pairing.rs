@@ -1,25 +1,27 @@
 //! Decides whether a database and a WAL belong together. Nothing here changes a file.
 //!
 //! A database stores no cluster id, and clusters with the same flags have the same ids anyway. So the evidence is the members, the
-//! term at the consistent index, and the last writes. An ordinary start needs only the absence of a contradiction. A database
-//! that is older than the newest snapshot needs proof.
+//! term at the consistent index, and the id of the last applied request. If the file lacks that id, its rows are compared instead.
+//! An ordinary start needs only the absence of a contradiction. A database that is older than the newest snapshot needs proof.
 
 mod writes;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use backend::Reader;
+use api::internal::InternalRequestRef;
+use backend::{LastRequest, Reader};
 use cluster::{LoggedMembers, RestoreError};
 use platform::Disk;
 use raft::{ConfChange, Entry, EntryId, EntryType};
 use wal::{Replay, SnapshotRecord};
 
-use self::writes::Compare;
+use self::writes::Overlap;
+pub use self::writes::has_last_write;
 use crate::founding;
 
 /// How many entries before the consistent index are searched for the last write, if the WAL has no older snapshot record.
-const SEARCHED_ENTRIES: u64 = 1000;
+pub const SEARCHED_ENTRIES: u64 = 1000;
 
 /// What shows that a database is from another cluster than the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,9 +37,12 @@ pub enum Mismatch {
         /// Its term in the WAL.
         logged: u64,
     },
-    /// The database counts the put at this index as applied, but does not have it.
-    #[error("the database has applied entry {0}, but lacks the put that the WAL has there")]
-    Write(u64),
+    /// They disagree about the request at this index.
+    #[error("the database has applied another request at index {0} than the WAL has there")]
+    Request(u64),
+    /// The WAL has all writes of its cluster, but not those of the database.
+    #[error("the database has keys or values that the WAL has never written")]
+    Writes,
 }
 
 /// How a database that is older than the newest snapshot relates to the WAL.
@@ -56,6 +61,7 @@ pub(crate) enum Older {
 pub(crate) struct Database {
     rows: Reader,
     applied: EntryId,
+    last_request: Option<LastRequest>,
     members: BTreeSet<u64>,
     /// The present and the removed members.
     known: BTreeSet<u64>,
@@ -70,8 +76,10 @@ impl Database {
     pub(crate) fn read(rows: Reader, applied: EntryId) -> Result<Self, RestoreError> {
         let (members, removed) = cluster::load_members(&rows)?;
         let members: BTreeSet<u64> = members.into_keys().collect();
+        let last_request = LastRequest::of_file(&rows.snapshot());
         Ok(Self {
             applied,
+            last_request: last_request.filter(|request| request.index <= applied.index),
             known: &members | &removed,
             members,
             has_exact_members: !LoggedMembers::count_in(&rows)?,
@@ -80,8 +88,15 @@ impl Database {
         })
     }
 
-    /// Compares the database with the part of the WAL that begins at `snapshot`.
-    pub(crate) fn mismatch(&self, snapshot: &SnapshotRecord, log: &Replay) -> Option<Mismatch> {
+    /// Judges a database that has reached the last of `records`, which are the WAL's valid snapshots. `log` begins there.
+    pub(crate) fn mismatch<D: Disk>(
+        &self,
+        disk: &D,
+        wal_dir: &Path,
+        records: &[SnapshotRecord],
+        log: &Replay,
+    ) -> Option<Mismatch> {
+        let snapshot = &records.last().cloned().unwrap_or_default();
         if self.has_other_members(snapshot, log) {
             return Some(Mismatch::Members);
         }
@@ -95,13 +110,26 @@ impl Database {
         if self.has_exact_term && last.term != self.applied.term && !is_just_restored {
             return Some(Mismatch::Term { applied: self.applied, logged: last.term });
         }
-        // A file without checksums may have been salvaged or edited on purpose.
-        if !self.rows.snapshot().is_sealed() {
+        // A start does not need the entries before the snapshot, so it is no error if they cannot be read.
+        let read_after = |index| entries_after(disk, wal_dir, records, index).ok().flatten();
+        if let Some(request) = self.last_request {
+            let is_logged = if request.index > snapshot.index {
+                has_request(earlier, request)?
+            } else {
+                has_request(&read_after(request.index.saturating_sub(1))?, request)?
+            };
+            return (!is_logged).then_some(Mismatch::Request(request.index));
+        }
+        if !begins_empty(records) || has_last_write(&self.rows, &log.entries) {
             return None;
         }
-        // A wrong value may be corruption, which several members find and repair by comparing their hashes.
-        let compare = if self.members.len() > 1 { Compare::Keys } else { Compare::KeysAndValues };
-        writes::missing_put(&self.rows, earlier, compare).map(Mismatch::Write)
+        let history = read_after(0)?;
+        if has_last_write(&self.rows, &history) {
+            return None;
+        }
+        Overlap::count(&self.rows, &history)?
+            .is_foreign(self.members.len())
+            .then_some(Mismatch::Writes)
     }
 
     fn has_other_members(&self, snapshot: &SnapshotRecord, log: &Replay) -> bool {
@@ -190,17 +218,40 @@ impl Database {
                 Older::Unproven
             });
         }
-        if let Some(index) = writes::missing_put(&self.rows, &earlier, Compare::KeysAndValues) {
-            return Ok(Older::Foreign(Mismatch::Write(index)));
-        }
-        let is_whole_history = earlier.len() as u64 == index && !records.iter().any(may_be_restore);
-        if writes::has_last_put(&self.rows, &earlier)
-            || (is_whole_history && writes::have_no_puts(&self.rows, &earlier))
+        if let Some(request) = self.last_request
+            && let Some(is_logged) = has_request(&earlier, request)
         {
-            return Ok(Older::Continued(later));
+            return Ok(if is_logged {
+                Older::Continued(later)
+            } else {
+                Older::Foreign(Mismatch::Request(request.index))
+            });
         }
-        Ok(Older::Unproven)
+        let mut is_proven = has_last_write(&self.rows, &earlier);
+        if earlier.len() as u64 == index && begins_empty(records) {
+            let Some(overlap) = Overlap::count(&self.rows, &earlier) else {
+                return Ok(Older::Unproven);
+            };
+            if overlap.is_foreign(self.members.len()) {
+                return Ok(Older::Foreign(Mismatch::Writes));
+            }
+            is_proven =
+                (is_proven && overlap.is_complete()) || writes::have_no_puts(&self.rows, &earlier);
+        }
+        Ok(if is_proven { Older::Continued(later) } else { Older::Unproven })
     }
+}
+
+/// Whether the entry with the request's index and term is that request. Within one cluster, raft guarantees it. `None` if the
+/// entry is missing or cannot be decoded.
+fn has_request(entries: &[Entry], request: LastRequest) -> Option<bool> {
+    let LastRequest { index, term, id } = request;
+    let entry =
+        up_to(entries, index).last().filter(|entry| entry.id() == EntryId { term, index })?;
+    if entry.entry_type != EntryType::Normal || entry.data.is_empty() {
+        return Some(false);
+    }
+    Some(InternalRequestRef::decode(&entry.data).ok()?.id == id)
 }
 
 /// Reads committed entries without a gap, from as far before `index` as possible up to the last of `records`.
@@ -216,23 +267,34 @@ fn entries_around<D: Disk>(
     starts.extend(older.clone().min());
     starts.extend(older.max());
     for after in starts {
-        let mut entries = match wal::read_until_damage(disk, wal_dir, after) {
-            Ok((log, None)) => log.entries,
-            Ok((_, Some(error @ wal::Error::Io { .. }))) | Err(error @ wal::Error::Io { .. }) => {
-                return Err(error);
-            }
-            Ok(_) | Err(_) => continue,
-        };
-        // A leader's snapshot can replace entries that were never committed, without leaving a gap in the indexes.
-        let is_reached = |record: &SnapshotRecord| {
-            up_to(&entries, record.index).last().map(Entry::id) == Some(id_of(record))
-        };
-        if records.iter().filter(|record| record.index > after).all(is_reached) {
+        if let Some(mut entries) = entries_after(disk, wal_dir, records, after)? {
             entries.retain(|entry| entry.index <= newest.index);
             return Ok(Some(entries));
         }
     }
     Ok(None)
+}
+
+/// Reads all entries after an index. `None` if some are missing, or if they do not lead to the snapshots.
+fn entries_after<D: Disk>(
+    disk: &D,
+    wal_dir: &Path,
+    records: &[SnapshotRecord],
+    after: u64,
+) -> Result<Option<Vec<Entry>>, wal::Error> {
+    let entries = match wal::read_until_damage(disk, wal_dir, after) {
+        Ok((log, None)) => log.entries,
+        Ok((_, Some(error @ wal::Error::Io { .. }))) | Err(error @ wal::Error::Io { .. }) => {
+            return Err(error);
+        }
+        Ok(_) | Err(_) => return Ok(None),
+    };
+    // A leader's snapshot can replace entries that were never committed, without leaving a gap in the indexes.
+    let is_reached = |record: &SnapshotRecord| {
+        up_to(&entries, record.index).last().map(Entry::id) == Some(id_of(record))
+    };
+    let reaches_all = records.iter().filter(|record| record.index > after).all(is_reached);
+    Ok(reaches_all.then_some(entries))
 }
 
 /// The voters and learners of a snapshot.
@@ -259,6 +321,11 @@ fn changed_by<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTreeSet<u64>
         .filter_map(|entry| ConfChange::decode(entry.data.clone()).ok())
         .map(|change| change.node_id)
         .collect()
+}
+
+/// Whether the WAL still has its first segment, and its cluster began without data.
+fn begins_empty(records: &[SnapshotRecord]) -> bool {
+    records.first().is_some_and(|record| record.index == 0) && !records.iter().any(may_be_restore)
 }
 
 fn may_be_restore(snapshot: &SnapshotRecord) -> bool {

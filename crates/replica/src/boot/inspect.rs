@@ -70,7 +70,7 @@ impl<D: Disk> Opened<D> {
         let database = describe(&self.backend)?;
         let log = wal::open_for_read(disk, wal_dir, &record)?;
         if !is_older {
-            if let Some(mismatch) = database.mismatch(&record, &log) {
+            if let Some(mismatch) = database.mismatch(disk, wal_dir, &records, &log) {
                 return Err(Error::Foreign(mismatch));
             }
             let last = log.entries.last().map_or(record.index, |entry| entry.index);

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use apply::{Applier, Input, Output};
-use backend::Backend;
+use backend::{Backend, Committer};
 use cluster::Cluster;
 use platform::{Disk, Open};
 use raft::Entry;
@@ -71,18 +71,8 @@ impl<D: Disk> Opened<D> {
         let (backend, mut committer) = Backend::open(self.files.disk.clone(), path, unsynced)?;
         let mut cluster = Cluster::restore(&backend)?;
         cluster.set_max_learners(self.options.max_learners);
-        let conf_state = cluster.conf_state();
         let applied = backend.consistent_index().index;
-        let now = Duration::ZERO;
-        let (mut applier, _hub) =
-            Applier::restore(backend, options, cluster, conf_state, applied, now)?;
-        for entries in entries.chunks(BATCH_ENTRIES) {
-            let mut output = Output::default();
-            applier.handle(Input::Entries(entries.to_vec()), now, &mut output);
-            while let Some(batch) = output.commit.take().or_else(|| applier.close()) {
-                applier.handle(Input::Committed(committer.commit(batch)?), now, &mut output);
-            }
-        }
+        let applier = apply_entries(backend, &mut committer, cluster, options, entries)?;
         let members = applier.cluster().members().map(|member| member.id);
         if !members.eq(pairing::members_of(snapshot)) {
             let reason = "a replay of the WAL leads to other members; check --max-learners";
@@ -91,4 +81,30 @@ impl<D: Disk> Opened<D> {
         committer.repeat_commit()?;
         Ok(())
     }
+}
+
+/// Applies and commits the entries that follow the consistent index of a database on which no member runs.
+///
+/// # Errors
+/// If the database is damaged, or the disk fails.
+pub fn apply_entries<D: Disk>(
+    backend: Backend,
+    committer: &mut Committer<D>,
+    cluster: Cluster,
+    options: apply::Options,
+    entries: &[Entry],
+) -> Result<Applier, Error> {
+    let conf_state = cluster.conf_state();
+    let applied = backend.consistent_index().index;
+    let now = Duration::ZERO;
+    let (mut applier, _hub) =
+        Applier::restore(backend, options, cluster, conf_state, applied, now)?;
+    for entries in entries.chunks(BATCH_ENTRIES) {
+        let mut output = Output::default();
+        applier.handle(Input::Entries(entries.to_vec()), now, &mut output);
+        while let Some(batch) = output.commit.take().or_else(|| applier.close()) {
+            applier.handle(Input::Committed(committer.commit(batch)?), now, &mut output);
+        }
+    }
+    Ok(applier)
 }

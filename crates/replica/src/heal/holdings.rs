@@ -2,7 +2,7 @@
 
 use std::io;
 
-use backend::{Bucket, CONSISTENT_INDEX_KEY, TERM_KEY};
+use backend::ConsistentIndex;
 use mvcc::KvHash;
 use platform::Disk;
 use raft::EntryId;
@@ -136,11 +136,8 @@ fn record_log<D: Disk>(history: &mut History, files: &Files<D>, after: EntryId) 
 
 /// The last entry that a database has applied.
 pub(super) fn applied_in(rows: &backend::Reader) -> Option<EntryId> {
-    let number = |key| {
-        let row = rows.get(Bucket::Meta, key).ok()??;
-        Some(u64::from_be_bytes(row.as_ref().try_into().ok()?))
-    };
-    Some(EntryId { index: number(CONSISTENT_INDEX_KEY)?, term: number(TERM_KEY).unwrap_or(0) })
+    let ConsistentIndex { index, term } = ConsistentIndex::of_file(&rows.snapshot()).ok()?;
+    (index > 0).then_some(EntryId { term, index })
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use backend::{Bucket, CONSISTENT_INDEX_KEY, TERM_KEY};
+use backend::ConsistentIndex;
 use bolt::ReadTx;
 use cluster::{LoggedMembers, Version};
 use platform::Disk;
@@ -58,7 +58,9 @@ impl<D: Disk> Directory<'_, D> {
             other => other?,
         };
         findings.extend(compare(&replay, &newest, &file)?);
-        if let Some(mismatch) = describe(&file).and_then(|it| it.mismatch(&newest, &replay)) {
+        if let Some(database) = describe(&file)
+            && let Some(mismatch) = database.mismatch(self.disk, self.wal_dir, &records, &replay)
+        {
             return Err(Finding::Foreign(mismatch));
         }
 
@@ -110,7 +112,7 @@ impl<D: Disk> Directory<'_, D> {
         file: &ReadTx,
         findings: &mut Vec<Finding>,
     ) -> Result<ReadTx, Finding> {
-        let applied = number(file, CONSISTENT_INDEX_KEY)?;
+        let applied = ConsistentIndex::of_file(file)?.index;
         if applied >= snapshot {
             return Ok(file.clone());
         }
@@ -122,7 +124,7 @@ impl<D: Disk> Directory<'_, D> {
             |finding| Finding::Received { path: path.clone(), finding: Box::new(finding) };
         let unreadable = |error: bolt::Error| in_received(error.into());
         let received = bolt::open_read_only(self.disk, &path).map_err(unreadable)?;
-        if number(&received, CONSISTENT_INDEX_KEY).map_err(unreadable)? < snapshot {
+        if ConsistentIndex::of_file(&received).map_err(unreadable)?.index < snapshot {
             return Err(behind);
         }
         findings.extend(check_rows(&received).into_iter().map(in_received));
@@ -155,8 +157,7 @@ impl<D: Disk> Directory<'_, D> {
 
 /// Rows that cannot be read are reported by [`check_rows`].
 fn describe(file: &ReadTx) -> Option<Database> {
-    let index = number(file, CONSISTENT_INDEX_KEY).ok()?;
-    let term = number(file, TERM_KEY).ok()?;
+    let ConsistentIndex { index, term } = ConsistentIndex::of_file(file).ok()?;
     Database::read(backend::Reader::of_file(file.clone()), EntryId { term, index }).ok()
 }
 
@@ -169,8 +170,7 @@ fn compare(
     let last = last_index(replay, from);
     let commit = replay.hard_state.commit;
     let logged = replay.hard_state.term;
-    let applied = number(file, CONSISTENT_INDEX_KEY)?;
-    let term = number(file, TERM_KEY)?;
+    let ConsistentIndex { index: applied, term } = ConsistentIndex::of_file(file)?;
     let findings = [
         (replay.metadata.node_id == 0).then_some(Finding::NoMemberId),
         (commit > last).then_some(Finding::CommitBeyondLog { commit, last }),
@@ -199,10 +199,4 @@ fn ids(conf_state: &ConfState) -> impl Iterator<Item = u64> {
 
 fn last_index(replay: &Replay, from: &SnapshotRecord) -> u64 {
     replay.entries.last().map_or(from.index, |entry| entry.index)
-}
-
-/// A number in bucket `meta`; 0 if it is missing or too short.
-fn number(file: &ReadTx, key: &[u8]) -> Result<u64, bolt::Error> {
-    let value = file.get(Bucket::Meta.name(), key)?;
-    Ok(value.and_then(<[u8]>::first_chunk).copied().map_or(0, u64::from_be_bytes))
 }

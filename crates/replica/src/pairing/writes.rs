@@ -1,95 +1,142 @@
-//! Compares the newest rows of a database with the entries up to its consistent index.
+//! Compares the rows of a database with the writes in a WAL.
 //!
-//! Rows that cannot be read neither prove nor contradict anything. The start reports them when it builds the key index.
+//! The WAL does not say which requests failed, and rows can be compacted, lost in a salvage, damaged or edited. So a single
+//! difference shows nothing. Rows that cannot be read neither prove nor contradict anything.
+
+use std::ops::ControlFlow;
 
 use api::internal::{InternalRequestRef, OpRef};
 use api::key_value::KeyValueRef;
-use api::request::PutRequestRef;
+use api::request::{DeleteRangeRequestRef, PutRequestRef};
 use api::txn::{CommittedOp, decode_committed};
 use backend::{Bucket, Reader};
-use bolt::{Cursor, ReadTx};
 use mvcc::Rev;
 use raft::{Entry, EntryType};
+use rustc_hash::FxHashSet;
 
-/// What a row must share with a put.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Compare {
-    Keys,
-    KeysAndValues,
+/// What the stored puts have in common with a WAL that has the cluster's whole history.
+#[derive(Debug, Default)]
+pub(super) struct Overlap {
+    /// The number of puts in the WAL.
+    logged: usize,
+    /// The number of puts in the database.
+    stored: usize,
+    /// How many of these have the key and the value of a logged put.
+    equal: usize,
+    /// How many have the key or the sizes of a logged put, and so may be damaged copies.
+    similar: usize,
 }
 
-impl Compare {
-    fn matches(self, put: &PutRequestRef<'_>, row: &KeyValueRef<'_>) -> bool {
-        put.key == row.key && (self == Self::Keys || put.ignore_value || put.value == row.value)
-    }
-}
-
-/// Returns the index of a put that must have succeeded, but is not among the rows.
-///
-/// The WAL does not say which requests failed. But a plain put fails only under authentication or an alarm, so the search goes
-/// back only through requests that change neither. It thus also ends at the member's last start, which published its name.
-pub(super) fn missing_put(rows: &Reader, entries: &[Entry], compare: Compare) -> Option<u64> {
-    let file = rows.snapshot();
-    if cluster::is_auth_enabled(rows).ok()? || !is_empty(&file, Bucket::Alarm) {
-        return None;
-    }
-    let compacted = mvcc::stored_compact_revision(rows).ok()?;
-    let mut stored = StoredPuts::new(&file)?;
-    // How many revisions may come from requests whose outcome is unknown.
-    let mut uncertain = 0_u64;
-    for entry in entries.iter().rev().filter(|entry| !entry.data.is_empty()) {
-        let put = match operation(entry)? {
-            OpRef::Put(message) => PutRequestRef::decode(message).ok()?,
-            OpRef::Txn(_) => {
-                uncertain += 1;
-                continue;
+impl Overlap {
+    pub(super) fn count(rows: &Reader, entries: &[Entry]) -> Option<Self> {
+        let puts = Vec::from_iter(entries.iter().flat_map(puts));
+        let pairs: FxHashSet<_> = puts.iter().map(|put| (put.key, put.value)).collect();
+        let keys: FxHashSet<_> = puts.iter().map(|put| put.key).collect();
+        let sizes: FxHashSet<_> = puts.iter().map(|put| (put.key.len(), put.value.len())).collect();
+        let mut overlap = Self { logged: puts.len(), ..Self::default() };
+        // A new cluster is at revision 1.
+        let first = Rev::first_of(2).to_key();
+        let scanned = rows.scan(Bucket::Key, &first, &[], 0, |revision, row| {
+            if let Some((_, false)) = Rev::from_key(revision)
+                && let Ok(KeyValueRef { key, value, .. }) = KeyValueRef::decode(row)
+            {
+                overlap.stored += 1;
+                overlap.equal += usize::from(pairs.contains(&(key, value)));
+                overlap.similar +=
+                    usize::from(keys.contains(key) || sizes.contains(&(key.len(), value.len())));
             }
-            OpRef::DeleteRange(_)
-            | OpRef::Compaction(_)
-            | OpRef::LeaseGrant(_)
-            | OpRef::LeaseRevoke(_)
-            | OpRef::LeaseCheckpoint(_) => continue,
-            _ => return None,
-        };
-        if put.lease != 0 || put.ignore_value || put.ignore_lease {
-            uncertain += 1;
-            continue;
+            ControlFlow::Continue(())
+        });
+        scanned.is_ok().then_some(overlap)
+    }
+
+    /// Whether the WAL has every stored put.
+    pub(super) fn is_complete(&self) -> bool {
+        self.equal == self.stored
+    }
+
+    /// Whether the two have too little in common for damage to explain it.
+    pub(super) fn is_foreign(&self, members: usize) -> bool {
+        let expected = self.stored.min(self.logged);
+        if expected > 0 && self.similar == 0 {
+            return true;
         }
-        loop {
-            let row = stored.previous().ok()?;
-            let revision = row.as_ref().map_or(0, |row| row.mod_revision);
-            if Some(revision) <= compacted {
-                return None;
-            }
-            match row {
-                Some(row) if compare.matches(&put, &row) => break,
-                Some(_) if uncertain > 0 => uncertain -= 1,
-                _ => return Some(entry.index),
-            }
-        }
+        // Several members find and repair wrong bytes by comparing their hashes, so they must start.
+        let differing = expected.saturating_sub(self.equal);
+        members == 1 && differing > 1 && differing > self.equal
     }
-    None
 }
 
-/// Whether one of the entries has the newest put of the database.
-pub(super) fn has_last_put(rows: &Reader, entries: &[Entry]) -> bool {
+/// Whether these entries have the last write of the database. If that is a deletion by a range or a lease, which names no key,
+/// they must have the last put, too.
+#[must_use]
+pub fn has_last_write(rows: &Reader, entries: &[Entry]) -> bool {
+    find_last_write(rows, entries).is_some()
+}
+
+fn find_last_write<'a>(rows: &Reader, entries: &'a [Entry]) -> Option<&'a Entry> {
     let file = rows.snapshot();
-    let Some(mut stored) = StoredPuts::new(&file) else { return false };
-    let Ok(Some(row)) = stored.previous() else { return false };
-    entries.iter().rev().flat_map(puts).any(|put| Compare::KeysAndValues.matches(&put, &row))
+    let mut cursor = file.cursor(Bucket::Key.name()).ok()??;
+    let is_tombstone = |key: &[u8]| matches!(Rev::from_key(key), Some((_, true)));
+    let mut row = cursor.last().ok()??;
+    if is_tombstone(row.key) {
+        let key = KeyValueRef::decode(row.value).ok()?.key;
+        let names_key = |entry: &&Entry| deletions(entry).any(|deletion| deletion.key == key);
+        if let Some(entry) = entries.iter().rfind(names_key) {
+            return Some(entry);
+        }
+        if !entries.iter().any(deletes_unnamed_keys) {
+            return None;
+        }
+    }
+    while is_tombstone(row.key) {
+        row = cursor.prev().ok()??;
+    }
+    let row = KeyValueRef::decode(row.value).ok()?;
+    entries.iter().rfind(|entry| {
+        puts(entry).any(|put| put.key == row.key && (put.ignore_value || put.value == row.value))
+    })
 }
 
 /// Whether neither the database nor the entries have a put.
 pub(super) fn have_no_puts(rows: &Reader, entries: &[Entry]) -> bool {
     mvcc::stored_revision(rows).is_ok_and(|revision| revision <= 1)
-        && entries.iter().all(|entry| puts(entry).is_empty())
+        && entries.iter().flat_map(puts).next().is_none()
 }
 
-fn is_empty(file: &ReadTx, bucket: Bucket) -> bool {
-    match file.cursor(bucket.name()) {
-        Ok(Some(mut cursor)) => matches!(cursor.first(), Ok(None)),
-        Ok(None) => true,
-        Err(_) => false,
+fn deletes_unnamed_keys(entry: &Entry) -> bool {
+    matches!(operation(entry), Some(OpRef::LeaseRevoke(_)))
+        || deletions(entry).any(|deletion| !deletion.range_end.is_empty())
+}
+
+fn puts(entry: &Entry) -> impl Iterator<Item = PutRequestRef<'_>> {
+    key_operations(entry).into_iter().filter_map(|op| match op {
+        CommittedOp::Put(put) => Some(put),
+        _ => None,
+    })
+}
+
+fn deletions(entry: &Entry) -> impl Iterator<Item = DeleteRangeRequestRef<'_>> {
+    key_operations(entry).into_iter().filter_map(|op| match op {
+        CommittedOp::DeleteRange(deletion) => Some(deletion),
+        _ => None,
+    })
+}
+
+/// The operations of an entry on keys, in all branches of a transaction.
+fn key_operations(entry: &Entry) -> Vec<CommittedOp<'_>> {
+    match operation(entry) {
+        Some(OpRef::Put(message)) => {
+            Vec::from_iter(PutRequestRef::decode(message).map(CommittedOp::Put))
+        }
+        Some(OpRef::DeleteRange(message)) => {
+            Vec::from_iter(DeleteRangeRequestRef::decode(message).map(CommittedOp::DeleteRange))
+        }
+        Some(OpRef::Txn(message)) => {
+            let txns = decode_committed(&entry.data, message).unwrap_or_default();
+            txns.into_iter().flat_map(|txn| txn.success.into_iter().chain(txn.failure)).collect()
+        }
+        _ => Vec::new(),
     }
 }
 
@@ -98,49 +145,4 @@ fn operation(entry: &Entry) -> Option<OpRef<'_>> {
         return None;
     }
     InternalRequestRef::decode(&entry.data).ok()?.op
-}
-
-/// The puts of an entry, in all branches of a transaction.
-fn puts(entry: &Entry) -> Vec<PutRequestRef<'_>> {
-    let mut puts = Vec::new();
-    match operation(entry) {
-        Some(OpRef::Put(message)) => puts.extend(PutRequestRef::decode(message)),
-        Some(OpRef::Txn(message)) => {
-            let txns = decode_committed(&entry.data, message).unwrap_or_default();
-            for op in txns.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure)) {
-                if let CommittedOp::Put(put) = op {
-                    puts.push(*put);
-                }
-            }
-        }
-        _ => {}
-    }
-    puts
-}
-
-/// Reads the last put of each revision, beginning with the newest.
-struct StoredPuts<'a> {
-    cursor: Cursor<'a>,
-    /// The revision that was returned last.
-    revision: Option<i64>,
-}
-
-impl<'a> StoredPuts<'a> {
-    fn new(file: &'a ReadTx) -> Option<Self> {
-        Some(Self { cursor: file.cursor(Bucket::Key.name()).ok()??, revision: None })
-    }
-
-    fn previous(&mut self) -> Result<Option<KeyValueRef<'a>>, Box<dyn std::error::Error>> {
-        let mut next =
-            if self.revision.is_none() { self.cursor.last()? } else { self.cursor.prev()? };
-        while let Some(row) = next {
-            let (rev, is_tombstone) = Rev::from_key(row.key).ok_or("not a revision")?;
-            if !is_tombstone && self.revision != Some(rev.main) {
-                self.revision = Some(rev.main);
-                return Ok(Some(KeyValueRef::decode(row.value)?));
-            }
-            next = self.cursor.prev()?;
-        }
-        Ok(None)
-    }
 }

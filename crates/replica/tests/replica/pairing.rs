@@ -30,12 +30,19 @@ fn options() -> boot::Options {
 struct History {
     entries: Vec<Entry>,
     term: u64,
+    /// The id of the next requests.
+    request_id: u64,
 }
 
 impl History {
     fn founded(ids: &[u64]) -> Self {
-        let empty = Self { entries: Vec::new(), term: 1 };
+        let empty = Self { entries: Vec::new(), term: 1, request_id: 1 };
         ids.iter().fold(empty, |it, id| it.change(ConfChangeType::AddNode, *id)).in_term(2)
+    }
+
+    /// Another cluster that was founded with the same flags.
+    fn twin(ids: &[u64]) -> Self {
+        Self { request_id: 2, ..Self::founded(ids) }
     }
 
     fn in_term(self, term: u64) -> Self {
@@ -56,7 +63,8 @@ impl History {
     }
 
     fn request(self, request: pb::InternalRaftRequest) -> Self {
-        self.push(EntryType::Normal, pb::InternalRaftRequest { id: 1, ..request }.encode_to_vec())
+        let request = pb::InternalRaftRequest { id: self.request_id, ..request };
+        self.push(EntryType::Normal, request.encode_to_vec())
     }
 
     /// Each character of `keys` is a key.
@@ -146,6 +154,12 @@ fn change(disk: MemDisk, edit: impl FnOnce(&mut Backend)) -> MemDisk {
     disk
 }
 
+/// Removes the record of the last request, as any commit by etcd or by a tool does.
+fn without_request(disk: MemDisk) -> MemDisk {
+    open(&disk).expect("a database").committer.repeat_commit().expect("a commit");
+    disk
+}
+
 /// What a start makes of the database.
 #[derive(Debug, PartialEq)]
 struct Started {
@@ -212,7 +226,10 @@ fn the_database_of_any_earlier_moment_starts() {
             let needs_replay = matches!(verify(&disk)[..], [Finding::NeedsReplay(_)]);
             assert_eq!(needs_replay, applied < snapshot, "{applied} {snapshot}");
             let expected = start(&history.beside(history.database(applied.max(snapshot)), 0));
-            assert_eq!(start(&disk).expect("a start"), expected.expect("a start"));
+            let expected = expected.expect("a start");
+            assert_eq!(start(&disk).expect("a start"), expected);
+            let of_etcd = history.beside(without_request(history.database(applied)), snapshot);
+            assert_eq!(start(&of_etcd).expect("a start"), expected);
             assert!(verify(&disk).is_empty(), "{:?}", verify(&disk));
         }
     }
@@ -242,12 +259,14 @@ fn nothing_is_replayed_without_proof() {
     let deposed = common.clone().puts("xyz", "never committed");
     let history = common.in_term(3).puts("abcd", "1");
     let twin = History::founded(&[1]).txn("1").txn("other");
+    let same_end = History::founded(&[1]).txn("other").txn("2");
     for disk in [
         // A leader's snapshot has skipped entries, or replaced them.
         history.beside_with(history.database(3), &history.entries[..4], 6),
         history.beside_with(history.database(3), &deposed.entries, 6),
         history.beside(history.database(0), 6),
-        history.beside(twin.database(3), 6),
+        history.beside(without_request(twin.database(3)), 6),
+        history.beside(without_request(same_end.database(3)), 6),
     ] {
         assert!(matches!(refusal(&disk), Error::DatabaseBehind { .. }));
     }
@@ -270,17 +289,76 @@ fn the_database_of_another_cluster_is_refused_at_any_index() {
     for other in [
         History::founded(&[2]).puts("abcdefg", "1"),
         History::founded(&[1]).in_term(3).puts("abcdefg", "1"),
-        History::founded(&[1]).puts("ABCDEFG", "1"),
-        History::founded(&[1]).puts("abcdefg", "2"),
-        History::founded(&[1]).puts("AbcdEfg", "1"),
+        History::twin(&[1]).puts("abcdefg", "1"),
+        History::twin(&[1]).puts("ABCDEFG", "2"),
     ] {
-        for snapshot in [0, 5] {
+        for snapshot in [0, 5, 7] {
             for applied in [3, 6, 7] {
                 let disk = own.beside(other.database(applied), snapshot);
                 assert!(matches!(refusal(&disk), Error::Foreign(_)));
                 assert!(matches!(verify(&disk).last(), Some(Finding::Foreign(_))));
             }
             refusal(&own.beside(other.database(8), snapshot));
+        }
+    }
+}
+
+#[test]
+fn the_last_request_tells_twins_apart_whatever_they_have_written() {
+    let workloads: [fn(History) -> History; 4] = [
+        |it| it.txn("1"),
+        |it| it.put(pb::PutRequest { lease: 404, ..put(b'a', "fails") }),
+        |it| it.no_space(pb::alarm_request::AlarmAction::Activate).puts("a", "fails"),
+        |it| it.puts("a", "1").in_term(3).push(EntryType::Normal, Vec::new()),
+    ];
+    for workload in workloads {
+        let own = workload(History::founded(&[1, 2, 3]));
+        let last = own.entries.len();
+        for snapshot in [0, 3, last] {
+            let disk = own.beside(workload(History::twin(&[1, 2, 3])).database(last), snapshot);
+            assert!(matches!(refusal(&disk), Error::Foreign(Mismatch::Request(_))));
+            open(&disk).expect("a database").committer.defrag().expect("a copy");
+            assert!(matches!(refusal(&disk), Error::Foreign(Mismatch::Request(_))));
+            start(&own.beside(own.database(last), snapshot)).expect("its own database");
+        }
+    }
+}
+
+#[test]
+fn a_restore_forgets_the_last_request_of_the_backup() {
+    let backup = History::twin(&[1]).txn("old").database(2);
+    let restored = change(backup, |backend| backend.set_consistent_index(1, 1));
+    let applied = change(restored, |backend| backend.set_consistent_index(2, 2));
+    start(&History::founded(&[1]).puts("ab", "1").beside(applied, 1)).expect("a start");
+}
+
+#[test]
+fn without_the_last_request_rows_contradict_only_if_damage_cannot_explain_them() {
+    let one = || History::founded(&[1]);
+    let three = || History::founded(&[1, 2, 3]);
+    let idle = |it: History| it.push(EntryType::Normal, Vec::new());
+    for (logged, stored, is_foreign) in [
+        (one().txn("1").txn("2"), one().txn("3").txn("4"), true),
+        (one().puts("abc", "1"), one().puts("aBC", "1"), true),
+        (three().txn("1"), three().puts("a", "other"), true),
+        // Some rows are damaged, lost or added.
+        (one().puts("a", "1"), one().puts("A", "2"), false),
+        (one().puts("abcd", "1"), one().puts("abCD", "1"), false),
+        (one().puts("a", "1").txn("2"), idle(one().puts("a", "1")), false),
+        (one().txn("1"), idle(one()), false),
+        (idle(one().puts("a", "1")), one().puts("a", "1").txn("added"), false),
+        // The comparison of hashes finds these.
+        (three().puts("abc", "1"), three().puts("ABC", "2"), false),
+        (three().puts("abc", "1"), three().puts("abc", "other"), false),
+    ] {
+        let last = logged.entries.len();
+        for snapshot in [0, last] {
+            let disk = logged.beside(without_request(stored.database(last)), snapshot);
+            if is_foreign {
+                assert!(matches!(refusal(&disk), Error::Foreign(Mismatch::Writes)));
+            } else {
+                start(&disk).expect("a start");
+            }
         }
     }
 }

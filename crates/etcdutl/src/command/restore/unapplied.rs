@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use backend::{Bucket, CONSISTENT_INDEX_KEY};
+use backend::ConsistentIndex;
 use platform::OsDisk;
 use raft::{Entry, EntryType};
 
@@ -29,8 +29,7 @@ pub(super) fn warn(path: &Path, database: &bolt::ReadTx) {
 fn count(path: &Path, file: &bolt::ReadTx) -> Option<usize> {
     let path = path.canonicalize().ok()?;
     let data_dir = path.ancestors().find(|dir| database::db_path(dir) == path)?;
-    let row = file.get(Bucket::Meta.name(), CONSISTENT_INDEX_KEY).ok()??;
-    let applied = u64::from_be_bytes(*row.first_chunk()?);
+    let applied = ConsistentIndex::of_file(file).ok()?.index;
     let (log, _) = wal::read_until_damage(&OsDisk, &database::wal_dir(data_dir), applied).ok()?;
     let is_request = |it: &&Entry| it.entry_type == EntryType::Normal && !it.data.is_empty();
     Some(log.entries.iter().filter(is_request).count())
