@@ -29,4 +29,14 @@ impl Cluster {
             || self.is_quorum(connected)
             || (partners.len() >= voters / 2 && partners.iter().all(goes_first))
     }
+
+    /// Like [`Cluster::is_ready_for_restart`], for a member that serves clients without a vote.
+    /// It does not count itself, and the only voter of a cluster just has to be there.
+    pub fn is_ready_for_restart_without_vote(&self, partners: &[Partner]) -> bool {
+        let connected = partners.iter().filter(|partner| partner.has_connected).count();
+        if self.voters().count() == 1 {
+            return connected == 1;
+        }
+        self.is_quorum(connected.saturating_sub(1))
+    }
 }

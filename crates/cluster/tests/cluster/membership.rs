@@ -366,3 +366,22 @@ fn a_member_lets_a_restart_go_on_only_if_any_other_could_stop() {
     let learner = Member { is_learner: true, ..member(1, "a") };
     assert!(!cluster_of(&[member(2, "b"), learner], &mut backend()).is_ready_for_restart(&[]));
 }
+
+#[test]
+fn a_member_without_a_vote_lets_a_restart_go_on_only_if_any_voter_could_stop() {
+    for (voters, needed) in [(1, 1), (3, 3), (4, 4), (5, 4)] {
+        let mut members = vec![Member { is_learner: true, ..member(1, "a") }];
+        members.extend((0..voters).map(|number| member(2 + number, "b")));
+        let cluster = cluster_of(&members, &mut backend());
+        for connected in 0..=voters {
+            let partner = |number| cluster::Partner {
+                id: 2 + number,
+                has_connected: number < connected,
+                is_waiting: true,
+            };
+            let partners: Vec<_> = (0..voters).map(partner).collect();
+            let is_ready = cluster.is_ready_for_restart_without_vote(&partners);
+            assert_eq!(is_ready, connected >= needed, "{connected} of {voters}");
+        }
+    }
+}

@@ -19,8 +19,13 @@ use crate::peers::waits::{is_connected, while_expected};
 /// The pause before the members are asked again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Waits until [`rpc::State::redundancy`] is awaited, and then until it is reached.
-pub(crate) async fn run(requests: Arc<PeerRequests>, transport: Weak<Transport>) {
+/// Waits until [`rpc::State::redundancy`] is awaited, and then until it is reached. A learner first
+/// waits for its promotion, unless `serves_without_vote` is set.
+pub(crate) async fn run(
+    requests: Arc<PeerRequests>,
+    transport: Weak<Transport>,
+    serves_without_vote: bool,
+) {
     let state = &requests.state;
     // The state outlives this task, and with it the sender.
     let _ = state.redundancy().subscribe().wait_for(|it| *it == Redundancy::Awaited).await;
@@ -28,6 +33,14 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, transport: Weak<Transport>)
     let mut logged = Vec::new();
     loop {
         let cluster = state.cluster();
+        let is_learner = cluster.member(state.member_id).is_some_and(|member| member.is_learner);
+        let is_ready = |partners: &[Partner]| {
+            if is_learner && serves_without_vote {
+                cluster.is_ready_for_restart_without_vote(partners)
+            } else {
+                cluster.is_ready_for_restart(partners)
+            }
+        };
         let others = || cluster.voters().filter(|member| member.id != state.member_id);
         let mut asking = JoinSet::new();
         for member in others() {
@@ -38,11 +51,11 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, transport: Weak<Transport>)
             partners.extend(partner.ok().flatten());
             // Once a quorum is connected, no further answer can change a yes.
             let connected = partners.iter().filter(|it| it.has_connected).count();
-            if cluster.is_quorum(connected) && cluster.is_ready_for_restart(&partners) {
+            if cluster.is_quorum(connected) && is_ready(&partners) {
                 break;
             }
         }
-        if cluster.is_ready_for_restart(&partners) {
+        if is_ready(&partners) {
             state.redundancy().send_replace(Redundancy::Reached);
             return;
         }

@@ -70,7 +70,9 @@ pub(crate) fn start<D: Disk>(
     let check_time = shared.config.downgrade_check_time;
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
     transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals));
-    transport.handle().spawn(redundancy::run(Arc::clone(&requests), Arc::downgrade(&transport)));
+    let redundancy =
+        redundancy::run(Arc::clone(&requests), Arc::downgrade(&transport), shared.extra.standby());
+    transport.handle().spawn(redundancy);
     lookout.start(Arc::clone(&requests), Arc::clone(&shared.metrics), transport.handle());
     Ok(Peers { transport, requests })
 }
