@@ -5,6 +5,7 @@ mod advice;
 mod auth;
 mod auto_free;
 mod beside_etcd;
+mod causes;
 mod checksums;
 mod corruption;
 mod crash;

@@ -10,7 +10,7 @@ use api::removal::RemovalRequest;
 use api::service::Rpc;
 use api::{Code, Error, Status};
 use bytes::Bytes;
-use cluster::{Connected, Member, ProposalError, ReconfigurationError};
+use cluster::{Cluster, Connected, Member, ProposalError, ReconfigurationError};
 use raft::{ConfChange, ConfChangeType};
 use tracing::{info, warn};
 
@@ -119,7 +119,19 @@ fn propose(
         return ask::propose_conf_change(reactor, call, change, attachment);
     }
     reactor.link.state.peer_releases().renew();
-    Ok(ask::read(reactor, call, ReadOp::MemberChange(Box::new(change), attachment)))
+    await_members(reactor, call, change, attachment)
+}
+
+/// Holds a change until this member has applied all that is committed.
+fn await_members(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    change: ConfChange,
+    attachment: Attachment,
+) -> Result<Next> {
+    // The attachment has a second copy of the URLs.
+    let bytes = 2 * change.context.len();
+    ask::read_holding(reactor, call, bytes, ReadOp::MemberChange(Box::new(change), attachment))
 }
 
 /// Proposes a change, once this member knows the current members.
@@ -134,7 +146,7 @@ pub(crate) fn propose_if_safe(
     let cluster = state.cluster();
     if state.peer_releases().pending_renewal().is_some() && cluster.needs_releases(&change) {
         // The answers take about as long as a read, and the members must be current when they have come.
-        return Ok(ask::read(reactor, call, ReadOp::MemberChange(Box::new(change), attachment)));
+        return await_members(reactor, call, change, attachment);
     }
     let checked = cluster.check_proposal(&change, &state.peer_releases().known());
     let Err(error) = checked else {
@@ -282,11 +294,33 @@ fn check(state: &State, change: &ConfChange) -> std::result::Result<(), Error> {
         Some(since) if now.duration_since(*since) > HEALTH_INTERVAL => Connected::Long,
         Some(_) => Connected::Lately,
     };
-    let checked = state.cluster().check_reconfiguration(change, connected);
+    let cluster = state.cluster();
+    let checked = cluster.check_reconfiguration(change, connected);
+    if checked.is_err() {
+        log_missing_voters(&cluster, connected);
+    }
     checked.map_err(|error| match error {
         ReconfigurationError::NotEnoughStarted => Error::MemberNotEnoughStarted,
         ReconfigurationError::Unhealthy => Error::Unhealthy,
     })
+}
+
+/// Names the voters that a refused change could not count on. etcd's own line does not.
+fn log_missing_voters(cluster: &Cluster, connected: impl Fn(u64) -> Connected) {
+    for voter in cluster.voters().filter(|voter| voter.id != cluster.local_id()) {
+        let reason = match connected(voter.id) {
+            _ if !voter.is_started() => "it has never started; start or remove it first",
+            Connected::No => "it is not connected; start or remove it first",
+            Connected::Lately => "it has only just connected; try again in five seconds",
+            Connected::Long => continue,
+        };
+        warn!(
+            "remote-member-id" = cluster::hex(voter.id),
+            "remote-member-name" = voter.name,
+            reason,
+            "a voter does not count toward the quorum for a membership change"
+        );
+    }
 }
 
 fn members(reactor: &ReactorState) -> Vec<pb::Member> {

@@ -63,6 +63,18 @@ pub(crate) fn join(
 fn log_other_members(config: &Config, existing: &Cluster) {
     let own: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     let theirs: Vec<&String> = existing.members().flat_map(|member| &member.peer_urls).collect();
+    let is_namesake = |member: &&Member| {
+        member.name == config.name && !member.peer_urls.iter().any(|url| own.contains(url))
+    };
+    if let Some(namesake) = existing.members().find(is_namesake) {
+        error!(
+            name = config.name,
+            "remote-member-id" = cluster::hex(namesake.id),
+            advice =
+                "use another name in --name and --initial-cluster, or remove that member first",
+            "a member with other peer URLs already has this member's name"
+        );
+    }
     let message = match theirs.iter().any(|url| own.contains(url)) {
         true => "--initial-cluster does not list the members of the running cluster",
         false => "this member has not been added to the running cluster",

@@ -191,6 +191,7 @@ impl ApplyStage {
         let has_readers = self.publisher.metrics.mvcc_db_open_read_transactions.get() > 1;
         let times = [
             self.applier.next_tick(),
+            self.publisher.next_warning(&self.applier),
             has_unsent.then(|| now + RETRY),
             has_readers.then(|| now + READERS_INTERVAL),
         ];

@@ -14,6 +14,7 @@ use std::time::Duration;
 use apply::{Applier, Output, SpaceEvent, Stats};
 use cluster::{Cluster, Member, Version, hex};
 use metrics::Metrics;
+use platform::Clock;
 use rpc::State;
 use tracing::{debug, info, warn};
 
@@ -33,6 +34,9 @@ pub(crate) struct Publisher {
     /// The client URLs that the cluster must know before the member counts as ready.
     client_urls: Vec<String>,
     is_standby: bool,
+    publish_timeout: Duration,
+    /// When a publication that is still missing is logged next.
+    warn_at: Duration,
     compactions: CompactionMeter,
     space: SpaceMeter,
     defrag_state: tokio::sync::watch::Sender<apply::DefragState>,
@@ -43,6 +47,7 @@ pub(crate) struct Publisher {
 
 impl Publisher {
     pub(crate) fn new(shared: &Shared<'_>, ready: Sender<bool>) -> Self {
+        let publish_timeout = shared.config.request_timeout();
         let client_urls = shared.config.advertise_client_urls.iter();
         Self {
             state: Arc::clone(&shared.state),
@@ -50,6 +55,8 @@ impl Publisher {
             ready: Some(ready),
             client_urls: client_urls.map(ToString::to_string).collect(),
             is_standby: shared.extra.standby(),
+            publish_timeout,
+            warn_at: shared.clock.monotonic() + publish_timeout,
             compactions: CompactionMeter::default(),
             space: SpaceMeter::new(&shared.metrics),
             defrag_state: shared.defrag_state.clone(),
@@ -166,6 +173,23 @@ impl Publisher {
         took: Duration,
     ) {
         self.compactions.on_tick(&self.metrics, applier.stats(), was_busy, now, took);
+        if self.next_warning(applier).is_some_and(|at| at <= now) {
+            self.warn_at = now + self.publish_timeout;
+            let cluster = applier.cluster();
+            warn!(
+                "local-member-id" = hex(cluster.local_id()),
+                "publish-timeout" = gotext::std_duration(self.publish_timeout),
+                error = api::Error::Timeout.internal_message(),
+                advice = "this member serves no client until it has caught up with a quorum; check that the other voters run, and that their peer URLs can be reached",
+                "failed to publish local member to cluster through raft"
+            );
+        }
+    }
+
+    /// When a tick must log that the start still waits for the member's publication.
+    pub(crate) fn next_warning(&self, applier: &Applier) -> Option<Duration> {
+        let is_waiting = self.ready.is_some() && !applier.has_published();
+        is_waiting.then_some(self.warn_at)
     }
 
     /// Reports, once, that the member is ready: this process's publication is applied, and the cluster has a version.

@@ -1,0 +1,41 @@
+//! Tests that the log names the cause when a member waits, or a change of the members fails.
+
+use api::etcdserverpb as pb;
+use testkit::etcd::Cluster;
+
+#[test]
+fn a_start_without_a_quorum_says_what_it_waits_for() {
+    let mut cluster = Cluster::start("causes-quorum", 2, &[]);
+    (0..2).for_each(|number| drop(cluster.take(number).kill()));
+    let mut waiting = cluster.launch(0, 2, "new").start_waiting();
+    waiting.wait_for("failed to publish local member to cluster through raft");
+}
+
+#[test]
+fn a_refused_change_names_the_voter_that_is_missing() {
+    let mut cluster = Cluster::start("causes-voter", 1, &[]);
+    let voter = |number| pb::MemberAddRequest {
+        peer_urls: vec![cluster.peer_url(number)],
+        is_learner: false,
+    };
+    let added: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &voter(1));
+    let refused =
+        cluster.server(0).client().call::<pb::MemberAddResponse>("Cluster/MemberAdd", &voter(2));
+    assert!(refused.is_err());
+    let id = added.member.expect("the new member").id;
+    let fields = format!(r#""{id:x}","remote-member-name":"","reason":"it has never started"#);
+    cluster.server_mut(0).wait_for_text(&fields);
+}
+
+#[test]
+fn a_new_member_with_the_name_of_another_is_told_so() {
+    let cluster = Cluster::start("causes-name", 2, &["--strict-reconfig-check=false"]);
+    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(2)], is_learner: true };
+    let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+    let [first, taken] = [0, 1].map(|number| cluster.place(number).name());
+    let urls = [0, 1, 2].map(|number| cluster.peer_url(number));
+    let list = format!("{first}={},{taken}={},{taken}={}", urls[0], urls[1], urls[2]);
+    let flags = ["--name", &taken, "--initial-cluster", &list];
+    let log = cluster.launch(2, 3, "existing").flags(&flags).end().log();
+    assert!(log.contains(&format!(r#"already has this member's name","name":"{taken}""#)), "{log}");
+}
