@@ -142,10 +142,13 @@ const GROUPS: [(&str, &[Part]); 4] = [
 ];
 /// These parts take long. They run only if they are named, or with `--all`.
 const LONG_PARTS: [&str; 3] = ["rust", "zoo", "patroni"];
-const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [--release VERSION|PATH] [--seed N] [--requests N] [--kinds KIND,...] [--commits N] [tools|programs|clients|members|monitoring|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|turns|handover|mixed|mixed-random|spellings|doctor|migrate|bad|http2|raftexample|metrics|alerts|traces|ui|ui-million ...]";
+const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [--release VERSION|PATH] [--seed N] [--requests N] [--kinds KIND,...] [--commits N]";
 
 fn main() -> ExitCode {
-    harness::main(USAGE, parse, run)
+    let groups = GROUPS.map(|(group, _)| group).join("|");
+    let names: Vec<_> = parts().map(|(_, (name, _))| name).collect();
+    let usage = format!("{USAGE} [tools|{groups}|{} ...]", names.join("|"));
+    harness::main(&usage, parse, run)
 }
 
 /// Runs the named parts, or all if none is named, and prints the report.
