@@ -1,6 +1,7 @@
 //! The owner of all replicated state.
 
 mod commands;
+mod learner;
 mod own_proposals;
 mod restore;
 mod space;
@@ -25,6 +26,7 @@ use crate::quota::has_room;
 use crate::scans::Scans;
 use crate::{AutoCompaction, DefragRatio, Stats};
 
+pub use learner::LearnerSpace;
 pub use restore::RestoreError;
 
 /// Options of an [`Applier`].
@@ -34,6 +36,8 @@ pub struct Options {
     pub member_id: u64,
     /// The options that can change while the member runs.
     pub settings: Settings,
+    /// What the member does about a lack of space while it has no vote.
+    pub learner_space: LearnerSpace,
     /// The number of applied entries between two snapshots.
     pub snapshot_count: u64,
     /// A snapshot is also due after this many bytes of entries, because a restart reads all entries after the last snapshot
@@ -102,6 +106,7 @@ impl Default for Options {
         Self {
             member_id: 1,
             settings: Settings::default(),
+            learner_space: LearnerSpace::RaisesAlarm,
             snapshot_count: 10_000,
             snapshot_bytes: 128 << 20,
             defers_long_ranges: false,
@@ -295,7 +300,7 @@ impl Applier {
                 out.install = Some(snapshot);
             }
             Input::Installed(backend) => return self.handle_installed(backend, now, out),
-            Input::SendSnapshot(message) => self.commits.wait_for_send(message),
+            Input::SendSnapshot(message) => self.send_snapshot(message, now),
             Input::Reconfigure(settings) => self.reconfigure(&settings, now),
             Input::Disk(disk) => {
                 self.space.disk = self.options.settings.auto_free_retention.map(|_| disk);
@@ -331,6 +336,7 @@ impl Applier {
         }
         self.store.tick_quotas(now);
         self.tick_space(now, out);
+        self.disarm_if_due(now, out);
         let is_due = now >= self.next_compaction_step() || self.commits.is_compaction_awaited();
         if self.is_deleting() {
             self.step_deletion(out);
@@ -368,6 +374,7 @@ impl Applier {
             self.leads.and_then(|_| self.compactor.next_due()),
             self.store.quotas_due_at(),
             self.space.next_tick(),
+            self.next_disarm(),
         ];
         times.into_iter().flatten().min()
     }

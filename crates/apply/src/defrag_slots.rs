@@ -8,12 +8,15 @@
 //!   running slot. Of two members that claim together, at least one sees the other's claim.
 //! - *The leader last.* Waiting followers go in the order of their ids, and before the leader. The leader also waits for
 //!   followers that are still compacting, because they are about to want a slot.
+//! - *Voters never wait for learners.* A learner may be far behind, cut off or out of space, and no write depends on it.
 //! - *No member starves.* A member takes no second slot before those that it has left waiting have had theirs.
 
 mod report;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+use cluster::{Cluster, Member};
 
 pub use self::report::SlotReport;
 use self::report::Stage;
@@ -156,7 +159,13 @@ impl DefragSlots {
         matches!(self.own.stage, Stage::Waiting | Stage::Claiming)
     }
 
-    /// Takes the answers of all other members, by their ids. Only one round of questions may be open at a time.
+    /// Whether the local member of `cluster` asks `other` for its report before it takes a slot.
+    #[must_use]
+    pub fn asks(cluster: &Cluster, other: &Member) -> bool {
+        !other.is_learner || cluster.is_local_learner()
+    }
+
+    /// Takes the answers of the other members that it [asks](Self::asks), by their ids. Only one round of questions may be open at a time.
     pub fn handle_answers(
         &mut self,
         now: Duration,

@@ -463,6 +463,7 @@ impl Applier {
 
     fn fits(&self, cost: u64) -> bool {
         quota::has_room(self.options.settings.quota, self.backend.size(), cost)
+            || self.is_exempt_from_alarm()
     }
 
     /// Raises an alarm for a request that exceeded the quota. The request was applied, because the other

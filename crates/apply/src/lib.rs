@@ -34,7 +34,7 @@ mod stats;
 mod tables;
 mod txn;
 
-pub use applier::{Applier, Options, RestoreError, Settings};
+pub use applier::{Applier, LearnerSpace, Options, RestoreError, Settings};
 pub use compactor::AutoCompaction;
 pub use defrag_slots::{DefragNeed, DefragSlots, DefragState, SlotAnswer, SlotReport, SlotStep};
 pub use entries::Observer;

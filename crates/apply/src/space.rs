@@ -1,7 +1,7 @@
 //! The one policy for space, which `--auto-defrag-ratio` and `--auto-free-retention` feed.
 //!
 //! The cure is an operator's: compact, defragment, disarm. Each member decides only about itself, and proposes ordinary entries, so
-//! the leader may be one of etcd. While any NOSPACE is raised, each member without room raises its own, and each with room clears its own.
+//! the leader may be one of etcd. While any NOSPACE is raised, each voter without room raises its own, and each with room clears its own.
 //! So the last alarm ends when all have room. A full disk is a reason for the alarm only while the other voters are no quorum with room.
 // DIFF(etcd): etcd leaves this to the operator.
 
@@ -37,7 +37,7 @@ const CALM: u64 = 50;
 /// The samples of the revision in one retention. At most so many compactions follow in that time.
 const SAMPLES: u32 = 8;
 /// The longest time between two checks. An alarm is also kept, and a proposal about it awaited, for this long.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The usual time from the end of a defragmentation to the next automatic one.
 const PAUSE: Duration = Duration::from_secs(60);
 /// The same after a failure, which usually means that the disk is too full.
@@ -58,6 +58,8 @@ pub(crate) struct Facts {
     pub(crate) removed_rows: u64,
     pub(crate) is_leader: bool,
     pub(crate) is_voter: bool,
+    /// See [`crate::Applier::is_exempt_from_alarm`].
+    pub(crate) is_exempt: bool,
     pub(crate) other_voters: Vec<u64>,
     pub(crate) is_compacting: bool,
     pub(crate) is_defragmenting: bool,
@@ -108,7 +110,7 @@ pub enum SpaceEvent {
     Join,
     /// It has proposed to raise its alarm, because its disk is full and the other voters are no quorum with room.
     RaiseForDisk,
-    /// It has proposed to clear the alarm of this member: its own, or that of one which the cluster does not have.
+    /// It has proposed to clear the alarm of this member: its own, that of a learner, or that of one which the cluster does not have.
     Clear(u64),
     /// It has room, but the alarms of these members have stayed.
     Waiting(Vec<u64>),
@@ -231,6 +233,9 @@ impl Policy {
 
     fn alarm(&mut self, now: Duration, facts: &Facts) -> Option<AlarmChange> {
         let checked_index = self.checked_index.replace(facts.applied_index);
+        if facts.is_exempt {
+            return None;
+        }
         // A member that applies nothing may be receiving a snapshot, which takes space for a while.
         let is_writing = checked_index.is_some_and(|before| facts.applied_index > before)
             || facts.room.disk.is_some_and(|disk| disk.is_blocked);

@@ -12,8 +12,9 @@ use pb::alarm_request::AlarmAction;
 use prost::Message as _;
 
 use super::Applier;
+use super::learner::DelayedSnapshot;
 use crate::execute::{CORRUPT, NOSPACE};
-use crate::space::{AlarmChange, Facts, Policy};
+use crate::space::{AlarmChange, CHECK_INTERVAL, Facts, Policy};
 use crate::{DefragNeed, DefragState, DiskLevel, DiskSpace, Output, Room, SlotAnswer, SpaceEvent};
 
 /// However soon entries fill this part of a segment, a check follows them.
@@ -26,9 +27,12 @@ pub(super) struct Space {
     pub(super) census: Option<mvcc::Census>,
     pub(super) disk: Option<DiskSpace>,
     pub(super) removed_rows: u64,
-    /// When the next check is due; `None` without `--auto-free-retention`.
+    /// When the next check is due; `None` unless the member [watches its disks](Applier::watches_disks).
     check_at: Option<Duration>,
     unchecked_bytes: u64,
+    /// When an exempt learner may propose again to clear its alarm.
+    pub(super) disarm_at: Duration,
+    pub(super) delayed_snapshots: Vec<DelayedSnapshot>,
 }
 
 impl Space {
@@ -64,14 +68,22 @@ impl Applier {
     pub(super) fn configure_space(&mut self, now: Duration) {
         self.store.set_quotas(&self.options.settings.prefix_quotas, now);
         self.store.count_writes(!self.is_catching_up);
+        // Only a check sends the delayed snapshots.
+        let needs_check = self.watches_disks() || !self.space.delayed_snapshots.is_empty();
         let settings = &self.options.settings;
         let space = &mut self.space;
         space.policy.configure(settings.auto_defrag_ratio, settings.auto_free_retention);
-        space.check_at = settings.auto_free_retention.map(|_| now);
-        if space.check_at.is_none() {
+        space.check_at = needs_check.then_some(now);
+        if settings.auto_free_retention.is_none() {
             space.census = None;
             space.disk = None;
         }
+    }
+
+    /// Whether the disks are measured at intervals, and a write to a full disk waits for space.
+    #[must_use]
+    pub fn watches_disks(&self) -> bool {
+        self.options.settings.auto_free_retention.is_some() || self.waits_for_disk()
     }
 
     /// Whether the next tick looks at the space, and so should follow an [`Input::Disk`](crate::Input::Disk).
@@ -90,6 +102,12 @@ impl Applier {
     #[must_use]
     pub fn is_dispensable(&self) -> bool {
         self.space.policy.is_dispensable()
+    }
+
+    /// Whether the last check has found this member's disks full.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.space.policy.disk_state().0 == DiskLevel::Full
     }
 
     /// The size of the database beside its limits.
@@ -134,6 +152,7 @@ impl Applier {
     pub(super) fn tick_space(&mut self, now: Duration, out: &mut Output) {
         if self.is_space_check_due(now) {
             self.check_space(now, out);
+            self.send_delayed_snapshots(now);
         }
         let census = self.space.census.as_mut();
         if let Some(result) = census.and_then(|census| census.step(&self.store).transpose()) {
@@ -144,6 +163,10 @@ impl Applier {
     }
 
     fn check_space(&mut self, now: Duration, out: &mut Output) {
+        if self.options.settings.auto_free_retention.is_none() {
+            self.space.check_at = self.waits_for_disk().then_some(now + CHECK_INTERVAL);
+            return;
+        }
         let alarmed: Vec<u64> = self.alarms.get(NOSPACE).into_iter().map(|(id, _)| id).collect();
         let facts = self.space_facts(&alarmed);
         let space = &mut self.space;
@@ -192,7 +215,9 @@ impl Applier {
         for id in alarmed {
             let is_unknown =
                 self.cluster.member(id).is_none() && !known_bug!("space-foreign-alarm");
-            if id != own && (is_unknown || self.cluster.is_removed(id)) {
+            if id != own
+                && (is_unknown || self.cluster.is_removed(id) || self.clears_for_learner(id))
+            {
                 self.propose_no_space(AlarmAction::Deactivate, id, out);
                 out.space_events.push(SpaceEvent::Clear(id));
             }
@@ -210,6 +235,7 @@ impl Applier {
             removed_rows: self.space.removed_rows,
             is_leader: self.leads.is_some(),
             is_voter: is_learner(own) == Some(false),
+            is_exempt: self.is_exempt_from_alarm(),
             other_voters: self.cluster.voters().map(|it| it.id).filter(|id| *id != own).collect(),
             is_compacting: self.is_busy(),
             is_defragmenting: self.commits.has_defragment(),

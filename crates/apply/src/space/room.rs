@@ -78,7 +78,7 @@ impl Room {
     }
 
     /// Whether the database's disk will soon have no room for a defragmentation.
-    pub(super) fn is_disk_tight(&self) -> bool {
+    pub(crate) fn is_disk_tight(&self) -> bool {
         self.disk.is_some_and(|it| !reaches(it.free, 150, self.copy_bytes() + it.log_needed()))
     }
 

@@ -3,6 +3,7 @@
 mod defragment;
 mod deletion;
 mod entries;
+mod learners;
 mod member;
 mod permissions;
 mod precautions;

@@ -125,6 +125,7 @@ pub(crate) fn apply(
     apply::Options {
         member_id,
         settings,
+        learner_space: apply::LearnerSpace::RaisesAlarm,
         snapshot_count: config.snapshot_count,
         snapshot_bytes: log_bytes(resources),
         defers_long_ranges: true,

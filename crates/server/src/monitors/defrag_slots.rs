@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use api::page::PeerPage;
 use apply::{Command, DefragSlots, DefragState, Input, SlotAnswer, SlotReport, SlotStep};
-use cluster::{Member, hex};
+use cluster::{Cluster, Member, hex};
 use parking_lot::{Mutex, MutexGuard};
 use platform::{Clock, OsClock};
 use tokio::sync::watch;
@@ -62,7 +62,7 @@ impl SlotTaker {
         while changes.changed().await.is_ok() {
             let mut awaited = None;
             while self.current().is_waiting() {
-                let answers = self.ask_all(|_| true).await;
+                let answers = self.ask_all(DefragSlots::asks).await;
                 let step = self.current().handle_answers(self.clock.monotonic(), &answers);
                 match step {
                     SlotStep::Confirm => continue,
@@ -81,7 +81,7 @@ impl SlotTaker {
     async fn ask_for_room(self: Arc<Self>) {
         let mut changes = self.state.clone();
         while changes.wait_for(|state| state.asks_for_room).await.is_ok() {
-            let answers = self.ask_all(|member| !member.is_learner).await;
+            let answers = self.ask_all(|_, member| !member.is_learner).await;
             // If the queue is full, the next round brings newer answers.
             if let Err(TrySendError::Disconnected(_)) =
                 self.apply.try_send(Input::OtherDisks(answers))
@@ -111,10 +111,12 @@ impl SlotTaker {
         self.slots.lock().handle_finished();
     }
 
-    async fn ask_all(&self, is_asked: fn(&Member) -> bool) -> BTreeMap<u64, SlotAnswer> {
+    async fn ask_all(&self, is_asked: fn(&Cluster, &Member) -> bool) -> BTreeMap<u64, SlotAnswer> {
         let cluster = self.requests.state.cluster();
         let mut asking = JoinSet::new();
-        for member in cluster.members().filter(|it| it.id != cluster.local_id() && is_asked(it)) {
+        for member in
+            cluster.members().filter(|it| it.id != cluster.local_id() && is_asked(&cluster, it))
+        {
             let member = member.clone();
             let pages = self.pages.clone();
             let state = Arc::clone(&self.requests.state);

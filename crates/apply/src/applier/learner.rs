@@ -1,0 +1,111 @@
+//! Keeps a learner's lack of space from stopping the writes of the voters.
+//!
+//! These rules only decide what a member proposes. A committed alarm counts on every member, whoever it names.
+// DIFF(etcd): every learner of etcd raises NOSPACE at its quota.
+
+use std::time::Duration;
+
+use api::etcdserverpb::alarm_request::AlarmAction;
+use known_bugs::known_bug;
+
+use super::Applier;
+use crate::execute::{CORRUPT, NOSPACE};
+use crate::space::CHECK_INTERVAL;
+use crate::{Output, SpaceEvent};
+
+/// The longest time for which a snapshot for a learner waits for a defragmentation. That is enough to get a slot.
+const SNAPSHOT_DELAY_MAX: Duration = Duration::from_secs(15);
+
+/// A snapshot for a learner that is not sent yet.
+#[derive(Debug)]
+pub(super) struct DelayedSnapshot {
+    message: raft::Message,
+    deadline: Duration,
+}
+
+/// What a member does about a lack of space while it has no vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LearnerSpace {
+    /// It raises NOSPACE at its quota, as in etcd, unless it has `--auto-free-retention`.
+    RaisesAlarm,
+    /// It raises no alarm, and applies entries beyond its quota.
+    IgnoresQuota,
+    /// It ignores its quota, and falls behind instead of exiting when its disk is full.
+    FallsBehind,
+}
+
+impl Applier {
+    /// Whether this member is a learner that neither raises nor keeps NOSPACE. The voters' quotas limit its data.
+    #[must_use]
+    pub fn is_exempt_from_alarm(&self) -> bool {
+        if known_bug!("standby-raises-nospace") {
+            return false;
+        }
+        let is_as_etcd = self.options.learner_space == LearnerSpace::RaisesAlarm
+            && self.options.settings.auto_free_retention.is_none();
+        !is_as_etcd && !self.has_vote()
+    }
+
+    /// Whether a write to a full disk must wait for space, even without `--auto-free-retention`.
+    #[must_use]
+    pub fn waits_for_disk(&self) -> bool {
+        self.options.learner_space == LearnerSpace::FallsBehind && !self.has_vote()
+    }
+
+    /// A new member has no vote while it applies the entries from before its addition.
+    fn has_vote(&self) -> bool {
+        self.conf_state.voters.contains(&self.options.member_id)
+    }
+
+    /// Whether this member clears the NOSPACE of the member `id` because that is a learner. The learner may be down,
+    /// or run a release that keeps its alarm.
+    pub(super) fn clears_for_learner(&self, id: u64) -> bool {
+        if known_bug!("standby-raises-nospace") {
+            return false;
+        }
+        self.has_vote() && self.conf_state.learners.contains(&id)
+    }
+
+    /// Sends a snapshot, but lets one for a learner wait for an urgent defragmentation. On a tight disk, none begins
+    /// during a transfer, and a learner with a full disk needs one transfer after another.
+    pub(super) fn send_snapshot(&mut self, message: raft::Message, now: Duration) {
+        if self.conf_state.learners.contains(&message.to) && self.is_defrag_urgent() {
+            let deadline = now + SNAPSHOT_DELAY_MAX;
+            self.space.delayed_snapshots.push(DelayedSnapshot { message, deadline });
+        } else {
+            self.commits.wait_for_send(message);
+        }
+    }
+
+    pub(super) fn send_delayed_snapshots(&mut self, now: Duration) {
+        let is_urgent = self.is_defrag_urgent();
+        let delayed = &mut self.space.delayed_snapshots;
+        for snapshot in delayed.extract_if(.., |it| !is_urgent || now >= it.deadline) {
+            self.commits.wait_for_send(snapshot.message);
+        }
+    }
+
+    fn is_defrag_urgent(&self) -> bool {
+        self.space.policy.copy_bytes() > 0 && self.room().is_disk_tight()
+    }
+
+    /// When an exempt member proposes to clear its own NOSPACE, which an earlier release or an operator has raised.
+    pub(super) fn next_disarm(&self) -> Option<Duration> {
+        // etcd 3.5 forgets CORRUPT when NOSPACE changes.
+        if self.alarms.is_empty() || self.alarms.is_raised(CORRUPT) || !self.has_leader {
+            return None;
+        }
+        let is_due = self.is_exempt_from_alarm()
+            && self.alarms.get(NOSPACE).contains(&(self.options.member_id, NOSPACE));
+        is_due.then_some(self.space.disarm_at)
+    }
+
+    pub(super) fn disarm_if_due(&mut self, now: Duration, out: &mut Output) {
+        if self.next_disarm().is_some_and(|at| now >= at) {
+            self.space.disarm_at = now + CHECK_INTERVAL;
+            let own = self.options.member_id;
+            self.propose_no_space(AlarmAction::Deactivate, own, out);
+            out.space_events.push(SpaceEvent::Clear(own));
+        }
+    }
+}
