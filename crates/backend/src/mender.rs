@@ -39,7 +39,27 @@ impl Mender {
     ///
     /// # Errors
     /// If the disk fails. The process must stop then.
-    pub fn mend(
+    pub fn mend(&mut self, ask: impl FnMut(Bytes) -> Option<Bytes>) -> Result<Vec<Hole>, Error> {
+        let mended = self.write_pages(ask)?;
+        if !mended.is_empty() {
+            self.sync()?;
+        }
+        Ok(mended)
+    }
+
+    /// Makes the written pages durable.
+    ///
+    /// # Errors
+    /// If the disk fails. The process must stop then, because the error may be that of a commit's pages.
+    pub fn sync(&self) -> Result<(), Error> {
+        Ok(self.file.sync_mended()?)
+    }
+
+    /// Like [`Mender::mend`], without [`Mender::sync`].
+    ///
+    /// # Errors
+    /// If a write fails. That harms no sound page, and a new mender can try again.
+    pub fn write_pages(
         &mut self,
         mut ask: impl FnMut(Bytes) -> Option<Bytes>,
     ) -> Result<Vec<Hole>, Error> {
@@ -60,9 +80,6 @@ impl Mender {
             }
         }
         self.holes.extend(holes);
-        if !mended.is_empty() {
-            self.file.sync_mended()?;
-        }
         Ok(mended)
     }
 }

@@ -177,7 +177,8 @@ impl<D: Disk> Clearance<D> {
         }
         if is_sound && journal.notes.was_forced {
             journal.notes.was_forced = false;
-            files.save(&journal)?;
+            // The next start tries again. Until then, the note can only keep damaged data from being forced.
+            let _ = files.save(&journal);
         }
         Ok(match journal.stage {
             Stage::Verifying { id } => Some(start_as(id, &journal)),

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use platform::{Disk, Open};
+use platform::{Disk, File, Open};
 
 use super::History;
 use super::holdings::{add_missing_stamp, applied_in};
@@ -68,6 +68,15 @@ impl<D: Disk> Files<D> {
     pub(super) fn load(&self) -> io::Result<Journal> {
         let Some(bytes) = self.read(&self.journal_path())? else { return Ok(Journal::default()) };
         Ok(Journal::decode(&bytes).unwrap_or(Journal { stage: Stage::Sound, ..Journal::default() }))
+    }
+
+    /// Makes the stored journal stop claiming a known origin. This overwrites one byte, so it is atomic and needs no free space.
+    pub(super) fn revoke_known_origin(&self) -> io::Result<()> {
+        let bytes = self.read(&self.journal_path())?.unwrap_or_default();
+        let Some(offset) = Journal::find_known_origin(&bytes) else { return Ok(()) };
+        let file = self.disk.open(&self.journal_path(), Open::ReadWrite)?;
+        file.write_all_at(b"_", offset as u64)?;
+        file.sync_data()
     }
 
     /// Replaces the journal atomically and durably.

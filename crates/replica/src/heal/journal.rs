@@ -101,6 +101,13 @@ impl Journal {
         format!("{stage}\ncluster {cluster_id:x} attempts {attempts}\n{members}\n{notes}\n")
     }
 
+    /// Where an encoded journal has the name of [`Notes::has_known_origin`], if that is true. Readers skip a name that they do
+    /// not know, so a change of this byte makes the note false.
+    pub(super) fn find_known_origin(bytes: &[u8]) -> Option<usize> {
+        const NOTE: &[u8] = br#"has_known_origin":true"#;
+        bytes.windows(NOTE.len()).position(|window| window == NOTE)
+    }
+
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut lines = str::from_utf8(bytes).ok()?.lines();
         let mut words = || lines.next().unwrap_or_default().split_whitespace().collect::<Vec<_>>();

@@ -1,5 +1,7 @@
 //! Decides when a running member audits its data, and what follows from the result.
 
+mod stored_journal;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use mvcc::KvHash;
 use platform::Disk;
 use raft::Message;
 
+use self::stored_journal::StoredJournal;
 use super::journal::{Journal, Stage};
 use super::witness::{Claim, Relation, Witness};
 use super::{Audit, Files, History, LastAudit, Loss, Obstacle, Repairs, Start, Status, Verdict};
@@ -41,6 +44,7 @@ const DISPUTED: &str = "the hashes differ, and none has a majority. Start all vo
 const HASH_CHANGED: &str = "revisions that an audit has confirmed have another hash now";
 const DRY_RUN: &str =
     "with --self-heal and no dry run, this member would now be repaired or replaced";
+const JOURNAL_UNWRITABLE: &str = "this member cannot write its journal, so it cannot heal yet. Free some space on its disk, or repair the disk";
 const HELD_BY_OTHER_HISTORY: &str = "members of another history have all of this member's data";
 
 /// The options of a [`Monitor`].
@@ -94,7 +98,7 @@ pub enum Action {
 pub struct Monitor<D> {
     files: Files<D>,
     /// The journal as it is on the disk.
-    stored: Journal,
+    stored: StoredJournal,
     /// The journal as it should be.
     journal: Journal,
     options: MonitorOptions,
@@ -153,7 +157,7 @@ impl<D: Disk> Monitor<D> {
         }
         Ok(Self {
             files,
-            stored,
+            stored: StoredJournal::new(stored),
             journal,
             options,
             status: Status { is_dry_run: options.is_dry_run, ..Status::default() },
@@ -177,7 +181,12 @@ impl<D: Disk> Monitor<D> {
 
     /// Whether clients may be served. A successor must first have verified its data and got its predecessor's vote.
     pub fn may_serve(&self, cluster: &Cluster) -> bool {
-        !self.is_verifying() && !awaits_promotion(cluster)
+        !self.stored.is_provisional() && !awaits_promotion(cluster)
+    }
+
+    /// Why the last write of the journal has failed, if it has. Polls retry it.
+    pub fn journal_error(&self) -> Option<&io::Error> {
+        self.stored.error()
     }
 
     /// The result of the last audit.
@@ -271,7 +280,7 @@ impl<D: Disk> Monitor<D> {
     /// Returns what is due. Called several times a second.
     ///
     /// # Errors
-    /// If the journal cannot be written.
+    /// If the journal has a note that is no longer safe, and the disk refuses even to overwrite it. The member must stop then.
     pub fn poll(&mut self, facts: Facts<'_>) -> io::Result<Option<Action>> {
         let Facts { uptime, cluster, .. } = facts;
         let has_met_damage =
@@ -285,7 +294,10 @@ impl<D: Disk> Monitor<D> {
         self.update_journal(facts)?;
         self.watch_learners(facts);
         let is_verified = self.verdict() == Some(Verdict::Confirmed) || self.is_right_but_outvoted;
-        let may_promote = is_verified && !self.options.is_dry_run && uptime >= self.promotion_at;
+        let may_promote = is_verified
+            && !self.stored.is_provisional()
+            && !self.options.is_dry_run
+            && uptime >= self.promotion_at;
         if may_promote && awaits_promotion(cluster) {
             self.promotion_at = uptime + 4 * RETRY_PAUSE;
             // The audit's linearizable read has shown that this learner is ready.
@@ -371,18 +383,24 @@ impl<D: Disk> Monitor<D> {
             self.journal.advance(Stage::Sound, facts.cluster);
         }
         // A journal says that the member has run, which a founder must not claim before the others know of it.
-        if self.journal != self.stored && self.journal.stage != Stage::New {
-            self.files.save(&self.journal)?;
-            self.stored = self.journal.clone();
+        if self.journal.stage == Stage::New {
+            return Ok(());
         }
-        Ok(())
+        let updated = self.stored.update(&self.files, &self.journal, facts.uptime);
+        if self.options.is_dry_run { Ok(()) } else { updated }
     }
 
-    /// Takes the findings of an audit. What follows from them is on the disk when this returns, so data that has served is
-    /// never taken for an unverified copy.
+    /// Tries whether the journal can be written. A member that stopped without a record of its loss would only start as it was.
+    fn can_record_loss(&mut self, uptime: Duration) -> bool {
+        self.stored.write(&self.files, &self.journal, uptime);
+        self.stored.error().is_none()
+    }
+
+    /// Takes the findings of an audit. A successor serves and votes only when its verification is on the disk, so data that has
+    /// served is never taken for an unverified copy.
     ///
     /// # Errors
-    /// If the journal cannot be written.
+    /// As [`Monitor::poll`].
     pub fn on_audit(&mut self, facts: Facts<'_>, mut audit: Audit) -> io::Result<Vec<Action>> {
         let cluster = facts.cluster;
         self.add_other_damage(facts, &mut audit);
@@ -403,7 +421,10 @@ impl<D: Disk> Monitor<D> {
         }
         // Voters of another history, whose messages this member refuses, matter only if it has no quorum without them.
         let is_cut_off = !audit.is_current && audit.foreign(cluster).next().is_some();
-        if is_cut_off && self.can_yield_to_other_history(facts, &audit) {
+        if is_cut_off
+            && self.can_yield_to_other_history(facts, &audit)
+            && self.can_record_loss(facts.uptime)
+        {
             self.journal.notes.resumptions = self.journal.notes.resumptions.saturating_add(1);
             return Ok(vec![Action::Stop(Loss::Entries, HELD_BY_OTHER_HISTORY.to_owned())]);
         }
@@ -422,10 +443,11 @@ impl<D: Disk> Monitor<D> {
             Verdict::Outvoted | Verdict::Damaged => {
                 let reason = self.describe(&audit);
                 let advice = match self.obstacle(facts, &audit, &claim) {
-                    None if !self.options.is_dry_run => {
+                    None if self.options.is_dry_run => DRY_RUN.to_owned(),
+                    None if self.can_record_loss(facts.uptime) => {
                         return Ok(vec![Action::Stop(Loss::Damage, reason)]);
                     }
-                    None => DRY_RUN.to_owned(),
+                    None => JOURNAL_UNWRITABLE.to_owned(),
                     Some(obstacle) => obstacle.to_string(),
                 };
                 self.status.alarm = Some(format!("{reason}; {advice}"));

@@ -70,7 +70,10 @@ impl<'a, D: Disk> Precheck<'a, D> {
             } else {
                 self.journal.stage = Stage::Foreign;
             }
-            self.files.save(&self.journal)?;
+            match self.files.save(&self.journal) {
+                Err(_) if may_start => self.files.revoke_known_origin()?,
+                saved => saved?,
+            }
         }
         Ok(may_start)
     }

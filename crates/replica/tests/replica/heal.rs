@@ -1,6 +1,7 @@
 //! Decisions of self-healing, given the answers of other members. Member 1 is the local one, and the others run etcd, so they
 //! give no testimony.
 
+mod full_disk;
 mod sites;
 
 use std::time::Duration;

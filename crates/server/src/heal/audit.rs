@@ -88,9 +88,18 @@ impl Auditor {
                 let asking = async move { inquiry.rows(&url, cluster_id, question).await };
                 runtime.block_on(runtime.spawn(asking)).ok().flatten()
             };
-            let mended = mender.mend(ask);
-            let mended =
-                mended.unwrap_or_else(|err| fatal("self-heal: failed to mend a page", &err));
+            let written = mender.write_pages(ask);
+            let is_unchanged = written.as_ref().is_ok_and(Vec::is_empty);
+            if !is_unchanged && let Err(err) = mender.sync() {
+                fatal("self-heal: failed to sync mended pages", &err);
+            }
+            let mended = match written {
+                Ok(mended) => mended,
+                Err(error) => {
+                    tracing::warn!(%error, "self-heal: failed to mend a page; check this member's disk");
+                    break;
+                }
+            };
             super::log_mended(&mended);
             self.record.mended.fetch_add(mended.len() as u64, Ordering::Relaxed);
         }

@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The time after which an alarm is logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
-const JOURNAL_FAILED: &str = "self-heal: failed to write the journal";
+const JOURNAL_UNSAFE: &str = "self-heal: failed to revoke a note in the journal that is no longer safe; free some space on the disk, or repair it";
 
 /// What other threads tell the monitor. The queue needs no limit: raft has at most one snapshot under way for each member.
 #[derive(Debug)]
@@ -91,6 +91,7 @@ pub(crate) fn start(
         audits_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
         incarnation: shared.extra.join().then(|| shared.extra.join_incarnation()),
         is_refused: false,
+        has_journal_failed: false,
         clock: shared.clock,
         started: Instant::now(),
         reminded: Instant::now(),
@@ -126,6 +127,8 @@ struct MonitorThread {
     incarnation: Option<String>,
     /// Whether another member has said that this one was removed, and no successor is the reason.
     is_refused: bool,
+    /// Whether the log has last said that the journal cannot be written.
+    has_journal_failed: bool,
     clock: OsClock,
     started: Instant,
     /// When the alarm was last logged.
@@ -183,7 +186,11 @@ impl MonitorThread {
             && (self.is_refused || cluster.is_removed(cluster.local_id()))
             && let Err(err) = self.monitor.record_removal(incarnation)
         {
-            fatal(JOURNAL_FAILED, &err);
+            error!(
+                error = %err,
+                advice = "do not start this member again, or it may rejoin the cluster",
+                "self-heal: failed to record the member's removal"
+            );
         }
     }
 
@@ -198,12 +205,13 @@ impl MonitorThread {
             self.take_notes();
             let due = self.with_facts(Monitor::poll);
             self.publish();
+            self.report_journal();
             self.admit_clients();
             match due {
                 Ok(Some(Action::Audit(revisions))) => self.audit(revisions).await,
                 Ok(Some(action)) => self.perform(action),
                 Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
-                Err(err) => fatal(JOURNAL_FAILED, &err),
+                Err(err) => fatal(JOURNAL_UNSAFE, &err),
             }
         }
     }
@@ -259,6 +267,20 @@ impl MonitorThread {
         state.set_repairs(self.monitor.repairs());
     }
 
+    fn report_journal(&mut self) {
+        let error = self.monitor.journal_error();
+        match error {
+            Some(error) if !self.has_journal_failed => warn!(
+                %error,
+                advice = "free some space on this member's disk, or repair it",
+                "self-heal: failed to write the journal; trying again"
+            ),
+            None if self.has_journal_failed => info!("self-heal: the journal is up to date again"),
+            Some(_) | None => {}
+        }
+        self.has_journal_failed = error.is_some();
+    }
+
     fn alarms(&self) -> Vec<u64> {
         let alarms = self.auditor.requests.state.alarms.read();
         let corrupt = alarms.iter().filter(|alarm| alarm.alarm == i32::from(AlarmType::Corrupt));
@@ -280,7 +302,7 @@ impl MonitorThread {
         let audit = self.auditor.audit(revisions, self.monitor.must_hear_all()).await;
         match self.with_facts(|monitor, facts| monitor.on_audit(facts, audit)) {
             Ok(actions) => actions.into_iter().for_each(|action| self.perform(action)),
-            Err(err) => fatal(JOURNAL_FAILED, &err),
+            Err(err) => fatal(JOURNAL_UNSAFE, &err),
         }
     }
 

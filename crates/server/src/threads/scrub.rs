@@ -101,8 +101,14 @@ impl ScrubThread {
                 error!(error = %hole.damage, rows, advice, "scrub: found a damaged page");
             }
             // Without a good copy in the cache, this read has self-healing ask the other members.
-            if healing.is_some() && file.mend_from_cache(hole).unwrap_or_else(failed) {
-                mended += 1;
+            if healing.is_some() {
+                match file.mend_from_cache(hole) {
+                    Ok(is_mended) => mended += u64::from(is_mended),
+                    Err(error) if found <= LOGGED_MAX => {
+                        warn!(%error, advice = ADVICE, "scrub: failed to mend a page");
+                    }
+                    Err(_) => {}
+                }
             }
         };
         if let Some(reason) = scrubber.step(&file, clock.monotonic(), report) {
@@ -115,7 +121,10 @@ impl ScrubThread {
             }
         }
         if let Some(record) = healing.as_ref().filter(|_| mended > 0) {
-            file.sync_mended().unwrap_or_else(failed);
+            // The error may be that of a commit's pages, and the system reports it only once.
+            if let Err(err) = file.sync_mended() {
+                fatal("scrub: failed to sync mended pages", &err);
+            }
             record.mended.fetch_add(mended, Ordering::Relaxed);
             info!(pages = mended, "scrub: wrote damaged pages again from the system's cache");
         }
@@ -132,8 +141,4 @@ impl ScrubThread {
             metrics.last_pass.set(clock.unix_time().as_secs().cast_signed());
         }
     }
-}
-
-fn failed<T>(err: bolt::Error) -> T {
-    fatal("scrub: failed to mend a page", &err)
 }

@@ -1,0 +1,75 @@
+//! Keeps the journal of a running member up to date, as far as the disk allows.
+//!
+//! A journal that lags is safe: a crash, or a run without self-healing, leaves the same, and a start completes the history from the
+//! WAL. So a failed write is only retried. Two notes are exceptions, since their old values would let a later start give data up:
+//!
+//! - Data that the journal calls provisional may be deleted, so it is not served until that note is gone from the disk.
+//! - A known origin counts as proof that the others have this member's data, so it is revoked in place.
+
+use std::io;
+use std::time::Duration;
+
+use platform::Disk;
+
+use crate::boot::Files;
+use crate::heal::journal::Journal;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What is known about the journal on the disk.
+#[derive(Debug)]
+pub(super) struct StoredJournal {
+    /// The journal that was last read, or written successfully.
+    journal: Journal,
+    /// Whether the disk may have a journal with a known origin. A write that has failed may have taken effect.
+    may_claim_origin: bool,
+    /// The error of the last write, if that has failed.
+    error: Option<io::Error>,
+    retry_at: Duration,
+}
+
+impl StoredJournal {
+    pub(super) fn new(journal: Journal) -> Self {
+        let may_claim_origin = journal.notes.has_known_origin;
+        Self { journal, may_claim_origin, error: None, retry_at: Duration::ZERO }
+    }
+
+    pub(super) fn is_provisional(&self) -> bool {
+        self.journal.notes.is_provisional
+    }
+
+    pub(super) fn error(&self) -> Option<&io::Error> {
+        self.error.as_ref()
+    }
+
+    /// Writes `wanted` if it has changed, or if a retry is due. Fails only if a known origin cannot be revoked.
+    pub(super) fn update<D: Disk>(
+        &mut self,
+        files: &Files<D>,
+        wanted: &Journal,
+        now: Duration,
+    ) -> io::Result<()> {
+        let is_due =
+            if self.error.is_some() { now >= self.retry_at } else { *wanted != self.journal };
+        if is_due {
+            self.write(files, wanted, now);
+        }
+        if self.may_claim_origin && !wanted.notes.has_known_origin {
+            files.revoke_known_origin()?;
+            self.may_claim_origin = false;
+        }
+        Ok(())
+    }
+
+    /// Writes `wanted` at once. [`StoredJournal::error`] has the result.
+    pub(super) fn write<D: Disk>(&mut self, files: &Files<D>, wanted: &Journal, now: Duration) {
+        match files.save(wanted) {
+            Ok(()) => *self = Self::new(wanted.clone()),
+            Err(error) => {
+                self.may_claim_origin |= wanted.notes.has_known_origin;
+                self.error = Some(error);
+                self.retry_at = now + RETRY_INTERVAL;
+            }
+        }
+    }
+}
