@@ -53,6 +53,8 @@ pub struct Reserve<D> {
     /// How long a write waits if the cluster can do without this member. Its clients go elsewhere only when it has ended.
     request_timeout: Duration,
     is_dispensable: bool,
+    /// When a write has last waited while the cluster needed this member.
+    needed_at: Option<Duration>,
     is_stopping: bool,
 }
 
@@ -67,6 +69,7 @@ impl<D: Disk> Reserve<D> {
             blocked_until: Duration::ZERO,
             request_timeout,
             is_dispensable: false,
+            needed_at: None,
             is_stopping: false,
         };
         reserve.release();
@@ -135,7 +138,12 @@ impl<D: Disk> Reserve<D> {
         if has_freed {
             return Recourse::Repeat;
         }
-        let is_in_vain = self.is_dispensable && waited >= self.request_timeout;
+        if !self.is_dispensable {
+            self.needed_at = Some(now);
+        }
+        // When all disks were full, space does not return to all at the same instant. The last one gets the whole timeout, too.
+        let is_in_vain = waited >= self.request_timeout
+            && self.needed_at.is_none_or(|at| now >= at + self.request_timeout);
         if self.is_stopping || is_in_vain || is_reservation {
             return Recourse::Fail;
         }

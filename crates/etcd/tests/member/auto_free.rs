@@ -202,3 +202,29 @@ fn settings_that_would_drop_history_or_rules_by_mistake_are_refused() {
         assert!(log.contains(expected), "{log}");
     }
 }
+
+#[test]
+fn a_snapshot_file_without_space_does_not_hold_up_the_wal() {
+    let scratch = Scratch::new("auto-free-last-byte");
+    let Some(launch) = on_small_disk(&scratch, 140) else { return };
+    let mut server = launch.flags(&["--auto-free-retention=1h", "--snapshot-count=30"]).start();
+    let client = server.client();
+    let commit = || client.call::<pb::HashResponse>("Maintenance/Hash", &pb::HashRequest {});
+    // This leaves free pages, so that later commits need no space.
+    client.put(b"k", &vec![b'v'; 500_000]).expect("a put");
+    commit().expect("a commit");
+    let revision = client.put(b"k", b"v").expect("a put");
+    let compaction = pb::CompactionRequest { revision, physical: true };
+    client.call::<pb::CompactionResponse>("KV/Compact", &compaction).expect("a compaction");
+
+    let ballast = format!("/proc/{}/root{}/ballast", server.pid(), scratch.data().display());
+    let mut file = std::fs::File::create(ballast).expect("a file");
+    for _ in 0..40 {
+        std::io::copy(&mut std::io::repeat(0), &mut file).expect_err("a full disk");
+        client.delete(b"none").expect("a deletion");
+        commit().expect("a commit");
+    }
+    file.set_len(0).expect("space");
+    eventually("a put", || client.put(b"k", b"v").ok());
+    server.wait_for("saved snapshot to disk");
+}

@@ -140,7 +140,9 @@ fn a_write_waits_for_room_unless_the_member_is_not_needed_or_stops() {
     assert_eq!(member.refuse(0, "db", 100 * TIMEOUT), Recourse::Wait);
     member.reserve.set_dispensable(true);
     assert_eq!(member.refuse(0, "db", TIMEOUT / 2), Recourse::Wait);
-    assert_eq!(member.refuse(0, "db", TIMEOUT), Recourse::Fail);
+    // The time in which the member was needed does not count.
+    assert_eq!(member.refuse(0, "db", 100 * TIMEOUT), Recourse::Wait);
+    assert_eq!(member.refuse(TIMEOUT.as_secs(), "db", TIMEOUT), Recourse::Fail);
     assert!(member.measure(0, 0).is_blocked);
     member.reserve.stop();
     let space = member.measure(9, 0);

@@ -13,6 +13,7 @@ use rpc::SharedTask;
 use tokio::sync::mpsc::error::TrySendError;
 use tracing::{info, warn};
 use wal::SnapshotRecord;
+use wal::snap::Snapshotter;
 
 use super::reclaim::Reclaimer;
 use crate::LaunchError;
@@ -21,6 +22,7 @@ use crate::shared::Shared;
 use crate::shared::failpoint::reach;
 use crate::shared::fatal::fatal;
 use crate::shared::spawn::start_thread;
+use crate::storage::SystemDisk;
 use crate::storage::disk_guard::DiskGuard;
 use crate::storage::metered_disk::{Meter, MeteredDisk, Spent};
 
@@ -49,7 +51,10 @@ pub(crate) fn start<D: Disk>(
     guard: DiskGuard,
 ) -> Result<(Sender<DiskInput>, JoinHandle<()>), LaunchError> {
     let (queue, inputs) = mpsc::channel();
+    let unguarded = MeteredDisk::new(SystemDisk::default(), disk.layer().clone());
     let thread = DiskThread {
+        own_snapshots: Snapshotter::new(unguarded, &shared.config.data_dir().join("member/snap")),
+        postponed: None,
         meter: disk.layer().meter(),
         disk: Layered::new(disk, reclaimer.clone()),
         writer,
@@ -66,11 +71,20 @@ pub(crate) fn start<D: Disk>(
     Ok((queue, start_thread("disk", move || thread.run())?))
 }
 
+/// A snapshot of the member's own whose file has found no space.
+struct PostponedSnapshot {
+    snapshot: raft::Snapshot,
+    keep_from: u64,
+}
+
 struct DiskThread<D: Disk, C> {
     /// The disk on which old segments are removed.
     disk: Layered<D, Reclaimer>,
     meter: Meter,
     writer: LogWriter<D>,
+    /// Saves the member's own snapshots. It does not wait for space, which would hold up appends to a preallocated segment.
+    own_snapshots: Snapshotter<MeteredDisk<SystemDisk, OsClock>>,
+    postponed: Option<PostponedSnapshot>,
     guard: DiskGuard,
     wal_dir: PathBuf,
     max_wals: usize,
@@ -93,6 +107,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
             match self.inputs.recv_timeout(wait) {
                 Ok(input) => batch.push(input),
                 Err(RecvTimeoutError::Timeout) => {
+                    self.retry_snapshot();
+                    self.guard.set_recorded(self.writer.log.snapshot_index());
                     self.purge();
                     purge_at = self.clock.monotonic() + PURGE_INTERVAL;
                     continue;
@@ -103,6 +119,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
             batch.extend(self.inputs.try_iter());
             self.defer_next();
             self.write(&mut batch);
+            self.retry_snapshot();
             self.guard.set_recorded(self.writer.log.snapshot_index());
             if !self.guard.is_on()
                 && let Err(err) = self.writer.log.prepare_next()
@@ -138,7 +155,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
                 }
                 DiskInput::SaveSnapshot { snapshot, keep_from } => {
                     self.append(std::mem::take(&mut merged));
-                    self.save_snapshot(&snapshot, keep_from);
+                    self.save_snapshot(snapshot, keep_from);
                 }
             }
         }
@@ -176,6 +193,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         for step in persist.steps() {
             match step {
                 LogStep::RecordSnapshot(_) => {
+                    // The leader's snapshot is newer.
+                    self.postponed = None;
                     reach!(raftBeforeSaveSnap);
                     self.writer.perform(step)?;
                     reach!(raftAfterSaveSnap);
@@ -208,12 +227,24 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         }
     }
 
+    fn retry_snapshot(&mut self) {
+        if let Some(PostponedSnapshot { snapshot, keep_from }) = self.postponed.take() {
+            self.save_snapshot(snapshot, keep_from);
+        }
+    }
+
     /// Saves the file first and then its record, because a record without a file could not be opened.
-    fn save_snapshot(&mut self, snapshot: &raft::Snapshot, keep_from: u64) {
+    fn save_snapshot(&mut self, snapshot: raft::Snapshot, keep_from: u64) {
         let begin = self.clock.monotonic();
         self.meter.take();
-        if let Err(err) = self.writer.snapshotter.save(snapshot) {
-            fail("failed to save snapshot", &err);
+        match self.own_snapshots.save(&snapshot) {
+            Ok(()) => self.postponed = None,
+            // Until it is saved, the WAL keeps the entries that it covers.
+            Err(err) if err.is_disk_full() && self.guard.is_on() => {
+                self.postponed = Some(PostponedSnapshot { snapshot, keep_from });
+                return;
+            }
+            Err(err) => fail("failed to save snapshot", &err),
         }
         let took = self.clock.monotonic() - begin;
         let spent = self.meter.take();
