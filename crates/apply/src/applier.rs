@@ -303,6 +303,7 @@ impl Applier {
             Input::SendSnapshot(message) => self.send_snapshot(message, now),
             Input::Reconfigure(settings) => self.reconfigure(&settings, now),
             Input::Disk(disk) => {
+                self.handle_disk_check(disk.is_blocked, out);
                 self.space.disk = self.options.settings.auto_free_retention.map(|_| disk);
             }
             Input::OtherDisks(answers) => self.space.handle_answers(&answers),

@@ -6,10 +6,13 @@ use std::collections::VecDeque;
 use backend::Bucket;
 use bytes::Bytes;
 use mvcc::CompactionProgress;
-use raft::{Message, Snapshot, SnapshotMetadata};
+use raft::{ConfState, Message, Snapshot, SnapshotMetadata};
 
 use crate::defragment::Defragments;
 use crate::message::{Answer, Outcome, Output, Reply, SnapshotView};
+
+const DISK_FULL: &str = "etcdserver: the member's disk is full, so its database cannot be written; \
+    enlarge that disk, or delete other files from it";
 
 /// Operations that wait for batches to reach the backend file.
 #[derive(Debug)]
@@ -18,6 +21,10 @@ pub(crate) struct Commits {
     durable_index: u64,
     /// The index up to which the batch being written has everything.
     frozen_index: Option<u64>,
+    /// Whether the last check of the disk has found this batch unwritten, and a write waiting for space.
+    was_blocked: bool,
+    /// Whether this file has had its first commit, which reshapes the pages on which etcd would panic.
+    is_reshaped: bool,
     snapshot: Option<Snapshot>,
     views: Vec<Waiting>,
     /// Messages to members that need a snapshot.
@@ -60,6 +67,8 @@ impl Commits {
         Self {
             durable_index,
             frozen_index: None,
+            was_blocked: false,
+            is_reshaped: false,
             snapshot: None,
             views: Vec::new(),
             sends: Vec::new(),
@@ -185,7 +194,45 @@ impl Commits {
         if let Some(index) = self.frozen_index.take() {
             self.durable_index = index;
         }
+        self.was_blocked = false;
+        self.is_reshaped = true;
         self.promote(Stage::Frozen, Stage::Durable);
+    }
+
+    /// Takes whether any write waits for space, and returns whether the frozen batch does. One check cannot tell, because the
+    /// write may be one to the WAL.
+    pub(crate) fn check_blocked(&mut self, is_write_blocked: bool) -> bool {
+        let is_blocked = is_write_blocked && self.is_frozen();
+        let was_blocked = std::mem::replace(&mut self.was_blocked, is_blocked);
+        was_blocked && is_blocked
+    }
+
+    /// Ends the requests that wait for a commit, which a full disk can hold up for any time. The file as it is would not do
+    /// for a view, because it lacks acknowledged writes.
+    pub(crate) fn fail_requests(&mut self, out: &mut Output) {
+        for waiting in self.views.drain(..) {
+            out.answers.push((waiting.token, Answer::DiskFull));
+        }
+        for token in self.defragments.abandon() {
+            out.answers.push((token, Answer::Defragmented(Err(DISK_FULL.to_owned()))));
+        }
+        let compacted = self.compacted.drain(..).map(|waiting| waiting.token);
+        for id in compacted.chain(self.compactions.drain(..).map(|(id, _)| id)) {
+            out.replies.push(Reply::new(id, Err(api::Error::NoSpace)));
+        }
+    }
+
+    /// Lets the members that need a snapshot have the file as it is. They get the later entries from the log, which is never
+    /// compacted beyond the file. The file must have the `current` members, since the snapshot's data names those.
+    pub(crate) fn send_without_commit(&mut self, file: &bolt::ReadTx, current: &ConfState) {
+        if self.sends.is_empty() || !self.is_reshaped {
+            return;
+        }
+        if cluster::conf_state_of(file).is_ok_and(|stored| stored.is_equivalent(current)) {
+            for (_, stage) in &mut self.sends {
+                *stage = Stage::Durable;
+            }
+        }
     }
 
     /// Records that the file has everything up to `index`, because there was nothing left to write.
@@ -202,6 +249,7 @@ impl Commits {
         // The installed database may contain an unfinished compaction.
         self.compactions_open = 1;
         // The new file leaves this member only after its first commit, which reshapes its pages.
+        self.is_reshaped = false;
         self.promote(Stage::Frozen, Stage::Open);
         self.promote(Stage::Durable, Stage::Open);
     }

@@ -12,6 +12,8 @@ pub(crate) struct Defragments {
     requests: Vec<(u64, Stage)>,
     /// The token of the latest request that the member has made itself.
     automatic: Option<u64>,
+    /// Whether the commit thread has a rewrite to finish, even if its requests were abandoned.
+    is_rewriting: bool,
 }
 
 /// The progress of a request.
@@ -79,8 +81,9 @@ impl Defragments {
     /// Whether to rewrite the file now. All ready requests share one rewrite. A request that becomes ready during a rewrite
     /// needs another one, because the current one may have read the file before the last deletions.
     pub(crate) fn begin(&mut self) -> bool {
-        let begins = self.is_any(Stage::Ready) && !self.is_any(Stage::Running);
+        let begins = self.is_any(Stage::Ready) && !self.is_rewriting;
         if begins {
+            self.is_rewriting = true;
             self.promote(Stage::Ready, Stage::Running);
         }
         begins
@@ -88,7 +91,13 @@ impl Defragments {
 
     /// Handles the end of the rewrite. Returns the requests to answer.
     pub(crate) fn take_finished(&mut self) -> impl Iterator<Item = u64> {
+        self.is_rewriting = false;
         self.requests.extract_if(.., |(_, stage)| *stage == Stage::Running).map(|(token, _)| token)
+    }
+
+    /// Gives up all requests, and returns them. A rewrite that has begun goes on.
+    pub(crate) fn abandon(&mut self) -> impl Iterator<Item = u64> {
+        self.requests.drain(..).map(|(token, _)| token)
     }
 
     fn is_any(&self, stage: Stage) -> bool {

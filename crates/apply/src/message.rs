@@ -57,7 +57,7 @@ pub enum Command {
     /// Lists all leases for this user. Answered by [`Answer::Leases`].
     LeaseLeases(auth::Identity),
     /// Gets a committed view of the whole backend with everything applied so far, for Hash, HashKV
-    /// and Snapshot. Answered by [`Answer::View`].
+    /// and Snapshot. Answered by [`Answer::View`] or [`Answer::DiskFull`].
     View,
     /// Rewrites the backend file without free pages. Answered by [`Answer::Defragmented`].
     Defragment,
@@ -80,6 +80,8 @@ pub enum Answer {
     Prepared(Result<Box<Draft>, api::Error>),
     /// A committed view of the backend.
     View(SnapshotView),
+    /// There is no such view, because a commit waits for space on the disk.
+    DiskFull,
     /// The result of a defragmentation.
     Defragmented(Result<(), String>),
     /// The hash of the leases, users and roles.

@@ -375,6 +375,7 @@ impl World {
             }
             Output::LeaseAnswer(token, answer) => self.relay_answer(site, token, answer),
             Output::WatchResponse(response) => self.handle_watch_response(site, response),
+            Output::Answer(_, apply::Answer::DiskFull) => {}
             Output::Answer(token, _) => self.note_written(site, token),
             Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}
         }

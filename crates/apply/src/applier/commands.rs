@@ -47,4 +47,12 @@ impl Applier {
         };
         out.answers.push((token, answer));
     }
+
+    /// Takes whether a write waits for space. If that is a commit, nothing else waits with it.
+    pub(super) fn handle_disk_check(&mut self, is_write_blocked: bool, out: &mut Output) {
+        if self.commits.check_blocked(is_write_blocked) {
+            self.commits.fail_requests(out);
+            self.commits.send_without_commit(&self.backend.reader().snapshot(), &self.conf_state);
+        }
+    }
 }

@@ -3,6 +3,7 @@
 mod defragment;
 mod deletion;
 mod entries;
+mod full_disk;
 mod learners;
 mod member;
 mod permissions;

@@ -79,6 +79,9 @@ impl EventLoop {
             let apply::Reply { result, side_effect, .. } = reply;
             let next = match &result {
                 Ok(outcome) => service::outcome::respond(&mut self.reactor, &mut proposal, outcome),
+                Err(Error::NoSpace) if call.rpc == Rpc::KvCompact => {
+                    Err(service::maintenance::compaction_unwritten())
+                }
                 Err(error) => {
                     service::cluster::on_failed(&self.reactor, &call, *error);
                     Err((*error).into())
@@ -253,6 +256,7 @@ impl EventLoop {
         let reactor = &mut self.reactor;
         let result = match answer {
             apply::Answer::View(view) => service::maintenance::on_view(reactor, &call, view),
+            apply::Answer::DiskFull => Err(service::maintenance::disk_full()),
             apply::Answer::Defragmented(result) => {
                 service::maintenance::on_defragmented(reactor, result)
             }

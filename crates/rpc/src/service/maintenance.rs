@@ -199,6 +199,20 @@ pub(crate) fn on_view(
     }))
 }
 
+/// The error of a `Snapshot` or `Hash` whose commit waits for space.
+pub(crate) fn disk_full() -> Status {
+    let text = "etcdserver: the member's disk is full, so its database file lacks the latest writes; \
+        ask another member, enlarge that disk, or delete other files from it";
+    Status::fixed(Code::ResourceExhausted, text)
+}
+
+/// The error of a physical compaction whose commit waits for space.
+pub(crate) fn compaction_unwritten() -> Status {
+    let text = "etcdserver: the revision is compacted, but the member's disk is full, so its database file keeps the old rows; \
+        enlarge that disk, or delete other files from it";
+    Status::fixed(Code::ResourceExhausted, text)
+}
+
 /// The answer to `Defragment` has no header, as in etcd.
 pub(crate) fn on_defragmented(
     reactor: &mut ReactorState,

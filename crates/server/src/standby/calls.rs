@@ -195,7 +195,12 @@ async fn take_over(
 async fn prepare(role: &Role, requests: &PeerRequests, plan: &Plan) -> Result<(), Refusal> {
     let own = report(role, requests, plan.members_to_ask(&requests.state.cluster())).await;
     plan.accept(&own)?;
-    // Apply refuses a command only while many entries wait.
-    let written = requests.command(apply::Command::View).await;
-    written.map(drop).ok_or_else(|| Refusal::Changed(own.name()))
+    match requests.command(apply::Command::View).await {
+        Some(apply::Answer::DiskFull) => {
+            Err(Refusal::Disk(own.name(), "its disk is full".to_owned()))
+        }
+        Some(_) => Ok(()),
+        // Apply refuses a command only while many entries wait.
+        None => Err(Refusal::Changed(own.name())),
+    }
 }

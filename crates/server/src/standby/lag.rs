@@ -50,7 +50,7 @@ pub(super) async fn read(role: &Role, requests: &PeerRequests) -> bool {
 
 /// Notes the time of a read for the next start, once the database's file has what was read.
 async fn note(role: Arc<Role>, requests: Arc<PeerRequests>, time: Duration) {
-    if requests.command(apply::Command::View).await.is_none() {
+    if !matches!(requests.command(apply::Command::View).await, Some(apply::Answer::View(_))) {
         return;
     }
     let noting = tokio::task::spawn_blocking(move || {

@@ -1,0 +1,76 @@
+//! Nothing waits for a commit that waits for space.
+
+use api::etcdserverpb as pb;
+use api::internal::OpRef;
+use apply::{Answer, Command, DiskSpace, Input, Output};
+use prost::Message as _;
+
+use crate::member::Member;
+
+fn put(member: &mut Member) {
+    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    let mut out = member.apply_as((b"", 0), OpRef::Put(&put.encode_to_vec()));
+    member.commit(&mut out);
+}
+
+fn ask(member: &mut Member, command: Command) -> Output {
+    member.handle(Input::Command { token: 1, command })
+}
+
+fn check_full_disk(member: &mut Member) -> Output {
+    member.handle(Input::Disk(DiskSpace { is_blocked: true, ..DiskSpace::default() }))
+}
+
+/// The only voter of a cluster, whose file lacks its last put.
+fn with_unwritten_put() -> Member {
+    let mut member = Member::new();
+    let own =
+        cluster::Member { id: 1, peer_urls: vec!["http://a:1".to_owned()], ..Default::default() };
+    let change =
+        raft::ConfChange { node_id: 1, context: own.to_json().into(), ..Default::default() };
+    member.entry(raft::EntryType::ConfChange, change.encode_to_vec());
+    let mut out = ask(&mut member, Command::View);
+    member.applier.tick(member.now, &mut out);
+    member.commit(&mut out);
+    put(&mut member);
+    member
+}
+
+#[test]
+fn views_defragmentations_and_physical_compactions_fail_until_there_is_space() {
+    let mut member = with_unwritten_put();
+    let mut blocked = ask(&mut member, Command::Defragment);
+    assert!(blocked.defragment);
+    ask(&mut member, Command::View);
+    let compaction = pb::CompactionRequest { revision: 2, physical: true };
+    member.apply_as((b"", 0), OpRef::Compaction(&compaction.encode_to_vec()));
+    check_full_disk(&mut member);
+    let out = check_full_disk(&mut member);
+    assert!(matches!(out.answers[..], [(_, Answer::DiskFull), (_, Answer::Defragmented(Err(_)))]));
+    assert!(matches!(out.replies[0].result, Err(api::Error::NoSpace)));
+
+    ask(&mut member, Command::View);
+    member.commit(&mut blocked);
+    assert!(matches!(blocked.answers[..], [(_, Answer::View(_))]));
+}
+
+#[test]
+fn a_view_does_not_fail_while_commits_succeed_beside_a_blocked_wal() {
+    let mut member = with_unwritten_put();
+    for _ in 0..3 {
+        let mut out = ask(&mut member, Command::View);
+        assert!(check_full_disk(&mut member).answers.is_empty());
+        member.commit(&mut out);
+        assert!(matches!(out.answers[..], [(_, Answer::View(_))]));
+        put(&mut member);
+    }
+}
+
+#[test]
+fn a_follower_gets_the_file_as_it_is() {
+    let mut member = with_unwritten_put();
+    assert!(member.handle(Input::SendSnapshot(raft::Message::default())).snapshots.is_empty());
+    check_full_disk(&mut member);
+    let (message, _) = check_full_disk(&mut member).snapshots.pop().expect("a snapshot");
+    assert_eq!(message.snapshot.expect("its metadata").metadata.index, member.index - 1);
+}
