@@ -92,6 +92,15 @@ impl FaultyCluster {
         self.processes.nodes[member].flags.push(flag.to_owned());
     }
 
+    /// Gives further flags to the members that run this cluster's binary, and so not to those of etcd.
+    pub(super) fn add_own_flags(&mut self, flags: &[String]) {
+        for node in &mut self.processes.nodes {
+            if node.binary == self.processes.binary {
+                node.flags.extend_from_slice(flags);
+            }
+        }
+    }
+
     /// Starts all members, and waits until they serve.
     pub(super) async fn start_all(&mut self) -> Result<(), String> {
         for member in self.members() {

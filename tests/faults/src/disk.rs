@@ -88,7 +88,8 @@ impl SmallDisk {
     /// Fills the remaining space.
     pub(super) fn fill(&self) -> Result<(), String> {
         let path = self.inside(BALLAST);
-        let mut file = fs::File::create(&path).map_err(|e| format!("{}: {e}", path.display()))?;
+        let file = fs::File::options().create(true).append(true).open(&path);
+        let mut file = file.map_err(|e| format!("{}: {e}", path.display()))?;
         let zeros = vec![0; 64 << 10];
         loop {
             match file.write(&zeros) {

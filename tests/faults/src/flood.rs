@@ -62,10 +62,16 @@ pub(super) enum Disks {
 }
 
 /// Runs the test, and returns the most anonymous memory of each member in MiB.
-pub(super) fn run(ours: &Path, folder: &Path, disks: Disks) -> Result<[u64; MEMBERS], String> {
+pub(super) fn run(
+    ours: &Path,
+    flags: &[String],
+    folder: &Path,
+    disks: Disks,
+) -> Result<[u64; MEMBERS], String> {
     let names = (0..MEMBERS).map(|number| format!("m{number}"));
     let members = names.map(|name| Member::named(&name, folder.join(&name)));
     let mut cluster = Cluster::new(ours, members, PATIENCE);
+    cluster.flags = flags.to_vec();
     let limit = format!("{MEMORY_MIB}MiB");
     for member in 0..MEMBERS {
         cluster.launch_with(member, &[], &[("QUORATE_MEMORY_LIMIT", limit.as_str())])?;

@@ -58,12 +58,14 @@ impl Gaps {
 pub(super) async fn measure(
     etcd: &Path,
     ours: &Path,
+    our_flags: &[String],
     folder: &Path,
     times: usize,
 ) -> Result<Gaps, String> {
     let mut clusters = [("etcd", etcd), ("ours", ours)].map(|(name, binary)| {
         FaultyCluster::new(binary, &folder.join(name), 3, &[], Access::default(), None)
     });
+    clusters[1].add_own_flags(our_flags);
     for cluster in &mut clusters {
         cluster.start_all().await?;
     }

@@ -9,9 +9,11 @@
 
 mod access;
 mod calls;
+mod chart;
 mod cluster;
 mod disk;
 mod flood;
+mod full_disks;
 mod gap;
 mod healing;
 mod history;
@@ -29,7 +31,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use harness::{Outcome, injection, our_binary, run_parallel, tools};
+use harness::{Outcome, injection, our_binary, our_tool, run_parallel, tools};
 use lexopt::prelude::{Long, ValueExt as _};
 
 use access::{Access, Manner};
@@ -39,13 +41,14 @@ use stories::{KINDS, Kind};
 use story::{FLAGS, Report, Story};
 
 const USAGE: &str =
-    "usage: cargo xtask faults [--ours PATH] [--story NAME]... [--access plain|tls|users] [--times N] [--seed N] [--keep]
+    "usage: cargo xtask faults [--ours PATH] [--story NAME]... [--access plain|tls|users] [--chart] [--times N] [--seconds N] [--seed N] [--keep]
        cargo xtask faults --judge FILE";
-/// Three further tests: the checker must judge recorded histories correctly, the time without a
-/// leader is measured, and a client floods members whose disks stall.
+/// Four further tests: the checker must judge recorded histories correctly, the time without a
+/// leader is measured, a client floods members whose disks stall, and all disks are full.
 const RECORDED: &str = "recorded";
 const GAP: &str = "gap";
 const FLOOD: &str = "flood";
+const FULL_DISKS: &str = "all-disks-full";
 /// The number of stories that run at the same time, because most of each is waiting.
 const AT_A_TIME: usize = 2;
 /// The time after which a story has failed.
@@ -65,12 +68,23 @@ struct Options {
     recorded: bool,
     gap: bool,
     flood: bool,
+    full_disks: bool,
+    /// For how many seconds all disks are full.
+    seconds: u64,
+    /// The default flags of the Helm chart; empty without `--chart`.
+    chart_flags: Vec<String>,
     /// How often a leader is killed to measure the gap.
     times: usize,
     seed: u64,
     keep: bool,
     /// The file of a history to judge, instead of running stories.
     judge: Option<PathBuf>,
+}
+
+impl Options {
+    fn starts_members(&self) -> bool {
+        !self.kinds.is_empty() || self.gap || self.flood || self.full_disks
+    }
 }
 
 fn main() -> ExitCode {
@@ -101,11 +115,12 @@ fn run_all(options: &Options, outcome: &mut Outcome) -> Result<(), String> {
             Err(why) => outcome.skipped.push(format!("{RECORDED}: {why}")),
         }
     }
-    if options.kinds.is_empty() && !options.gap && !options.flood {
+    if !options.starts_members() {
         return Ok(());
     }
     let ours = our_binary(options.ours.clone())?;
-    let work = harness::root().join("target/faults");
+    let name = if options.chart_flags.is_empty() { "faults" } else { "faults-chart" };
+    let work = harness::root().join("target").join(name);
     // The lock is held until the end, because another run would remove our members' directories.
     let lock = fs::File::create(work.with_extension("lock"));
     let lock = lock.map_err(|e| format!("{}: {e}", work.display()))?;
@@ -117,6 +132,27 @@ fn run_all(options: &Options, outcome: &mut Outcome) -> Result<(), String> {
     }
     if options.flood {
         flood_both(options, &ours, &work, outcome);
+    }
+    if options.full_disks {
+        fill_all_disks(options, &ours, &work.join(FULL_DISKS), outcome)?;
+    }
+    Ok(())
+}
+
+fn fill_all_disks(
+    options: &Options,
+    ours: &Path,
+    folder: &Path,
+    outcome: &mut Outcome,
+) -> Result<(), String> {
+    let etcdutl = our_tool("etcdutl", ours, options.ours.is_some())?;
+    let time = Duration::from_secs(options.seconds);
+    match full_disks::run(ours, &etcdutl, &options.chart_flags, folder, time) {
+        Ok(true) => outcome.case(FULL_DISKS, Ok(())),
+        Ok(false) => {
+            outcome.skipped.push(format!("{FULL_DISKS}: this user may not mount file systems"))
+        }
+        Err(why) => outcome.case(FULL_DISKS, Err(format!("{why} (see {})", folder.display()))),
     }
     Ok(())
 }
@@ -153,8 +189,9 @@ fn tell_all(
 fn measure_gap(options: &Options, ours: &Path, folder: &Path, outcome: &mut Outcome) {
     let Ok(tools) = tools::prepare(&mut outcome.skipped) else { return };
     let etcd = tools.bin("etcd");
-    let measured = runtime()
-        .and_then(|runtime| runtime.block_on(gap::measure(&etcd, ours, folder, options.times)));
+    let measured = runtime().and_then(|runtime| {
+        runtime.block_on(gap::measure(&etcd, ours, &options.chart_flags, folder, options.times))
+    });
     if let Ok(gaps) = &measured {
         println!("gap in writes after SIGKILL of the leader:\n{}", gaps.table());
     }
@@ -172,7 +209,7 @@ fn flood_both(options: &Options, ours: &Path, work: &Path, outcome: &mut Outcome
     }
     let run_one = |(name, disks): (&'static str, Disks)| {
         let folder = work.join(name);
-        let result = flood::run(ours, &folder, disks)
+        let result = flood::run(ours, &options.chart_flags, &folder, disks)
             .map(|peaks| println!("faults: {name}: the members had at most {peaks:?} MiB"));
         if result.is_ok() && !options.keep {
             let _ = fs::remove_dir_all(&folder);
@@ -201,7 +238,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, String> {
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
-    let mut options = Options { times: 3, seed: 1, ..Options::default() };
+    let mut options = Options { times: 3, seconds: 20, seed: 1, ..Options::default() };
     while let Some(arg) = args.next()? {
         match arg {
             Long("keep") => options.keep = true,
@@ -211,22 +248,26 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
                 let manner = |text: &str| Manner::parse(text).ok_or("plain, tls or users");
                 options.manner = Some(args.value()?.parse_with(manner)?);
             }
+            Long("chart") => options.chart_flags = chart::default_flags()?,
+            Long("seconds") => options.seconds = args.value()?.parse()?,
             Long("seed") => options.seed = args.value()?.parse()?,
             Long("times") => options.times = args.value()?.parse()?,
             Long("story") => match args.value()?.string()?.as_str() {
                 RECORDED => options.recorded = true,
                 GAP => options.gap = true,
                 FLOOD => options.flood = true,
+                FULL_DISKS => options.full_disks = true,
                 name => options.kinds.push(find(name)?),
             },
             _ => return Err(arg.unexpected()),
         }
     }
-    if options.kinds.is_empty() && !options.recorded && !options.gap && !options.flood {
+    if !options.starts_members() && !options.recorded {
         options.kinds = KINDS.to_vec();
         options.recorded = true;
         options.gap = true;
         options.flood = true;
+        options.full_disks = true;
     }
     Ok(options)
 }
@@ -235,7 +276,10 @@ fn find(name: &str) -> Result<Kind, String> {
     let names: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
     let kind = KINDS.iter().find(|kind| kind.name == name);
     kind.copied().ok_or_else(|| {
-        format!("no story {name}; there are {}, {RECORDED}, {GAP}, {FLOOD}", names.join(", "))
+        format!(
+            "no story {name}; there are {}, {RECORDED}, {GAP}, {FLOOD}, {FULL_DISKS}",
+            names.join(", ")
+        )
     })
 }
 
@@ -263,8 +307,11 @@ fn tell(kind: Kind, ours: &Path, folder: &Path, options: &Options) -> Result<Rep
     let telling = async {
         let access = Access::new(options.manner.unwrap_or(kind.manner), folder)?;
         let proxies = kind.has_proxies().then_some(seed);
-        let mut cluster = FaultyCluster::new(ours, folder, kind.members, &FLAGS, access, proxies);
+        let flags: &[&str] =
+            if options.chart_flags.is_empty() || kind.needs_short_log() { &FLAGS } else { &[] };
+        let mut cluster = FaultyCluster::new(ours, folder, kind.members, flags, access, proxies);
         kind.prepare(&mut cluster)?;
+        cluster.add_own_flags(&options.chart_flags);
         let mut story = Story::begin(cluster, folder, &kind, seed).await?;
         kind.tell(&mut story).await?;
         story.end(options.keep).await

@@ -172,6 +172,11 @@ impl Kind {
         )
     }
 
+    /// Whether followers must fall behind the leader's log, which takes too long with the default flags.
+    pub(super) fn needs_short_log(&self) -> bool {
+        matches!(self.plot, Plot::Behind(_))
+    }
+
     /// Whether the members reach each other all the time, so that no lease may end whose client keeps renewing it.
     pub(super) fn is_steady(&self) -> bool {
         matches!(self.plot, Plot::StalledSync(_) | Plot::LongApply)

@@ -1,0 +1,38 @@
+//! Reads the flags that the Helm chart gives a member by default.
+
+use std::process::Command;
+
+/// The flags that say where a member runs. The tests have their own values for these.
+const PLACEMENT: [&str; 7] = [
+    "--name=",
+    "--data-dir=",
+    "--listen-client-urls=",
+    "--listen-peer-urls=",
+    "--listen-metrics-urls=",
+    "--advertise-client-urls=",
+    "--initial-advertise-peer-urls=",
+];
+
+/// Renders the chart with `helm`, and returns the server's arguments except for [`PLACEMENT`].
+pub(super) fn default_flags() -> Result<Vec<String>, String> {
+    let output = Command::new("helm")
+        .args(["template", "--set=image.repository=etcd", "--show-only=templates/statefulset.yaml"])
+        .arg(harness::root().join("charts/quorate"))
+        .output()
+        .map_err(|e| format!("--chart needs helm in PATH: {e}"))?;
+    let manifest = String::from_utf8_lossy(&output.stdout);
+    let list = manifest.lines().map(str::trim).skip_while(|line| *line != "args:").skip(1);
+    let flags: Vec<String> = list
+        .map_while(|line| line.strip_prefix("- "))
+        // A member that restarts is like a container that restarts within its pod.
+        .map(|item| item.trim_matches('"').replace("$(POD_UID)", "pod"))
+        .filter(|flag| !PLACEMENT.iter().any(|name| flag.starts_with(name)))
+        .collect();
+    if flags.is_empty() {
+        return Err(format!(
+            "helm has printed no flags: {}",
+            String::from_utf8_lossy(&output.stderr)
+        ));
+    }
+    Ok(flags)
+}

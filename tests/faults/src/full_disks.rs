@@ -1,0 +1,163 @@
+//! The disks of three voters, a standby and a backup are full to the last byte, with every feature on.
+//!
+//! Clients keep trying to write, and leases expire. Reads must go on, no process may exit, and writes must resume when there is space.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use harness::Cluster;
+use harness::process::KillOnDrop;
+use harness::server::{Member, http_post};
+use serde_json::{Value, json};
+
+use super::cluster::{PATIENCE, PAUSE, WAIT};
+use super::disk::SmallDisk;
+
+const VOTERS: usize = 3;
+/// The intervals are short, so that every periodic write meets the full disk.
+const FLAGS: [&str; 9] = [
+    "--self-heal",
+    "--join",
+    "--auto-free-retention=2s",
+    "--auto-compaction-retention=5s",
+    "--corrupt-check-time=2s",
+    "--scrub-interval=5s",
+    "--snapshot-count=20",
+    "--max-cluster-version=3.6",
+    "--prefix-quotas=/t/* bytes=100MiB keys=100000 written=50MiB/1m",
+];
+/// `/t/a/k` in Base64, to which further groups of four characters can be appended.
+const KEY: &str = "L3QvYS9r";
+const LEASES: u64 = 50;
+
+/// Keeps the disks full for `time`. Returns false if this user may not mount file systems.
+pub(super) fn run(
+    ours: &Path,
+    etcdutl: &Path,
+    chart_flags: &[String],
+    folder: &Path,
+    time: Duration,
+) -> Result<bool, String> {
+    let mut disks = Vec::new();
+    for (name, binary) in
+        [("m0", ours), ("m1", ours), ("m2", ours), ("m3", ours), ("backup", etcdutl)]
+    {
+        fs::create_dir_all(folder.join(name)).map_err(|e| format!("{name}: {e}"))?;
+        let Some(disk) = SmallDisk::take(&folder.join(name), binary)? else { return Ok(false) };
+        disks.push(disk);
+    }
+    let cluster = start_members(ours, chart_flags, folder, &disks)?;
+    let backup = Backup { program: &disks[VOTERS + 1].wrapper, folder: &folder.join("backup") };
+    let _follower = backup.follow(&cluster)?;
+    for id in 1..=LEASES {
+        call(
+            &cluster,
+            0,
+            "lease/grant",
+            &json!({"ID": id, "TTL": 2 + id * time.as_secs() / LEASES}),
+        )?;
+    }
+
+    keep_full(&cluster, &disks, time)?;
+    disks.iter().try_for_each(SmallDisk::free)?;
+
+    let bases = backup.stored_bases();
+    for member in cluster.running() {
+        WAIT.until("a put after space has returned", || put(&cluster, member, 0))?;
+    }
+    WAIT.until("another base in the backup", || {
+        put(&cluster, 0, 0).is_ok() && backup.stored_bases() > bases
+    })?;
+    Ok(true)
+}
+
+fn start_members(
+    ours: &Path,
+    chart_flags: &[String],
+    folder: &Path,
+    disks: &[SmallDisk],
+) -> Result<Cluster, String> {
+    let member =
+        |number: usize| Member::named(&format!("m{number}"), folder.join(format!("m{number}")));
+    let mut cluster = Cluster::new(ours, (0..VOTERS).map(member), PATIENCE);
+    cluster.flags = [&FLAGS.map(str::to_owned), chart_flags].concat();
+    for (node, disk) in cluster.nodes.iter_mut().zip(disks) {
+        node.binary.clone_from(&disk.wrapper);
+    }
+    cluster.start_all()?;
+    let standby = cluster.add(member(VOTERS));
+    cluster.nodes[standby].binary.clone_from(&disks[standby].wrapper);
+    cluster.launch(standby, &["--standby", "--initial-cluster-state=existing"])?;
+    WAIT.until("a put through the standby", || put(&cluster, standby, 0))?;
+    Ok(cluster)
+}
+
+/// Takes all space that becomes free, for `time` and until a put is refused. Each member must answer every linearizable read.
+fn keep_full(cluster: &Cluster, disks: &[SmallDisk], time: Duration) -> Result<(), String> {
+    let end = Instant::now() + time;
+    let mut was_refused = false;
+    let mut round = 0;
+    while Instant::now() < end || !was_refused {
+        if Instant::now() > end + PATIENCE {
+            return Err("no put was refused for lack of space".to_owned());
+        }
+        round += 1;
+        for member in cluster.running() {
+            disks.iter().try_for_each(SmallDisk::fill)?;
+            was_refused |= put(cluster, member, round)
+                .is_err_and(|why| why.contains("database space exceeded"));
+            // NOSPACE lets deletions into the WAL, whose segment is preallocated.
+            call(cluster, member, "kv/deleterange", &json!({"key": key(round / 2)}))?;
+            call(cluster, member, "kv/range", &json!({"key": key(round)}))?;
+            sleep(5 * PAUSE);
+        }
+    }
+    Ok(())
+}
+
+fn key(number: usize) -> String {
+    format!("{KEY}{number:08}")
+}
+
+fn put(cluster: &Cluster, member: usize, number: usize) -> Result<(), String> {
+    call(cluster, member, "kv/put", &json!({"key": key(number), "value": KEY.repeat(500)}))
+}
+
+fn call(cluster: &Cluster, member: usize, path: &str, request: &Value) -> Result<(), String> {
+    let port = cluster.member(member).client_port;
+    match http_post(port, &format!("/v3/{path}"), &request.to_string()) {
+        Ok(answer) if answer.split(' ').nth(1) == Some("200") => Ok(()),
+        Ok(answer) => Err(format!("m{member}: {path}: {answer}")),
+        Err(error) => Err(format!("m{member}: {path}: {error}")),
+    }
+}
+
+/// `etcdutl`, and the folder on its small disk.
+struct Backup<'a> {
+    program: &'a Path,
+    folder: &'a Path,
+}
+
+impl Backup<'_> {
+    /// Starts the backup process, and waits for its first base.
+    fn follow(&self, cluster: &Cluster) -> Result<KillOnDrop, String> {
+        let log = fs::File::create(self.folder.with_extension("log")).map_err(|e| e.to_string())?;
+        let follower = KillOnDrop::spawn(
+            Command::new(self.program)
+                .args(["backup", "follow", "--flush-interval=1s", "--base-interval=5s"])
+                .arg(format!("--endpoints={}", cluster.endpoints()))
+                .arg(self.folder.join("store"))
+                .stderr(log),
+        )?;
+        WAIT.until("a base in the backup", || self.stored_bases() > 0)?;
+        Ok(follower)
+    }
+
+    fn stored_bases(&self) -> usize {
+        let log = fs::read_to_string(self.folder.with_extension("log")).unwrap_or_default();
+        log.matches("stored a base").count()
+    }
+}
