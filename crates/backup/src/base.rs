@@ -88,7 +88,7 @@ pub(crate) async fn download_for<'a>(
     }
     Err(missing_key.unwrap_or_else(|| {
         Error::Refused(format!(
-            "no intact base leads to revision {}. `backup verify` lists the damage",
+            "no intact base leads to revision {}. `etcdutl backup verify STORE` lists the damage",
             target.revision
         ))
     }))

@@ -39,9 +39,13 @@ impl Catalog {
 fn nothing_found(store: &Store, number: Option<u64>) -> Error {
     let name = store.name();
     Error::Refused(match number {
-        Some(number) => format!("the store has no timeline {number}. `backup list` shows them"),
+        Some(number) => {
+            format!("the store has no timeline {number}. `etcdutl backup list STORE` shows them")
+        }
         None => {
-            format!("the store has no backup: {name:?}. Check the name. `backup follow` makes one")
+            format!(
+                "the store has no backup: {name:?}. Check the name. `etcdutl backup follow STORE` makes one"
+            )
         }
     })
 }

@@ -139,7 +139,7 @@ impl Encryption {
         };
         Error::Key(format!(
             "{name} is encrypted to {}, but {problem}. Pass the file with the matching key as --identity. \
-             `backup list` shows the keys of each base",
+             `etcdutl backup list STORE` shows the keys of each base",
             list(labels)
         ))
     }

@@ -11,7 +11,7 @@ use crate::{
     format_time, now,
 };
 
-const ADVICE: &str = "`backup list` shows what can be restored";
+const ADVICE: &str = "`etcdutl backup list STORE` shows what can be restored";
 
 /// A revision that the store can restore.
 #[derive(Debug)]
@@ -208,7 +208,7 @@ impl Bounds {
             return Err(Error::Refused(match self.high {
                 Some(high) => format!(
                     "at {time} the cluster was at a revision from {revision} to {high}: the backup has no record of \
-                     the {doubt} before that time. Name a revision (`backup history` shows them), or raise \
+                     the {doubt} before that time. Name a revision (`etcdutl backup history STORE KEY` shows them), or raise \
                      --tolerance to take {revision}"
                 ),
                 None => format!(

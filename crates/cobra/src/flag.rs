@@ -426,6 +426,12 @@ impl Input {
         flags
     }
 
+    /// Whether the command has this flag.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.slots.iter().any(|slot| slot.flag.name == name)
+    }
+
     /// Whether the flag was set.
     #[must_use]
     pub fn changed(&self, name: &str) -> bool {

@@ -14,9 +14,9 @@ mod tests;
 mod versions;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use metrics::Readings;
-use stdio::words::shell_word;
 
 use crate::facts::{Facts, Member, Observation};
 use crate::{Check, Options, Report};
@@ -90,7 +90,7 @@ impl<'a> Cluster<'a> {
     fn new(facts: &'a Facts, options: &'a Options, now: i64) -> Self {
         let members = facts.members.as_deref().unwrap_or_default();
         let seen = members.iter().filter_map(|member| {
-            Some(Seen { member, observation: member.observation.as_ref().ok()? })
+            Some(Seen { member, observation: member.observation.as_ref().ok()?, options })
         });
         Self { facts, options, now, members, seen: seen.collect() }
     }
@@ -113,6 +113,13 @@ impl<'a> Cluster<'a> {
     /// An `etcdctl` command for the cluster as a whole.
     fn command(&self, words: &str) -> String {
         self.newest().map_or_else(|| format!("etcdctl {words}"), |seen| seen.command(words))
+    }
+
+    /// Like [`Self::command`], for a time when the members with these ids have been removed.
+    fn command_without(&self, ids: &BTreeSet<u64>, words: &str) -> String {
+        let mut voters = self.seen.iter().filter(|seen| !seen.member.entry.is_learner);
+        let other = voters.find(|seen| !ids.contains(&seen.member.entry.id));
+        other.map_or_else(|| self.command(words), |seen| seen.command(words))
     }
 
     /// The steps that give a member the data of the others. There are none among different releases: then the others may
@@ -143,21 +150,35 @@ impl<'a> Cluster<'a> {
                     .to_owned(),
             ];
         };
-        let peer_urls = shell_word(&member.entry.peer_urls.join(","));
+        let peer_urls = shell::word(&member.entry.peer_urls.join(","));
+        let start = match standby::is_standby(member) {
+            Some(true) => "# Start it with the variables that this prints, and --standby.",
+            _ => {
+                "# Start it with the variables that this prints. The doctor then prints the command that promotes it."
+            }
+        };
         steps.extend([
-            format!("# If the others are right, stop {}, and move its data directory aside.", member.name()),
+            format!(
+                "# If the others are right, stop {}, and move its data directory aside.",
+                member.name()
+            ),
             other.command(&format!("member remove {:x}", member.entry.id)),
             other.command(&format!(
                 "member add --learner --peer-urls={peer_urls} -- {}",
-                shell_word(&member.name())
+                shell::word(&member.name())
             )),
-            match standby::is_standby(member) {
-Some(true) => "# Start it with the variables that this prints, and --standby.",
-_ => "# Start it with the variables that this prints, and promote it with etcdctl member promote.",
-}.to_owned(),
+            start.to_owned(),
         ]);
         steps
     }
+}
+
+/// An `etcdctl` command for these endpoints. It has variables instead of global flags, because `etcdctl` refuses a flag whose
+/// variable the operator has exported.
+fn command_at(endpoints: &str, options: &Options, words: &str) -> String {
+    let mut variables = options.variables.clone();
+    variables.push(format!("ETCDCTL_ENDPOINTS={}", shell::word(endpoints)));
+    format!("{} etcdctl {words}", variables.join(" "))
 }
 
 /// A member that has answered.
@@ -165,6 +186,7 @@ _ => "# Start it with the variables that this prints, and promote it with etcdct
 struct Seen<'a> {
     member: &'a Member,
     observation: &'a Observation,
+    options: &'a Options,
 }
 
 impl std::ops::Deref for Seen<'_> {
@@ -182,7 +204,12 @@ impl<'a> Seen<'a> {
 
     /// An `etcdctl` command for this member.
     fn command(self, words: &str) -> String {
-        format!("etcdctl --endpoints={} {words}", shell_word(&self.url))
+        command_at(&self.url, self.options, words)
+    }
+
+    /// Like [`Self::command`], for one that takes long on a large database.
+    fn slow_command(self, words: &str) -> String {
+        format!("ETCDCTL_COMMAND_TIMEOUT=10m {}", self.command(words))
     }
 
     /// Returns the metrics of the second look at this member. Without them, notes on `sheet` that the check could not be made.

@@ -36,6 +36,8 @@ pub struct Options {
     pub timeout: Duration,
     /// Whether a release of etcd that is unsafe beside quorate, or unknown, is only worth knowing.
     pub allow_unsafe_release: bool,
+    /// What each `etcdctl` command in a remedy needs for TLS and the login, as quoted assignments such as `ETCDCTL_CACERT=ca.crt`.
+    pub variables: Vec<String>,
 }
 
 impl Default for Options {
@@ -46,6 +48,7 @@ impl Default for Options {
             observation: Duration::from_secs(3),
             timeout: Duration::from_secs(5),
             allow_unsafe_release: false,
+            variables: Vec::new(),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The forms in which findings show texts, members, sizes and times.
 
 use client::cluster::Member;
-use stdio::words::shell_word;
 
 pub(crate) const MINUTE: i64 = 60;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
@@ -14,7 +13,7 @@ pub fn comment(text: &str) -> String {
     if text.chars().all(|c| c.is_alphanumeric() || " /:.,_-=%+@".contains(c)) {
         format!("# {text}")
     } else if text.contains(['"', '$', '`', '\\', '!']) {
-        format!("# {}", shell_word(text))
+        format!("# {}", shell::word(text))
     } else {
         format!("# \"{text}\"")
     }

@@ -152,7 +152,8 @@ fn check_options(options: &Options) -> Vec<Problem> {
     }
     let launch = LaunchOptions::default().with_extra_settings(options.extra.clone());
     let problem = |error: LaunchError| {
-        let mut problem = Problem { advice: error.advice(), ..Problem::error(error.to_string()) };
+        let advice = Some(options.config.advice_for(&error));
+        let mut problem = Problem { advice, ..Problem::error(error.to_string()) };
         if matches!(error, LaunchError::Initial(_)) {
             problem
                 .details

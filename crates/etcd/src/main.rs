@@ -103,7 +103,10 @@ fn main() -> ExitCode {
         }
         Err(Refusal::Variables { message, names }) => {
             let _ = server::log::init(&server::log::LogOptions::default());
-            let advice = "remove the flag, or remove the variable with `unset NAME`. `etcd check-config FLAGS` checks the result without starting";
+            let advice = format!(
+                "remove the flag, or remove the variable with `unset {}`. `etcd check-config FLAGS` checks the result without starting",
+                names.replace(',', " ")
+            );
             error!(level = "fatal", "environment-variable" = names.as_str(), advice, "{message}");
             ExitCode::FAILURE
         }
@@ -201,7 +204,7 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     let member = match launched {
         Ok(member) => member,
         Err(err) => {
-            log_failed_launch(&err);
+            log_failed_launch(&err, &options.config.advice_for(&err));
             return ExitCode::from(err.exit_code());
         }
     };
@@ -281,12 +284,12 @@ fn forward_signals(
     }
 }
 
-fn log_failed_launch(err: &LaunchError) {
+fn log_failed_launch(err: &LaunchError, advice: &str) {
     let text = err.to_string();
     if !matches!(err, LaunchError::Corrupt(_)) {
         error!(error = text.as_str(), "bootstrap failed");
     }
-    error!(level = "fatal", error = text.as_str(), advice = err.advice(), "discovery failed");
+    error!(level = "fatal", error = text.as_str(), advice, "discovery failed");
 }
 
 /// Lets the member run until a signal arrives or it is removed from its cluster, and then stops it.

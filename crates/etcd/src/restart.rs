@@ -164,8 +164,9 @@ pub(crate) fn guard(options: &mut Options) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the program has restarted itself, as {COUNT_VARIABLE} shows, but {} is not the data directory that it had. Check that path and its volume with `findmnt -T PATH`, and start the member again",
-        path.display()
+        "the program has restarted itself, as {COUNT_VARIABLE} shows, but {} is not the data directory that it had. Check that path and its volume with `findmnt -T {}`, and start the member again",
+        path.display(),
+        shell::path(&path)
     ))
 }
 

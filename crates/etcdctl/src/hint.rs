@@ -11,9 +11,9 @@ use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use crate::log::{Peer, authority};
-use crate::output;
 use crate::session::Session;
 use crate::terminal::{Paint, Style};
+use crate::{advice, output};
 
 /// A probe has `--dial-timeout` to connect, and again for the answer, but at least this long.
 const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
@@ -23,12 +23,12 @@ const PROBED_MAX: usize = 3;
 /// Parts of etcd's error texts, and the hints for them.
 #[rustfmt::skip]
 const KNOWN: [(&str, &str); 7] = [
-    ("database space exceeded", "if `etcdctl alarm list` shows NOSPACE: `etcdctl compaction REVISION`, `etcdctl defrag`, then `etcdctl alarm disarm`; otherwise `etcdctl usage` shows the prefix that is full"),
+    ("database space exceeded", "if `etcdctl alarm list` shows NOSPACE: `etcdctl doctor` prints the commands that end it; otherwise `etcdctl usage` shows the prefix that is full"),
     ("user name is empty", "authentication is on: give --user NAME[:PASSWORD]"),
     ("permission denied", "`etcdctl user get NAME` and `etcdctl role get ROLE` show the permissions"),
-    ("not supported for learner", "ask a voter; at a standby, use `member list --consistency=s`, and --endpoints instead of --cluster"),
-    ("no leader", "`etcdctl endpoint status --cluster` shows which members are up; a majority is required"),
-    ("revision has been compacted", "older revisions are gone: `etcdctl get KEY -w fields` shows the current one"),
+    ("not supported for learner", "ask a voter; at a standby, use `etcdctl member list --consistency=s`, and --endpoints instead of --cluster"),
+    ("no leader", "`etcdctl doctor` shows which members are up; a majority is required"),
+    ("revision has been compacted", "older revisions are gone: `etcdctl get any-key -w fields` shows the current one"),
     ("no available endpoints", "name one with --endpoints, such as 127.0.0.1:2379"),
 ];
 
@@ -57,6 +57,7 @@ pub(crate) fn write(message: &str, session: &Session) {
     let cause = session.connect_error();
     let limit = session.dial_timeout().max(PROBE_TIMEOUT_MIN);
     for line in hints(message, &session.reason(), cause.as_ref(), &session.peers(), limit) {
+        let line = advice::complete(&session.input, &line);
         let line = Paint::stderr().on(Style::Faint, &format!("Hint: {line}"));
         output::stderr(&format!("{line}\n"));
     }
@@ -246,7 +247,7 @@ mod tests {
     #[test]
     fn errors_say_what_to_do() {
         let full = hints("etcdserver: mvcc: database space exceeded", "", None, &[], PATIENCE);
-        assert!(full.iter().any(|hint| hint.contains("alarm disarm")), "{full:?}");
+        assert!(full.iter().any(|hint| hint.contains("etcdctl doctor")), "{full:?}");
         assert!(hints("key not found", "", None, &plain("127.0.0.1:1"), PATIENCE).is_empty());
         let cause = distrust();
         let why = cause.to_string();

@@ -11,6 +11,7 @@
 //! [`progress`] of a slow command is added. Colours and hints are for our own commands.
 
 mod access;
+mod advice;
 mod answer;
 mod command;
 mod debug_page;
@@ -65,7 +66,8 @@ fn main() -> ExitCode {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(Exit { code, message }) => {
                     if let Some(message) = message {
-                        output::stderr(&format!("Error: {message}\n"));
+                        let shown = advice::complete(&session.input, &message);
+                        output::stderr(&format!("Error: {shown}\n"));
                         if session.input.bool("debug") || table::PROGRAM.is_extra(arguments) {
                             hint::write(&message, &session);
                         }

@@ -372,7 +372,7 @@ impl Session {
 }
 
 /// The environment variable for a flag.
-fn variable(flag: &str) -> String {
+pub(crate) fn variable(flag: &str) -> String {
     format!("{PREFIX}_{}", flag.to_uppercase().replace('-', "_"))
 }
 

@@ -1,5 +1,6 @@
 //! The commands. Each takes the flags and arguments of its command line.
 
+mod advice;
 pub(crate) mod backup;
 pub(crate) mod bbolt;
 pub(crate) mod defrag;
@@ -34,7 +35,7 @@ pub(crate) enum Action {
 
 impl Action {
     pub(crate) fn run(self, input: &Input) -> Result {
-        match self {
+        let result = match self {
             Self::Plain(run) => run(input),
             Self::Buffered(run) => {
                 let mut out = output::buffered();
@@ -42,7 +43,8 @@ impl Action {
                 out.flush().map_err(Failure::disk("write", Path::new("standard output")))?;
                 result
             }
-        }
+        };
+        result.map_err(|it| Failure { message: advice::complete(input, &it.message), ..it })
     }
 }
 

@@ -16,7 +16,7 @@ const LISTED_MAX: usize = 10;
 /// The advice for a file that does not open at all.
 pub(crate) const UNREADABLE: &str = "The file does not open: it is cut short, compressed, or not a database. \
     Copy or unpack it again, or use another backup or the database of another member. \
-    `etcdutl bbolt surgery salvage` copies the rows of any pages that are left.";
+    `etcdutl bbolt surgery salvage FILE --output FILE.salvaged` copies the rows of any pages that are left.";
 
 /// Turns an error while reading a bucket into a failure with the next steps.
 pub(crate) fn explain(error: impl Into<Failure>) -> Failure {

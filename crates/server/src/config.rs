@@ -1,6 +1,7 @@
 //! The configuration of a member.
 
 mod access_log;
+mod advice;
 mod boot;
 mod discovery;
 mod feature_gates;

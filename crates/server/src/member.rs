@@ -171,7 +171,7 @@ impl Member {
             options::login(&config)?;
         }
         let takeover = standby::complete_takeover(&config, &report)?;
-        let notices = Notices::new({
+        let notices = Notices::new(&config.placeholders(), {
             let report = report.clone();
             move |notice| {
                 report.end();

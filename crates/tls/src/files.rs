@@ -156,15 +156,15 @@ fn too_large(path: &Path, max: u64) -> Error {
 pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
     match contents {
         // A sequence of ASN.1, whose first element is a sequence or a number if its length takes one byte.
-        [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02 | 0x30, ..] => Some(Error::content(
+        [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02 | 0x30, ..] => Some(needs_conversion(
             path,
-            "tls: the file is binary (DER, PKCS #7 or PKCS #12), not PEM; convert it with `openssl x509 -inform DER`, \
-             `openssl pkey -inform DER`, `openssl pkcs7 -inform DER -print_certs` or `openssl pkcs12 -nodes`",
+            "tls: the file is binary (DER, PKCS #7 or PKCS #12), not PEM; convert it with `openssl x509 -inform DER -in FILE -out FILE.pem`, \
+             `openssl pkey -inform DER -in FILE -out FILE.pem`, `openssl pkcs7 -inform DER -print_certs -in FILE -out FILE.pem` or `openssl pkcs12 -nodes -in FILE -out FILE.pem`",
         )),
         _ if gotext::pem::blocks(contents).any(|block| block.label == "PKCS7") => {
-            Some(Error::content(
+            Some(needs_conversion(
                 path,
-                "tls: the file has PKCS #7, not certificates in PEM; convert it with `openssl pkcs7 -print_certs`",
+                "tls: the file has PKCS #7, not certificates in PEM; convert it with `openssl pkcs7 -print_certs -in FILE -out FILE.pem`",
             ))
         }
         _ => wrong_encoding(path, contents),
@@ -174,7 +174,7 @@ pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
 /// The error for a text in UTF-16, which Windows PowerShell writes by default.
 pub(crate) fn wrong_encoding(path: &Path, contents: &[u8]) -> Option<Error> {
     let text = "tls: the file is encoded in UTF-16, but PEM must be ASCII; convert it with \
-                `iconv -f UTF-16 -t UTF-8`";
+                `iconv -f UTF-16 -t UTF-8 FILE > FILE.pem`";
     matches!(
         contents,
         [0xff, 0xfe, ..]
@@ -182,5 +182,12 @@ pub(crate) fn wrong_encoding(path: &Path, contents: &[u8]) -> Option<Error> {
             | [1..=127, 0, 1..=127, 0, ..]
             | [0, 1..=127, 0, 1..=127, ..]
     )
-    .then(|| Error::content(path, text))
+    .then(|| needs_conversion(path, text))
+}
+
+fn needs_conversion(path: &Path, advice: &str) -> Error {
+    Error::content(
+        path,
+        shell::Placeholders::default().with("FILE", shell::path(path)).fill(advice),
+    )
 }

@@ -46,11 +46,20 @@ impl Mismatches {
 }
 
 /// Asks the member at `url` about its cluster, and says why this member is not part of it, and what to do.
-pub(crate) async fn advice(config: &Config, url: &PeerUrl) -> &'static str {
+pub(crate) async fn advice(config: &Config, url: &PeerUrl) -> String {
     let call = Call::get(url.clone(), "/members", config.dial_timeout);
     let answer = call.with_tls(config.tls.as_ref()).send().await;
     let members = answer.ok().and_then(|answer| cluster::members_from_json(&answer.body).ok());
-    advice_for(&config.urls, &members.unwrap_or_default())
+    let members = members.unwrap_or_default();
+    let mut known = shell::Placeholders::default().with("URL", shell::word(&config.urls.join(",")));
+    if let Some(own) = find_own(&config.urls, &members) {
+        known = known.with("ID", format!("{:x}", own.id)).with("NAME", shell::word(&own.name));
+    }
+    known.fill(advice_for(&config.urls, &members))
+}
+
+fn find_own<'a>(own_urls: &[String], theirs: &'a [Member]) -> Option<&'a Member> {
+    theirs.iter().find(|member| member.peer_urls.iter().any(|url| own_urls.contains(url)))
 }
 
 /// The advice for the member with these peer URLs, given the members of the other cluster.
@@ -62,7 +71,7 @@ fn advice_for(own_urls: &[String], theirs: &[Member]) -> &'static str {
                 started without --initial-cluster-state=existing. These flags count only with an empty data directory: \
                 stop the member that has the wrong ones, correct them, move its data directory away, and start it again";
     }
-    match theirs.iter().find(|member| member.peer_urls.iter().any(|url| own_urls.contains(url))) {
+    match find_own(own_urls, theirs) {
         Some(own) if own.name.is_empty() => {
             "the other cluster has added this member, which has founded a cluster of its own instead of joining. Stop \
              this member, move its data directory away, and start it with --initial-cluster-state=existing"
@@ -73,11 +82,11 @@ fn advice_for(own_urls: &[String], theirs: &[Member]) -> &'static str {
         }
         Some(_) => {
             "this member has served in the other cluster, but its data directory is now that of a new one. If you are \
-             restoring a snapshot, restore all members from it. Otherwise replace this member: `etcdctl member remove`, \
-             `etcdctl member add`, move its data directory away, and start it with --initial-cluster-state=existing"
+             restoring a snapshot, restore all members from it. Otherwise replace this member: `etcdctl member remove ID`, \
+             `etcdctl member add --peer-urls=URL -- NAME`, move its data directory away, and start it with --initial-cluster-state=existing"
         }
         None => {
-            "the other cluster has no member with this member's peer URLs. To join it, run `etcdctl member add` there, \
+            "the other cluster has no member with this member's peer URLs. To join it, run `etcdctl member add --peer-urls=URL -- NAME` there, \
              move this member's data directory away, and start it with --initial-cluster-state=existing. Otherwise a \
              member of an unrelated cluster listens at the peer's URL"
         }

@@ -92,7 +92,7 @@ impl Story {
         // The API server must not reach the old members when they return.
         drop(self.apiserver);
         self.sites.start(FIRST)?;
-        let (_, command) = text.trim().rsplit_once("OLD_MEMBERS ").ok_or("no advice")?;
+        let (_, command) = text.trim().rsplit_once(" etcdctl ").ok_or("no advice")?;
         let lost = self.sites.etcdctl(FIRST, command)?;
         let kept =
             self.sites.etcdctl(SECOND, "get --prefix --keys-only /registry/configmaps/default/")?;

@@ -67,7 +67,7 @@ async fn compare(
             Some(false) => {
                 return Err(Error::Disputed(format!(
                     "the restored data does not have the hash {} that the cluster had at revision {}. The base of {} or a \
-                     segment after it came from a damaged member. Restore a point from another base; `backup list` shows them",
+                     segment after it came from a damaged member. Restore a point from another base; `etcdutl backup list STORE` shows them",
                     hash.hash,
                     hash.revision,
                     format_time(base)

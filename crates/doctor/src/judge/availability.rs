@@ -1,8 +1,6 @@
 //! Whether the members answer, and can serve.
 
-use stdio::words::shell_word;
-
-use super::{Cluster, Seen, Sheet, standby};
+use super::{Cluster, Seen, Sheet, command_at, standby};
 use crate::Severity::{Critical, Warning};
 use crate::facts::{Failure, Member};
 
@@ -36,7 +34,9 @@ pub(super) fn reachability(cluster: &Cluster<'_>, sheet: &mut Sheet) {
                     member.name()
                 )],
             ),
-            (None, Err(failure)) if !failure.is_denied => silent_member(member, failure, sheet),
+            (None, Err(failure)) if !failure.is_denied => {
+                silent_member(cluster, member, failure, sheet)
+            }
             (None, _) => {}
         }
     }
@@ -72,15 +72,17 @@ fn silent_endpoints(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     );
 }
 
-fn silent_member(member: &Member, failure: &Failure, sheet: &mut Sheet) {
+fn silent_member(cluster: &Cluster<'_>, member: &Member, failure: &Failure, sheet: &mut Sheet) {
     let urls = member.entry.client_urls.join(",");
+    // A learner refuses the read that `endpoint health` makes.
+    let check = if member.entry.is_learner { "endpoint status" } else { "endpoint health" };
     sheet.find(
         Warning,
         format!("{} does not answer", member.name()),
         [format!("member {:x} at {urls}: {}", member.entry.id, failure.text)],
         [
             format!("# Start {}, or open the way to it from this machine. Then:", member.name()),
-            format!("etcdctl --endpoints={} endpoint health", shell_word(&urls)),
+            command_at(&urls, cluster.options, check),
         ],
     );
 }

@@ -50,7 +50,7 @@ pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             }
             _ => ("see the members' logs", Vec::new()),
         };
-        remedy.push(cluster.command("alarm disarm"));
+        remedy.push(cluster.command_without(&ids, "alarm disarm"));
         sheet.find(Critical, format!("the alarm {kind} is raised: {effect}"), evidence, remedy);
     }
 }
@@ -78,7 +78,7 @@ fn damaged_pages(
             [format!("damaged pages: {pages}; the member's log names their revisions")].into_iter().chain(errors.drain(..)),
             [
                 "# Do not restart it. This succeeds while the system's cache still has a good copy:".to_owned(),
-                seen.command("defrag"),
+                seen.slow_command("defrag"),
                 last_resort,
             ],
         );

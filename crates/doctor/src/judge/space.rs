@@ -55,20 +55,33 @@ pub(super) fn sizes(seen: Seen<'_>) -> String {
 }
 
 fn defrag(seen: Seen<'_>) -> String {
-    seen.command("--command-timeout=10m defrag")
+    let is_etcd = seen.last.metrics.as_ref().is_ok_and(|it| it.is_quorate() == Some(false));
+    if is_etcd && seen.member.entry.is_learner {
+        return format!(
+            "# A learner of etcd refuses to defragment. Stop {}, run etcdutl defrag --data-dir DATA-DIR there, and start it again.",
+            seen.name()
+        );
+    }
+    seen.slow_command("defrag")
+}
+
+/// Drops all history. The command asks for the revision when it runs, so that it also covers keys that were deleted after the report.
+fn compact_all(seen: Seen<'_>) -> String {
+    let read = seen.command("get any-key");
+    seen.slow_command(&format!(
+        r#"compaction --physical "$(ETCDCTL_WRITE_OUT=fields {read} | sed -n 's/^"Revision" : //p')""#
+    ))
 }
 
 /// The steps that make all databases as small as they can be, after a line of advice.
 fn make_room(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
-    let revision = cluster.newest().map_or(0, |seen| seen.last.revision());
-    let mut steps = vec![
-        advice.to_owned(),
-        cluster.command(&format!("--command-timeout=10m compaction --physical {revision}")),
-        DEFRAG_ADVICE.to_owned(),
-    ];
-    let mut voters: Vec<_> = cluster.seen.iter().filter(|it| !it.member.entry.is_learner).collect();
-    voters.sort_by_key(|seen| seen.last.status.leader == seen.member.entry.id);
-    steps.extend(voters.into_iter().map(|seen| defrag(*seen)));
+    let mut steps = vec![advice.to_owned()];
+    steps.extend(cluster.newest().map(compact_all));
+    steps.push("# If that revision has been compacted already, go on.".to_owned());
+    steps.push(DEFRAG_ADVICE.to_owned());
+    let mut members = cluster.seen.clone();
+    members.sort_by_key(|seen| seen.last.status.leader == seen.member.entry.id);
+    steps.extend(members.into_iter().map(defrag));
     steps
 }
 

@@ -3,7 +3,7 @@
 use metrics::Tail;
 
 use super::{Cluster, Seen, Sheet, standby};
-use crate::Severity::{self, Critical, Warning};
+use crate::Severity::{self, Critical, Info, Warning};
 use crate::text::{HOUR, span};
 
 /// A histogram of a disk's operations. The bounds are those of its buckets, in seconds.
@@ -43,6 +43,7 @@ const LAG_ENTRIES_MIN: u64 = 100;
 
 pub(super) fn disk(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     for seen in &cluster.seen {
+        dropped_log_lines(*seen, sheet);
         let slow: Vec<_> = OPERATIONS.iter().filter_map(|it| slowness(*seen, it, sheet)).collect();
         let Some(severity) = slow.iter().map(|(severity, _)| *severity).max() else { continue };
         let mut remedy = vec![format!(
@@ -50,15 +51,37 @@ pub(super) fn disk(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             seen.name()
         )];
         let id = seen.member.entry.id;
-        if seen.last.status.leader == id && cluster.voters().count() > 1 {
-            remedy.push(
-                "# It leads. Until then, hand over to a voter whose disk is fast:".to_owned(),
-            );
-            remedy.push(format!("# {}", seen.command("move-leader ID")));
+        if seen.last.status.leader == id
+            && let Some(fast) = fast_voter(cluster, sheet)
+        {
+            remedy.push(format!("# It leads. Until then, hand over to {}:", fast.name()));
+            remedy.push(seen.command(&format!("move-leader {:x}", fast.member.entry.id)));
         }
         let summary = format!("the disk of {} is slow", seen.name());
         sheet.find(severity, summary, slow.iter().map(|(_, evidence)| evidence), remedy);
     }
+}
+
+/// A voter whose metrics show no slow disk.
+fn fast_voter<'a>(cluster: &Cluster<'a>, sheet: &mut Sheet) -> Option<Seen<'a>> {
+    cluster.seen.iter().copied().find(|seen| {
+        !seen.member.entry.is_learner
+            && seen.last.metrics.is_ok()
+            && OPERATIONS.iter().all(|it| slowness(*seen, it, sheet).is_none())
+    })
+}
+
+/// Warns only while lines are being dropped, because the counter stays until a restart. etcd has no such metric.
+fn dropped_log_lines(seen: Seen<'_>, sheet: &mut Sheet) {
+    let [first, last] = [&seen.first, &seen.last]
+        .map(|look| look.metrics.as_ref().ok()?.number("etcd_log_dropped_lines_total"));
+    let Some(dropped @ 1..) = last else { return };
+    sheet.find(
+        if first.unwrap_or(dropped) < dropped { Warning } else { Info },
+        format!("{} has dropped log lines", seen.name()),
+        [format!("{dropped} lines since its start")],
+        ["# Make room on the disk of its --log-outputs, or repair the program that reads its output."],
+    );
 }
 
 /// Judges the observation, and then all the time since the start, in which a recent slowdown would be lost.

@@ -302,7 +302,7 @@ fn only_a_majority_of_all_voters_names_the_member_to_replace() {
     let mut facts = healthy();
     facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
     assert!(
-        report(&facts).findings[0].remedy.contains("--endpoints=http://m1:2379 member remove 2\n")
+        report(&facts).findings[0].remedy.contains("=http://m1:2379 etcdctl member remove 2\n")
     );
     for answers in [[(5, 50), (6, 50), (7, 50)], [(5, 50), (6, 50), (5, 51)]] {
         facts.hashes = hashes(answers);
@@ -322,7 +322,10 @@ fn a_member_with_damaged_pages_is_to_be_replaced_only_beside_a_sound_majority() 
     let mut facts = changed(damage);
     assert_eq!(found(&facts), [("alarms", Critical)]);
     let remedy = &report(&facts).findings[0].remedy;
-    assert!(remedy.contains("m3:2379 defrag\n") && remedy.contains("replace m3"), "{remedy}");
+    assert!(
+        remedy.contains("m3:2379 etcdctl defrag\n") && remedy.contains("replace m3"),
+        "{remedy}"
+    );
     damage(member(&mut facts, 2).observation.as_mut().expect("observed"));
     assert_eq!(found(&facts), [("alarms", Critical); 2]);
     assert!(report(&facts).findings.iter().all(|it| it.remedy.contains("Remove no member")));
@@ -353,7 +356,7 @@ fn among_different_releases_no_member_is_to_be_removed_for_its_data() {
     let mut facts = changed(|it| "3.7.1".clone_into(&mut it.last.status.version));
     facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
     let remedy = &report(&facts).findings[0].remedy;
-    assert!(remedy.contains("--endpoints=http://m2:2379 snapshot save 2.db\n"), "{remedy}");
+    assert!(remedy.contains("=http://m2:2379 etcdctl snapshot save 2.db\n"), "{remedy}");
     assert!(!remedy.contains("member remove"), "{remedy}");
 }
 
@@ -466,6 +469,28 @@ fn a_disk_is_slow_by_the_share_of_its_slow_syncs() {
 }
 
 #[test]
+fn dropped_log_lines_are_a_warning_only_while_they_grow() {
+    for (before, severity) in [(7, Severity::Info), (6, Severity::Warning)] {
+        let facts = changed(|it| {
+            it.first.metrics = page(&format!("etcd_log_dropped_lines_total {before}\n"));
+            it.last.metrics = page("etcd_log_dropped_lines_total 7\n");
+        });
+        assert_eq!(found(&facts), [("disk", severity)]);
+    }
+}
+
+#[test]
+fn the_remedy_for_nospace_has_no_global_flag_no_old_revision_and_covers_learners() {
+    let mut facts =
+        changed(|it| it.last.status.errors = vec!["memberID:3 alarm:NOSPACE".to_owned()]);
+    member(&mut facts, 2).entry.is_learner = true;
+    let remedy = report(&facts).findings.remove(0).remedy;
+    assert!(!remedy.contains("etcdctl -"), "{remedy}");
+    assert!(remedy.contains("compaction --physical \"$("), "{remedy}");
+    assert!(remedy.contains("m2:2379 etcdctl defrag"), "{remedy}");
+}
+
+#[test]
 fn short_lived_certificates_get_less_notice() {
     for (age, left, expected) in [
         (300 * DAY, 31 * DAY, None),
@@ -499,7 +524,7 @@ fn a_name_cannot_add_a_command_to_a_remedy() {
     facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
     member(&mut facts, 2).entry.name = "x\nreboot\x1b'; $(id)".to_owned();
     let remedy = report(&facts).findings.remove(0).remedy;
-    assert!(remedy.lines().all(|line| line.starts_with("# ") || line.starts_with("etcdctl ")));
+    assert!(remedy.lines().all(|line| line.starts_with("# ") || line.starts_with("ETCDCTL_")));
     assert!(remedy.contains(r" -- 'x\nreboot\x1b'\''; $(id)'"), "{remedy}");
 }
 

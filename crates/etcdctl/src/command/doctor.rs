@@ -13,7 +13,7 @@ use crate::exit::{BAD_CONNECTION, Exit};
 use crate::printable::{escape, escape_json};
 use crate::printer::Format;
 use crate::session::{Action, Session};
-use crate::{output, terminal};
+use crate::{advice, output, terminal};
 
 /// The exit codes of monitoring plugins.
 const OK: u8 = 0;
@@ -115,6 +115,7 @@ fn options(session: &Session) -> Result<Options, Exit> {
         observation,
         timeout: session.timeout(),
         allow_unsafe_release: session.input.bool(ALLOW_UNSAFE_RELEASE.name),
+        variables: advice::access_variables(&session.input),
     })
 }
 

@@ -70,7 +70,9 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     };
     match format {
         Format::Json => output::line(&escape_json(&as_json(&usage, rows))),
-        _ => output::stdout(as_text(&usage, rows).as_bytes()),
+        _ => output::stdout(
+            crate::advice::complete(&session.input, &as_text(&usage, rows)).as_bytes(),
+        ),
     }
     Ok(())
 }
@@ -151,7 +153,10 @@ fn file_lines(file: &File) -> String {
     let mut parts = match file.history_and_overhead {
         Some(rest) => vec![
             (in_use - rest, "current keys and values"),
-            (rest, "history and overhead; `etcdctl compaction` turns history into free space"),
+            (
+                rest,
+                "history and overhead; `etcdctl compaction REVISION` turns history into free space",
+            ),
         ],
         None => vec![(in_use, "all keys, their history and overhead")],
     };

@@ -35,7 +35,7 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
         let Point::Time(time) = point(input, "base")? else {
             return Err(invalid(
                 "base",
-                "it must be the time of a base, as `backup list` prints it",
+                "it must be the time of a base, as `etcdutl backup list STORE` prints it",
             ));
         };
         target = target.with_base(time)?;

@@ -31,7 +31,7 @@ pub(crate) fn iterate_bucket(input: &Input, out: Out<'_>) -> Result {
     let name = &input.args[1];
     let bucket = file.bucket(name).map_err(damage::explain)?.ok_or_else(|| {
         Failure::new(format!("got nil bucket for {}", name.escape_ascii()))
-            .with_advice("`etcdutl dump-db list-bucket` prints the names of the buckets.")
+            .with_advice("`etcdutl dump-db list-bucket FILE` prints the names of the buckets.")
     })?;
     let decodes = input.bool("decode");
     for row in rows::of(bucket, Direction::Backward).take(super::limit_flag(input, "limit")) {

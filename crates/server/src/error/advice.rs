@@ -1,7 +1,9 @@
 //! The next step after a start that has failed. It is apart from the error's text, which is etcd's.
+//! [`crate::Config::advice_for`] fills in the placeholders whose values the member knows.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
+use std::path::Path;
 
 use cluster::InitialError;
 use replica::BootError;
@@ -12,25 +14,37 @@ use super::LaunchError;
 pub(super) const ADDRESS_IN_USE: &str = "another process listens at this address, perhaps another member; `ss -lp` shows which. Stop it, or choose another address in --listen-client-urls, --listen-peer-urls or --listen-metrics-urls";
 pub(super) const FOREIGN_ADDRESS: &str = "this machine does not have this address. Listen at one that `ip address` shows, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls";
 pub(super) const FORBIDDEN_ADDRESS: &str = "choose a port from 1024 on, or for a Unix socket a directory that this user may write to; `ls -ld DIRECTORY` shows who may";
-pub(super) const OTHER_MEMBERS: &str = "add a new member with `etcdctl member add NAME --learner --peer-urls=URL` before its first start, and run `etcdctl member promote ID` after it. --initial-cluster must list exactly the members that `etcdctl member list` shows, each under a name of its own";
+pub(super) const OTHER_MEMBERS: &str = "add a new member with `etcdctl member add --learner --peer-urls=URL -- NAME` before its first start, and run `etcdctl member promote ID` after it unless it is a standby. --initial-cluster must list exactly the members that `etcdctl member list` shows, each under a name of its own";
 pub(super) const CLUSTER_UNREACHABLE: &str = "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs with `curl PEER-URL/members`, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new";
-pub(super) const ALREADY_BOOTSTRAPPED: &str = "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove`, `etcdctl member add --learner`, start it with --initial-cluster-state=existing, then `etcdctl member promote`";
-pub(crate) const DISK_FULL: &str = "the disk, or the quota of its volume, is full, as `df -h DATA-DIR` shows. The log alone reserves two files of 64 MB, so a smaller volume cannot hold a member. Enlarge the volume, or delete other files from it, but none of the member's";
+pub(super) const ALREADY_BOOTSTRAPPED: &str = "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove ID`, `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with --initial-cluster-state=existing, then `etcdctl member promote ID` unless it is a standby";
+pub(crate) const DISK_FULL: &str = "the disk, or the quota of its volume, is full, as `df -h PATH` shows. The log alone reserves two files of 64 MB, so a smaller volume cannot hold a member. Enlarge the volume, or delete other files from it, but none of the member's";
 pub(super) const TOO_MANY_LEARNERS: &str = "start this member with the same --max-learners as the others. Standbys count as learners; `etcdctl member list` shows them all";
 const SETTINGS: &str = "correct the setting that the error names. `etcd --help` describes it, and `etcd check-config FLAGS` checks the result without starting";
 const FAILING_DISK: &str = "check --data-dir and --wal-dir with `ls -ld PATH`, that the volume is mounted and writable with `findmnt -T PATH`, and the disk with `dmesg`. Then start again";
 const LOCKED: &str = "another process uses this file; `fuser PATH` shows which. Stop it, or give this member its own --data-dir and --wal-dir";
-const VERIFY: &str = "run `etcdutl verify DATA-DIR`, with --wal-dir if the member has that flag. It changes nothing, and prints the commands that repair the directory";
-const STALE_DATABASE: &str = "put the current member/snap/db back, or rebuild it from a backup store with `etcdutl backup repair STORE --data-dir DATA-DIR`";
+const VERIFY: &str = "run `etcdutl verify DATA-DIR [--wal-dir=WAL-DIR]`. It changes nothing, and prints the commands that repair the directory";
+const STALE_DATABASE: &str = "put the current member/snap/db back, or rebuild it from a backup store with `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`";
 const NEWER_RELEASE: &str = "start the release that last ran on this directory. To go back from a newer one, run `etcdctl downgrade enable VERSION` on it, and wait until `etcdctl endpoint status -w table` shows that storage version";
-const REPLACE: &str = "If the other members have a quorum, replace this one: `etcdctl member remove ID`, `etcdctl member add NAME --learner --peer-urls=URL`, start it with an empty data directory and the flags that are printed, then `etcdctl member promote NEW-ID`";
-const RESTORE: &str = "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir NEW-DIR --name NAME --initial-cluster NAME=URL --initial-advertise-peer-urls URL --initial-cluster-token NEW-TOKEN --bump-revision 1000000000 --mark-compacted`, start it on NEW-DIR, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost";
+const REPLACE: &str = "If the other members have a quorum, replace this one: `etcdctl member remove ID`, `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with an empty data directory and the flags that are printed, then `etcdctl member promote ID` unless it is a standby";
+const RESTORE: &str = "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir DATA-DIR.restored --name NAME --initial-cluster NAME=URL --initial-advertise-peer-urls URL --initial-cluster-token restored-$(date +%s) --bump-revision 1000000000 --mark-compacted`, start it on that directory and without --wal-dir, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost";
 
 impl LaunchError {
     /// What the operator does next, with a command. Every error has advice.
     #[must_use]
     pub fn advice(&self) -> Option<String> {
         Some(remedy(self))
+    }
+
+    /// The file or directory that `PATH` stands for in the advice, if the error has one.
+    pub(crate) fn path(&self) -> Option<&Path> {
+        match self {
+            Self::DataDir { path, .. }
+            | Self::Disk { path, .. }
+            | Self::AccessLog { path, .. }
+            | Self::Wal(wal::Error::Io { path, .. } | wal::Error::Locked(path))
+            | Self::Backend(backend::Error::Bolt(bolt::Error::Locked(path))) => Some(path),
+            _ => None,
+        }
     }
 }
 
@@ -126,7 +140,7 @@ fn about_wal(cause: &wal::Error, error: &LaunchError) -> String {
         | E::SnapshotNotFound
         | E::MissingConfState(_)
         | E::NoSnapshot => recover(
-            "the WAL is damaged or incomplete; `etcdutl dump-logs DATA-DIR` shows what is left of it",
+            "the WAL is damaged or incomplete; `etcdutl dump-logs DATA-DIR [--wal-dir=WAL-DIR]` shows what is left of it",
         ),
     }
 }
@@ -136,7 +150,7 @@ fn about_backend(cause: &backend::Error, error: &LaunchError) -> String {
     use bolt::Error as E;
     match cause {
         Disk { .. } | Bolt(E::Disk { .. } | E::Failed(_)) => about_disk(error),
-        NoSpace { .. } => "start without --bootstrap-defrag-threshold-megabytes, or make room; `df -h DATA-DIR` shows how much is free".to_owned(),
+        NoSpace { .. } => "start without --bootstrap-defrag-threshold-megabytes, or make room; `df -h PATH` shows how much is free".to_owned(),
         Bolt(E::Locked(_)) => LOCKED.to_owned(),
         Bolt(E::Damaged(_) | E::IncompatibleValue | E::KeyRequired | E::KeyTooLarge | E::ValueTooLarge) => VERIFY.to_owned(),
     }
@@ -162,7 +176,7 @@ pub(super) fn about_initial_cluster(error: &InitialError) -> &'static str {
             "write the same URLs in --initial-advertise-peer-urls as after this member's --name in --initial-cluster. `etcd check-config FLAGS` checks the result"
         }
         E::Unresolved { .. } => {
-            "check the host names with `getent hosts NAME`, or write the same URLs in --initial-advertise-peer-urls as in --initial-cluster"
+            "check the host names with `getent hosts HOST`, or write the same URLs in --initial-advertise-peer-urls as in --initial-cluster"
         }
         E::NoUrls | E::Url(_) | E::DuplicateUrl(_) | E::Unset | E::IdenticalId(_) | E::NoId => {
             "list each member in --initial-cluster as NAME=SCHEME://HOST:PORT, with a peer URL of its own. `etcd check-config FLAGS` checks the result"
@@ -185,7 +199,7 @@ fn os_errors(error: &LaunchError) -> impl Iterator<Item = &io::Error> {
 pub(super) fn about_owner() -> String {
     let user = rustix::process::geteuid().as_raw();
     format!(
-        "the member runs as user {user}, who may not use this path. Start it as the owner of the data directory, or give the directory and all its files to this user: `chown -R {user} DIRECTORY`"
+        "the member runs as user {user}, who may not use this path. Start it as the owner of the data directory, or give the directory and all its files to this user: as root, run `mkdir -p DATA-DIR [WAL-DIR]` and `chown -R {user} DATA-DIR [WAL-DIR]`"
     )
 }
 

@@ -102,7 +102,16 @@ pub(super) fn admit(
         {
             clearance.on_call(from, to, urls);
         }
-        Rounds { clearance, inquiry, files, report, runtime, begun: Instant::now() }.run(calls)
+        Rounds {
+            placeholders: config.placeholders(),
+            clearance,
+            inquiry,
+            files,
+            report,
+            runtime,
+            begun: Instant::now(),
+        }
+        .run(calls)
     };
     let start = on_own_thread(work);
     stopper.stop();
@@ -182,6 +191,7 @@ fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> 
 struct Rounds<'a> {
     clearance: Clearance<OsDisk>,
     inquiry: Inquiry,
+    placeholders: shell::Placeholders,
     files: &'a Files<OsDisk>,
     report: &'a StartReport,
     runtime: Runtime,
@@ -231,7 +241,7 @@ impl Rounds<'_> {
                 }
                 Step::Copy(_) => unreachable!("a copy leads to another step"),
                 Step::Wait(obstacle) => {
-                    let reason = obstacle.to_string();
+                    let reason = self.placeholders.fill(&obstacle.to_string());
                     match obstacle {
                         // A restart would begin the pause anew.
                         Obstacle::Pause => report.working(&format!("self-heal: {reason}")),
@@ -246,6 +256,7 @@ impl Rounds<'_> {
                     }
                 }
                 Step::Refuse(refusal) => {
+                    let refusal = self.placeholders.fill(&refusal.to_string());
                     return Err(LaunchError::Join(format!("self-heal: {refusal}")));
                 }
             }

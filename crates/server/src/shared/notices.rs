@@ -14,16 +14,27 @@ pub enum MemberNotice {
     Removed,
 }
 
+const BRING_BACK: &str = "to bring this member back, run `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with an empty data directory and the flags that are printed, then run `etcdctl member promote ID` unless it is a standby";
+
 /// Passes notices to the program that launched the member.
 #[derive(Clone)]
 pub(crate) struct Notices {
     notify: Arc<dyn Fn(MemberNotice) + Send + Sync>,
     is_removed: Arc<AtomicBool>,
+    /// What to do after a removal.
+    advice: Arc<str>,
 }
 
 impl Notices {
-    pub(crate) fn new(notify: impl Fn(MemberNotice) + Send + Sync + 'static) -> Self {
-        Self { notify: Arc::new(notify), is_removed: Arc::default() }
+    pub(crate) fn new(
+        known: &shell::Placeholders,
+        notify: impl Fn(MemberNotice) + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            notify: Arc::new(notify),
+            is_removed: Arc::default(),
+            advice: known.fill(BRING_BACK).into(),
+        }
     }
 
     pub(crate) fn report_ready(&self) {
@@ -35,10 +46,7 @@ impl Notices {
         if !self.is_removed.swap(true, Ordering::Relaxed) {
             let error = "the member has been permanently removed from the cluster";
             warn!(error, "server error");
-            warn!(
-                advice = "to bring this member back, run `etcdctl member add NAME --learner --peer-urls=URL`, start it with an empty data directory and the flags that are printed, then run `etcdctl member promote NEW-ID`",
-                "data-dir used by this member must be removed"
-            );
+            warn!(advice = &*self.advice, "data-dir used by this member must be removed");
             (self.notify)(MemberNotice::Removed);
         }
     }

@@ -166,8 +166,9 @@ fn launch_error(err: boot::Error, db: &Path) -> LaunchError {
         E::LostLog { .. } => {
             LaunchError::Log(format!("{err}. Check --wal-dir, and that its volume is mounted"))
         }
-        E::OtherLog { .. } => LaunchError::Log(format!(
-            "{err}. Start with the flags of that first start. Or, since this WAL has no data yet, move it away with `mv WAL-DIR WAL-DIR.old`, and start again"
+        E::OtherLog { ref wal_dir, .. } => LaunchError::Log(format!(
+            "{err}. Start with the flags of that first start. Or, since this WAL has no data yet, move it away with `mv {0} {0}.old`, and start again",
+            shell::path(wal_dir.components().as_path())
         )),
         E::Force(_) => LaunchError::Log(format!(
             "{err}. Start without --force-new-cluster, or force another voter"

@@ -289,7 +289,7 @@ fn the_list_of_lost_writes_is_not_called_complete_after_a_forced_start() {
     cluster.agree();
     cluster.take(0).kill();
     let text = run(&cluster, 1..2, TAKEOVER).expect("a takeover");
-    let (_, command) = text.split_once("OLD_MEMBERS ").expect("advice");
+    let (_, command) = text.rsplit_once(" etcdctl ").expect("advice");
     let command = command.lines().next().expect("a command");
     cluster.restart(0);
     assert_says(&run(&cluster, 0..1, command).expect("a proof"), "have no write");

@@ -104,7 +104,9 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let plan = plan.map_err(Exit::printable)?;
     match is_json {
         true => output::line(&escape_json(&json::to_string(&plan, json::Style::Html))),
-        false => output::stdout(plan.to_text().as_bytes()),
+        false => {
+            output::stdout(crate::advice::complete(&session.input, &plan.to_text()).as_bytes())
+        }
     }
     if plan.go_on { Ok(()) } else { Err(Exit::silent(ERROR)) }
 }

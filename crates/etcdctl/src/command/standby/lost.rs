@@ -9,6 +9,7 @@ use gotext::quote;
 use tokio::time::timeout;
 
 use super::failure;
+use crate::advice::access_variables;
 use crate::exit::Exit;
 use crate::session::{Action, Session};
 use crate::{output, printable};
@@ -33,10 +34,17 @@ const NO_WITNESS: &str = "no old member can be read. They need a quorum for a lo
 const PAGE_KEYS: i64 = 500;
 
 /// Says how to run this command after a takeover.
-pub(super) fn advice(plan: &Plan) -> String {
-    let Plan { old_cluster_id, kept_revision, source, .. } = plan;
+pub(super) fn advice(session: &Session, plan: &Plan) -> String {
+    let Plan { old_cluster_id, kept_revision, source, left_behind, .. } = plan;
+    let voters = left_behind.iter().filter(|seat| !seat.is_learner);
+    let urls: Vec<&str> = voters.flat_map(|seat| &seat.client_urls).map(String::as_str).collect();
+    // The plans of earlier releases do not record the old members.
+    let endpoints = if urls.is_empty() { "OLD_MEMBERS".to_owned() } else { urls.join(",") };
+    let mut variables = access_variables(&session.input);
+    variables.push(format!("ETCDCTL_ENDPOINTS={}", shell::word(&endpoints)));
+    let variables = variables.join(" ");
     format!(
-        "To list the lost writes: etcdctl --endpoints=OLD_MEMBERS standby lost {old_cluster_id:x} {kept_revision} {source:x}"
+        "To list the lost writes: {variables} etcdctl standby lost {old_cluster_id:x} {kept_revision} {source:x}"
     )
 }
 

@@ -30,7 +30,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     output::stdout(print(&round.answers, &HEADER, &rows, session.printer.format).as_bytes());
     let takeover = round.answers.iter().find_map(|answer| answer.page.founding());
     if let Some(plan) = takeover.filter(|_| session.is_simple()) {
-        say(&format!("This cluster comes from a takeover. {}", lost::advice(plan)));
+        say(&format!("This cluster comes from a takeover. {}", lost::advice(session, plan)));
     }
     round.print_failures();
     let concerns = round.survey().concerns();

@@ -10,6 +10,7 @@ use jiff::tz::TimeZone;
 
 use super::site::{Round, Site};
 use super::{Progress, WAIT, WITHOUT, YES, age_text, failure, lost, names, say, status, unchanged};
+use crate::advice;
 use crate::exit::Exit;
 use crate::member_pages::Answer;
 use crate::session::{Action, Session};
@@ -55,7 +56,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
             Ok(Step::Offer(id)) => offer(&site, &takeover, &round, id, &mut progress)?,
             Ok(Step::Wait) => progress.wait(&reason_to_wait(&round))?,
             Ok(Step::Done(ending)) => {
-                print_ending(&takeover, &ending, &round);
+                print_ending(site.session, &takeover, &ending, &round);
                 return Ok(());
             }
             Err(refusal) => {
@@ -122,14 +123,15 @@ fn reason_to_wait(round: &Round) -> String {
     }
 }
 
-fn print_ending(takeover: &Takeover, ending: &Ending, round: &Round) {
+fn print_ending(session: &Session, takeover: &Takeover, ending: &Ending, round: &Round) {
     let Plan { cluster_id, new_revision, .. } = takeover.plan();
     say(&format!(
         "The takeover is complete: cluster {cluster_id:x} serves from revision {new_revision} on."
     ));
     round.print_endpoints();
+    let advise = |line: &str| say(&advice::complete(&session.input, line));
     for seat in &ending.left_out {
-        say(&format!(
+        advise(&format!(
             "{seat} was left out, and still counts as a voter. Start it and run this command with its endpoint, too, or run `etcdctl member remove {:x}`.",
             seat.id
         ));
@@ -142,7 +144,9 @@ fn print_ending(takeover: &Takeover, ending: &Ending, round: &Round) {
     }
     ending.losses.iter().for_each(|loss| say(&loss.to_string()));
     if round.answers.iter().any(|answer| answer.page.has_alarm) {
-        say("An alarm of the old cluster is still raised, so writes fail. Run `etcdctl doctor`.");
+        advise(
+            "An alarm of the old cluster is still raised, so writes fail. Run `etcdctl doctor`.",
+        );
     }
-    say(&lost::advice(takeover.origin()));
+    say(&lost::advice(session, takeover.origin()));
 }

@@ -23,7 +23,7 @@ use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::progress;
 
-const RESTORE: &str = "If other members are sound, replace this one. Otherwise `etcdutl backup restore` makes a new data directory, \
+const RESTORE: &str = "If other members are sound, replace this one. Otherwise `etcdutl backup restore STORE --data-dir NEW-DIR` makes a new data directory, \
     without the writes that the backup lacks.";
 /// Where self-healing, too, keeps the database that it has replaced last.
 const ASIDE: &str = "member/damaged/snap";

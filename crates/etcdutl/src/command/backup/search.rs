@@ -83,7 +83,7 @@ fn write_history(
 fn suggest_from(error: Error) -> Failure {
     match error {
         Error::Key(_) | Error::Missing(_) | Error::Damaged(..) => Failure::from(error).with_advice(
-            "To search only later revisions, pass --from. `backup list` shows the revision and the keys of each base.",
+            "To search only later revisions, pass --from. `etcdutl backup list STORE` shows the revision and the keys of each base.",
         ),
         error => error.into(),
     }

@@ -42,7 +42,7 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
     if !disputes.is_empty() {
         let failure = Failure::new(format!("the backup has data from a damaged member:{disputes}")).with_advice(
             "Find the member with `etcdctl endpoint hashkv --cluster`, and replace it. Check a point with \
-             `backup verify --restore --at POINT` before you rely on it.",
+             `etcdutl backup verify STORE --restore --at POINT` before you rely on it.",
         );
         return Err(lost
             .err()

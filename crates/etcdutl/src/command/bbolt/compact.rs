@@ -1,4 +1,4 @@
-//! The commands `bbolt compact` and `bbolt surgery salvage`, which copy the rows of a file to a new one.
+//! The commands `bbolt compact` and `bbolt surgery salvage FILE --output FILE.salvaged`, which copy the rows of a file to a new one.
 
 use std::fs;
 
@@ -17,7 +17,7 @@ const FILL_PERCENT: f64 = 1.0;
 /// A member goes on writing to a salvaged file, so that gets the pages of a defragmentation.
 const SALVAGE_FILL_PERCENT: f64 = 0.9;
 
-const LOSES_ROWS: &str = "A copy would not have all rows. `etcdutl bbolt surgery salvage` keeps those that are left, and names the others.";
+const LOSES_ROWS: &str = "A copy would not have all rows. `etcdutl bbolt surgery salvage FILE --output FILE.salvaged` keeps those that are left, and names the others.";
 
 /// DIFF(etcd): bbolt's tool adds a list of free pages to the copy, and reserves space at its end.
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {

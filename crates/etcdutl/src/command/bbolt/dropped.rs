@@ -6,15 +6,17 @@ use std::path::Path;
 
 use bolt::raw::RawFile;
 use bolt::salvage::SalvagedBucket;
+use cobra::Input;
 use platform::OsDisk;
 use stdio::output;
 
+use crate::command::advice;
 use crate::{progress, salvage};
 
-const ADVICE: &str = "`etcdutl verify` on the original prints the commands that keep the most.";
+const ADVICE: &str = "`etcdutl verify FILE` prints the commands that keep the most.";
 
 /// Warns of each run of rows that `source` still has, and that a reader of its copy does not find.
-pub(super) fn warn(source: &RawFile, copy: &Path) {
+pub(super) fn warn(input: &Input, source: &RawFile, copy: &Path) {
     let before = salvage::plan(source);
     let after = bolt::open_read_only(&OsDisk, copy).ok();
     let mut lines: Vec<String> = progress::step("comparing the rows", || {
@@ -30,7 +32,8 @@ pub(super) fn warn(source: &RawFile, copy: &Path) {
         output::stderr(&format!("WARNING: The copy {line}.\n"));
     }
     if !lines.is_empty() {
-        output::stderr(&format!("WARNING: The copy is not complete. {ADVICE}\n"));
+        let advice = advice::complete(input, ADVICE);
+        output::stderr(&format!("WARNING: The copy is not complete. {advice}\n"));
     }
 }
 

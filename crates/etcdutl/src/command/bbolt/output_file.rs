@@ -49,7 +49,7 @@ pub(super) fn write_patched(input: &Input, source: &RawFile, patches: &[Patch]) 
     }
     let path = output.path;
     output.publish_durably()?;
-    super::dropped::warn(source, path);
+    super::dropped::warn(input, source, path);
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use cobra::Input;
 
 use super::output_file::write_patched;
 use super::{open, open_raw};
-use crate::command::Out;
+use crate::command::{Out, advice};
 use crate::failure::{Failure, Result};
 use crate::{damage, progress};
 
@@ -20,7 +20,7 @@ const ABANDON_ADVICE: &str =
     "Please consider executing `etcdutl bbolt surgery freelist abandon ...`";
 
 const UNSEALED: &str = "WARNING: The copy has no checksums, so any damage that is left in it now counts as data. \
-    `etcdutl verify` on the original lists that damage.";
+    `etcdutl verify FILE` lists that damage.";
 
 pub(crate) fn revert_meta_page(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
@@ -131,7 +131,7 @@ fn write_unsealed(input: &Input, file: &RawFile, patch: Patch, out: Out<'_>) -> 
     patches.push(patch);
     write_patched(input, file, &patches)?;
     if was_sealed {
-        writeln!(out, "{UNSEALED}")?;
+        writeln!(out, "{}", advice::complete(input, UNSEALED))?;
     }
     Ok(())
 }
@@ -139,7 +139,7 @@ fn write_unsealed(input: &Input, file: &RawFile, patch: Patch, out: Out<'_>) -> 
 pub(crate) fn unseal(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
     write_patched(input, &file, &surgery::unseal(&file)?)?;
-    Ok(writeln!(out, "{UNSEALED}")?)
+    Ok(writeln!(out, "{}", advice::complete(input, UNSEALED))?)
 }
 
 pub(crate) fn abandon_freelist(input: &Input, out: Out<'_>) -> Result {

@@ -29,8 +29,8 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
     let data_dir = data_dir(db);
     let beside = data_dir.map_or(db.to_owned(), |data_dir| data_dir.join("db"));
     let [copy, old, restored] =
-        [".salvaged", ".damaged", ".restored"].map(|end| word(&unused(&beside, end)));
-    let file = word(db);
+        [".salvaged", ".damaged", ".restored"].map(|end| shell::path(&unused(&beside, end)));
+    let file = shell::path(db);
     let mut lines = match is_lossless {
         true => vec!["These commands repair it, and lose no row:".to_owned()],
         false => vec![
@@ -45,9 +45,13 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
     if let Some(data_dir) =
         data_dir.filter(|it| fits_log(salvage, &database::snap_dir(it), &wal_dir(it)))
     {
-        let wal_dir = named_log.map(|path| format!(" --wal-dir {}", word(path)));
+        let wal_dir = named_log.map(|path| format!(" --wal-dir {}", shell::path(path)));
         lines.push(format!("  ln {file} {old} && mv {copy} {file}"));
-        lines.push(format!("  etcdutl verify {}{}", word(data_dir), wal_dir.unwrap_or_default()));
+        lines.push(format!(
+            "  etcdutl verify {}{}",
+            shell::path(data_dir),
+            wal_dir.unwrap_or_default()
+        ));
         lines.push(
             "Then start the member. Its log adds the writes that the file had not received yet."
                 .to_owned(),
@@ -75,13 +79,13 @@ pub(super) fn reshape(db: &Path) -> String {
         Some(data_dir) => format!(
             "No row is lost. quorate reshapes these pages at its next start. Before etcd gets this directory, run:\n  \
              etcdutl defrag --data-dir {}",
-            word(data_dir)
+            shell::path(data_dir)
         ),
         None => format!(
             "No row is lost. This etcdutl reshapes these pages when it restores the file. For etcd's own etcdutl, make a copy, and \
              restore that with --skip-hash-check:\n  etcdutl bbolt compact {} --output {}",
-            word(db),
-            word(&unused(db, ".reshaped"))
+            shell::path(db),
+            shell::path(&unused(db, ".reshaped"))
         ),
     }
 }
@@ -145,10 +149,4 @@ fn unused(path: &Path, suffix: &str) -> PathBuf {
     };
     let mut ends = [String::new()].into_iter().chain((2_u64..).map(|number| format!(".{number}")));
     with(&ends.find(is_free).unwrap_or_default())
-}
-
-/// A path as one word for a shell, which no command takes for a flag.
-fn word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    stdio::words::shell_word(&format!("{}{text}", if text.starts_with('-') { "./" } else { "" }))
 }

@@ -13,7 +13,7 @@ use crate::{database, progress};
 const ADVICE: &str = "No file was changed. If this is a backup, use another one.\n\
     If the other members are sound, replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
     Otherwise restore a backup, with `etcdutl snapshot restore`.";
-const KEEP_DATABASE: &str = "The rows of the database are sound, so it can serve as that backup, with --skip-hash-check. It lacks the writes that only the log has.";
+const KEEP_DATABASE: &str = "The rows of the database are sound, so it can serve as that backup, with --skip-hash-check: `etcdutl snapshot restore FILE --skip-hash-check --data-dir NEW-DIR --bump-revision 1000000000 --mark-compacted`. Add the member's --name, --initial-cluster and --initial-advertise-peer-urls. It lacks the writes that only the log has.";
 const REPLAY: &str = "No file was changed. The WAL has these entries. Start quorate on the directory, which replays them. After that, etcd can use it, too.";
 const OWN_DATABASE: &str = "Check --wal-dir, or put the member's own database back.";
 const NEW_SNAPSHOT: &str = "No file was changed. quorate and etcd 3.7 start without a .snap file. Let one of them run on the directory until it has saved a snapshot: --snapshot-count 1 makes that happen at the next writes.";

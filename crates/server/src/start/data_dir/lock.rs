@@ -28,7 +28,7 @@ pub(super) fn wait<T>(db: &Path, mut open: impl FnMut() -> Result<T, Error>) -> 
         if !has_warned && begun.elapsed() > LOCK_TIME_QUIET {
             warn!(
                 path = %db.display(),
-                advice = "stop that process, which `fuser` shows for this path, or give this member its own --data-dir",
+                advice = format!("stop that process, which `fuser {}` shows, or give this member its own --data-dir", shell::path(db)),
                 "another process uses the data directory; waiting until it ends"
             );
             has_warned = true;

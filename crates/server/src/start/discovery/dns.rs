@@ -20,7 +20,11 @@ pub(super) fn members(
     suffix: &str,
 ) -> Result<InitialCluster, LaunchError> {
     let failed = |why: String| {
-        let advice = "check the records of --discovery-srv with `dig _etcd-server-ssl._tcp.DOMAIN SRV _etcd-server._tcp.DOMAIN SRV`, or list the members in --initial-cluster instead";
+        let dash = if suffix.is_empty() { "" } else { "-" };
+        let name = shell::word(&format!("{dash}{suffix}._tcp.{domain}"));
+        let advice = format!(
+            "check the records of --discovery-srv with `dig _etcd-server-ssl{name} SRV _etcd-server{name} SRV`, or list the members in --initial-cluster instead"
+        );
         warn!(domain, advice, "DNS does not provide the initial cluster");
         LaunchError::Join(format!("error setting up initial cluster: {why}"))
     };

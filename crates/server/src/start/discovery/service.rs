@@ -171,7 +171,11 @@ fn log_advice(error: &Error, settings: &DiscoveryService, keys: &Keys) {
             );
         }
         Error::InvalidUrl(_) | Error::DuplicateName(_) | Error::Client(_) => {
-            let advice = "check the discovery service with `etcdctl --endpoints=URL get --prefix /_etcd/registry/TOKEN`, or list the members in --initial-cluster instead";
+            let advice = format!(
+                "check the discovery service with `ETCDCTL_ENDPOINTS={} etcdctl get --prefix {}`, or list the members in --initial-cluster instead",
+                shell::word(&settings.endpoints.join(",")),
+                shell::word(&keys.members)
+            );
             warn!(advice, "the discovery service does not provide the initial cluster");
         }
     }

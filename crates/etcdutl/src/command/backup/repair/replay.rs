@@ -107,7 +107,7 @@ fn compare(member: &Member, rebuilt: &Reader) -> Result<i64> {
     match differing {
         Some(revision) => Err(Failure::new(format!(
             "the backup and the member differ at revision {revision}, so they have different histories. Check that this is \
-             the member's own store, and restore nothing from another. `backup list` may show another timeline"
+             the member's own store, and restore nothing from another. `etcdutl backup list STORE` may show another timeline"
         ))),
         None => Ok(newest),
     }

@@ -1,0 +1,91 @@
+//! Puts the member's own values into the commands that its advice names.
+
+use std::path::{Path, PathBuf};
+
+use cluster::InitialCluster;
+use shell::Placeholders;
+
+use super::Config;
+use crate::{LaunchError, Url};
+
+impl Config {
+    /// [`LaunchError::advice`], with the name, the paths and the URLs of this member in place of their placeholders.
+    #[must_use]
+    pub fn advice_for(&self, error: &LaunchError) -> String {
+        let data_dir = self.data_dir();
+        // The path itself is missing if the member could not create it.
+        let existing = error.path().unwrap_or(&data_dir).ancestors().find(|path| path.exists());
+        let known =
+            self.placeholders().with("PATH", shell::path(existing.unwrap_or(Path::new("."))));
+        known.fill(&error.advice().unwrap_or_default())
+    }
+
+    /// The values that the settings give. `ID`, `NAME` and `URL` always mean this member.
+    pub(crate) fn placeholders(&self) -> Placeholders {
+        let urls = texts(&self.advertise_peer_urls);
+        let alone: Vec<String> = urls.iter().map(|url| format!("{}={url}", self.name)).collect();
+        // The cluster is asked when the command runs, because the id may be lost with the WAL, and changes in a replacement.
+        let id = format!(
+            "$(etcdctl member list | grep -Fw {} | cut -d, -f1)",
+            shell::word(urls.first().unwrap_or(&self.name))
+        );
+        let data_dir = shell::path(&PathBuf::from_iter(self.data_dir().components()));
+        let wal_dir = self.wal_dir.as_deref().map(shell::path);
+        Placeholders::default()
+            .with("ID", id)
+            .with("NAME", shell::word(&self.name))
+            .with("URL", shell::word(&urls.join(",")))
+            .with("NAME=URL", shell::word(&alone.join(",")))
+            .with(
+                "CLIENT-URL",
+                shell::word(
+                    texts(&self.advertise_client_urls).first().map_or("CLIENT-URL", String::as_str),
+                ),
+            )
+            .with("PEER-URL", self.other_peer_for_curl(&urls))
+            .with("DATA-DIR", data_dir)
+            .with(
+                "[--wal-dir=WAL-DIR]",
+                wal_dir.as_ref().map(|it| format!("--wal-dir={it}")).unwrap_or_default(),
+            )
+            .with("[WAL-DIR]", wal_dir.unwrap_or_default())
+    }
+
+    /// The peer URL of another member, after the options with which curl shows this member's certificate.
+    fn other_peer_for_curl(&self, own_urls: &[String]) -> String {
+        let tls = self.peer_tls.as_ref().map_or_else(|| self.peer_security.clone(), Into::into);
+        let mut words = Vec::new();
+        for (option, file) in [
+            ("--cacert", tls.trusted_ca),
+            ("--cert", tls.client_cert.or(tls.cert)),
+            ("--key", tls.client_key.or(tls.key)),
+        ] {
+            words.extend(file.map(|file| format!("{option} {}", shell::path(&file))));
+        }
+        let listed =
+            InitialCluster::parse(&self.initial_cluster).map(|it| it.urls()).unwrap_or_default();
+        let other = listed.iter().find(|url| !own_urls.contains(url));
+        words.push(shell::word(other.map_or("PEER-URL", String::as_str)));
+        words.join(" ")
+    }
+}
+
+fn texts(urls: &[Url]) -> Vec<String> {
+    urls.iter().map(ToString::to_string).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_has_no_placeholder_for_what_the_settings_say() {
+        let config =
+            Config { data_dir: "my data/".into(), wal_dir: Some("-w".into()), ..Config::default() };
+        let advice = config.advice_for(&LaunchError::Database(String::new()));
+        assert!(advice.contains("`etcdutl verify 'my data' --wal-dir=./-w`"), "{advice}");
+        for placeholder in ["ID", "NAME", "URL", "DIR"] {
+            assert!(!advice.contains(placeholder), "{placeholder}: {advice}");
+        }
+    }
+}

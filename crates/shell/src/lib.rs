@@ -1,0 +1,88 @@
+//! Writes commands that an operator can paste into a POSIX shell.
+//!
+//! [`word`] and [`path`] quote a value. [`Placeholders`] completes advice whose author does not know the values, such as a constant
+//! or the text of an error in a lower crate.
+
+use std::path::Path;
+
+/// The text as one word for a shell.
+#[must_use]
+pub fn word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/:.,_-".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// The path as one word for a shell, which no command takes for a flag.
+#[must_use]
+pub fn path(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    word(&format!("{}{text}", if text.starts_with('-') { "./" } else { "" }))
+}
+
+/// The known values of placeholders, such as `DATA-DIR`.
+#[derive(Clone, Debug, Default)]
+pub struct Placeholders(Vec<Placeholder>);
+
+#[derive(Clone, Debug)]
+struct Placeholder {
+    name: &'static str,
+    words: String,
+}
+
+impl Placeholders {
+    /// Adds a value. The caller has quoted `words`. If they are empty, the placeholder is removed.
+    #[must_use]
+    pub fn with(mut self, name: &'static str, words: impl Into<String>) -> Self {
+        self.0.push(Placeholder { name, words: words.into() });
+        self
+    }
+
+    /// Puts the values into the commands of `advice`, which stand between backticks. Unknown placeholders stay.
+    #[must_use]
+    pub fn fill(&self, advice: &str) -> String {
+        let mut parts: Vec<String> = advice.split('`').map(str::to_owned).collect();
+        // Counts from the end, because an error before the advice may quote a path with a backtick.
+        for command in parts.iter_mut().skip(1).rev().skip(1).step_by(2) {
+            let words: Vec<_> = command.split(' ').filter_map(|it| self.fill_word(it)).collect();
+            *command = words.join(" ");
+        }
+        parts.join("`")
+    }
+
+    /// A placeholder is a whole word, or follows `=`. A suffix that begins with `.` or `/` may follow it.
+    fn fill_word(&self, word: &str) -> Option<String> {
+        let value_start = word.find('=').map_or(0, |at| at + 1);
+        for (before, rest) in [word.split_at(0), word.split_at(value_start)] {
+            let (name, after) = rest.split_at(rest.find(['.', '/']).unwrap_or(rest.len()));
+            if let Some(known) = self.0.iter().find(|it| it.name == name) {
+                let filled = format!("{before}{}{after}", known.words);
+                return if filled.is_empty() { None } else { Some(filled) };
+            }
+        }
+        Some(word.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_placeholders_in_commands_are_filled() {
+        let known = Placeholders::default()
+            .with("DIR", path("-a URL".as_ref()))
+            .with("URL", word("it's"))
+            .with("[--wal=WAL]", "");
+        for (advice, expected) in [
+            ("DIR: `mv DIR DIR.old`", "DIR: `mv './-a URL' './-a URL'.old`"),
+            ("`a --url=URL [--wal=WAL]` URL", r"`a --url='it'\''s'` URL"),
+            ("`a NEW-DIR DIRS /b/DIR`", "`a NEW-DIR DIRS /b/DIR`"),
+            ("a`b is DIR. `ls DIR`", "a`b is DIR. `ls './-a URL'`"),
+        ] {
+            assert_eq!(known.fill(advice), expected);
+        }
+    }
+}
