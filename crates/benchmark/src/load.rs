@@ -6,18 +6,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use client::Client;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use stdio::bar::Progress;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval_at, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use crate::report::{Record, Report, Watch};
 use crate::session::Failure;
 
 /// Number of records among which the clients are distributed, so that they rarely wait for each other's locks.
 const SHARDS: usize = 16;
-const REDRAW: Duration = Duration::from_millis(100);
-/// A shorter run draws its progress bar only once, at its end, which needs no escape sequences.
-const FIRST_DRAW: Duration = Duration::from_secs(2);
 
 /// The number of requests, and their rate.
 #[derive(Clone, Copy, Debug)]
@@ -76,45 +73,6 @@ impl Shared {
             all.merge(record);
         }
         all
-    }
-}
-
-/// A progress bar on the terminal. Tasks only count; [`Progress::until`] draws it.
-#[derive(Clone, Debug)]
-pub(crate) struct Progress {
-    done: Arc<AtomicU64>,
-    bar: ProgressBar,
-}
-
-impl Progress {
-    pub(crate) fn new(total: u64) -> Self {
-        let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr());
-        let template = "{pos} / {len} [{wide_bar}] {percent}% {per_sec}";
-        let style = ProgressStyle::with_template(template).expect("a template");
-        bar.set_style(style.progress_chars("->_"));
-        Self { done: Arc::default(), bar }
-    }
-
-    pub(crate) fn add(&self, count: u64) {
-        self.done.fetch_add(count, Ordering::Relaxed);
-    }
-
-    /// Runs `work` to its end, and redraws the bar meanwhile.
-    pub(crate) async fn until<T>(&self, work: impl Future<Output = T>) -> T {
-        let mut ticks = interval_at(Instant::now() + FIRST_DRAW, REDRAW);
-        let mut work = std::pin::pin!(work);
-        let result = loop {
-            tokio::select! {
-                result = &mut work => break result,
-                _ = ticks.tick() => self.bar.set_position(self.done.load(Ordering::Relaxed)),
-            }
-        };
-        self.bar.clone().with_position(self.done.load(Ordering::Relaxed)).abandon();
-        if !self.bar.is_hidden() {
-            // As in etcd's tool, the report begins on a new line.
-            stdio::output::stderr("\n");
-        }
-        result
     }
 }
 

@@ -19,7 +19,6 @@ const SPINNER_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) enum Unit {
     Bytes,
     Count,
-    Seconds,
 }
 
 /// A progress bar. Clones share it.
@@ -34,7 +33,6 @@ impl Progress {
         let counts = match unit {
             Unit::Bytes => "{bytes} of {total_bytes}, {bytes_per_sec}",
             Unit::Count => "{pos} of {len}",
-            Unit::Seconds => "{pos} s of {len} s",
         };
         Self::with_template(&format!("{title} {{wide_bar}} {{percent}}% {counts}"))
     }

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use client::{Client, Watcher};
+use stdio::bar::Progress;
 use tokio::task::JoinSet;
 
 use crate::keys;
-use crate::load::{Pace, Progress, Shared, join_all};
+use crate::load::{Pace, Shared, join_all};
 use crate::report::Watch;
 use crate::session::{Failure, Session};
 

@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use stdio::bar::Progress;
 use tokio::task::JoinSet;
 
-use crate::load::{Progress, join_all};
+use crate::load::join_all;
 use crate::report::{Record, Watch};
 use crate::session::{Failure, Session};
 

@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
+use stdio::bar::Progress;
 use tokio::task::JoinSet;
 
 use crate::keys;
-use crate::load::{Pace, Progress, join_all};
+use crate::load::{Pace, join_all};
 use crate::report::{Record, Watch};
 use crate::session::{Failure, Session};
 

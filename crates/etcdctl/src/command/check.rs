@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use client::Client;
+use stdio::bar::Progress;
 use tokio::task::LocalSet;
 
 use crate::exit::{BAD_FEATURE, ERROR, Exit, INVALID_INPUT};
 use crate::output;
-use crate::progress::{Progress, Unit};
 use crate::session::Session;
 
 /// The size of a load, and the number of clients.
@@ -174,14 +174,13 @@ async fn put_for_a_while(session: &Session, clients: &[Client], load: Load) -> R
         tokio::time::sleep(at.saturating_sub(begun.elapsed())).await;
         begun.elapsed() < PERF_TIME
     };
-    let show_seconds = async {
-        let bar = Progress::new("check perf", Unit::Seconds);
-        for second in 1..=PERF_TIME.as_secs() {
+    let bar = Progress::new(PERF_TIME.as_secs());
+    let show_seconds = bar.until(async {
+        for _ in 0..PERF_TIME.as_secs() {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            bar.set(second, PERF_TIME.as_secs());
+            bar.add(1);
         }
-        bar.finish();
-    };
+    });
     tokio::join!(put_all(session, clients, PERF_SIZES, is_due, || ()), show_seconds).0
 }
 
@@ -282,13 +281,11 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
         "Start data scale check for work load [{} key-value pairs, 1024 bytes per key-value, {} concurrent clients].",
         load.limit, load.clients
     ));
-    let bar = Progress::new("check datascale", Unit::Count);
-    bar.set(0, load.limit);
+    let bar = Progress::new(load.limit);
     let is_due = async move |number: u64| number < load.limit;
     let done = bar.clone();
-    let puts = put_all(session, &clients, DATASCALE_SIZES, is_due, move || done.add_one());
-    let report = session.wait(puts);
-    bar.finish();
+    let puts = put_all(session, &clients, DATASCALE_SIZES, is_due, move || done.add(1));
+    let report = session.wait(bar.until(puts));
     let after = memory("after")?;
     let prefix = session.input.bytes("prefix");
     let answer = session.ask("KV/DeleteRange", clients[0].delete(prefix).prefix())?;
