@@ -13,6 +13,7 @@ pub mod lost;
 mod refusal;
 pub mod relocation;
 mod report;
+mod shortage;
 pub mod succession;
 mod survey;
 pub mod takeover;
@@ -24,6 +25,7 @@ pub use lag::Lag;
 pub use lookout::{Lookout, LookoutLimits, Question, Sighting};
 pub use refusal::Refusal;
 pub use report::{KnownSuccessor, Listing, Report, Seat};
+pub use shortage::Shortage;
 pub use survey::{Heard, Survey};
 
 pub use crate::Contact;

@@ -47,6 +47,7 @@ pub use replica::{
     UNAPPLIED_MAX,
 };
 pub use reserve::{Recourse, Reserve};
+pub use role::has_added_itself;
 pub use time_limits::TimeLimits;
 
 /// The permissions of the folders and files that etcd makes.

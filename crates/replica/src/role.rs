@@ -6,6 +6,12 @@ use cluster::{Member, member_id};
 /// The half of an id that follows from the predecessor. The other half is a checksum of this half and the role.
 const SERIAL: u64 = 0xffff_ffff;
 
+/// Whether the member with this id has added itself to its cluster.
+#[must_use]
+pub fn has_added_itself(id: u64) -> bool {
+    Role::of(id).is_some()
+}
+
 /// What a member is meant to be in the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {

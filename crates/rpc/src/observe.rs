@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use api::service::Rpc;
 use metrics::CallCounters;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::call::users::Users;
@@ -64,6 +65,7 @@ pub(crate) struct Observer {
     slow_steps: SlowSteps,
     activity: Recorder,
     warned_at: refusals::WarnedAt,
+    space_refusals: Arc<Notify>,
     /// Where the latest request that waits for consensus is, with its call.
     last_place: Option<(CallKey, RequestPlace)>,
 }
@@ -86,6 +88,7 @@ impl Observer {
             slow_steps: SlowSteps::default(),
             activity: Recorder::new(&link.activity, &link.state, u64::from(reactor)),
             warned_at: refusals::WarnedAt::new(),
+            space_refusals: Arc::clone(&link.state.space_refusals),
             last_place: None,
         }
     }

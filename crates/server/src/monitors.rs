@@ -5,3 +5,4 @@ pub(crate) mod corruption;
 pub(crate) mod defrag_slots;
 pub(crate) mod peer_releases;
 pub(crate) mod redundancy;
+pub(crate) mod space_refusals;

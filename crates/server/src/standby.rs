@@ -8,13 +8,14 @@ mod calls;
 mod lag;
 mod lookout;
 mod metrics;
+mod space;
 mod startup;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Contact, Lag};
+use cluster::standby::{Contact, Lag, Shortage};
 use platform::{Clock, OsClock, OsDisk, uptime};
 use replica::TimeLimits;
 use replica::standby::StandbyFiles;
@@ -29,6 +30,7 @@ pub(crate) use self::startup::Startup;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 use crate::start::systemd_report::StartReport;
+use crate::storage::disk_guard::DiskGuard;
 use crate::{Config, LaunchError};
 
 /// The copy of the database is logged after each so many bytes.
@@ -72,6 +74,7 @@ pub(crate) struct Role {
     takeover: Option<Plan>,
     /// See [`Contact::Busy`].
     is_busy: AtomicBool,
+    shortage: parking_lot::Mutex<Option<Shortage>>,
     /// Held while a request to `/standby` uses the disk.
     disk_turn: Arc<Mutex<()>>,
     limits: TimeLimits,
@@ -119,8 +122,17 @@ impl Tasks {
         let standby = Arc::new(standby);
         let is_busy = AtomicBool::new(false);
         let disk_turn = Arc::default();
-        let role =
-            Role { standby, files, cluster_id, takeover, is_busy, disk_turn, limits, lookout };
+        let role = Role {
+            standby,
+            files,
+            cluster_id,
+            takeover,
+            is_busy,
+            shortage: parking_lot::Mutex::default(),
+            disk_turn,
+            limits,
+            lookout,
+        };
         Self { role: Arc::new(role), calls }
     }
 
@@ -129,6 +141,7 @@ impl Tasks {
         shared: &Shared<'_>,
         requests: &Arc<PeerRequests>,
         startup: Startup,
+        guard: DiskGuard,
         runtime: &Handle,
     ) {
         let Self { role, calls } = self;
@@ -139,6 +152,12 @@ impl Tasks {
             Arc::clone(requests),
             role.files.current_at(),
             shared.consensus.clone(),
+        ));
+        runtime.spawn(space::watch(
+            Arc::clone(&role),
+            Arc::clone(&shared.state),
+            Arc::clone(&shared.metrics),
+            guard,
         ));
         runtime.spawn(startup::run(startup, role, Arc::clone(requests), calls));
     }

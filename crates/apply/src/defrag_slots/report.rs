@@ -64,6 +64,12 @@ impl SlotReport {
         }
     }
 
+    /// Whether the member has found its disks full.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.disk_limit == Some(0)
+    }
+
     pub(crate) fn disk_limit(&self) -> Option<u64> {
         self.disk_limit
     }

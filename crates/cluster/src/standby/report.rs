@@ -8,7 +8,7 @@ use known_bugs::known_bug;
 use serde::{Deserialize, Serialize};
 
 use super::takeover::Plan;
-use super::{Announcement, Refusal};
+use super::{Announcement, Refusal, Shortage};
 use crate::{Cluster, Contact, Member, hex, hex_id, is_majority};
 
 /// The state of a member with `--standby`, as its page shows it.
@@ -50,6 +50,9 @@ pub struct Report {
     /// The last move that was announced to it. Earlier releases take no announcements, and have `None`.
     #[serde(default)]
     pub announcement: Option<Announcement>,
+    /// The space that it lacks as a learner.
+    #[serde(default)]
+    pub shortage: Option<Shortage>,
 }
 
 impl Report {

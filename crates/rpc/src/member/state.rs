@@ -10,7 +10,7 @@ use cluster::Cluster;
 use cluster::standby::Gate;
 use parking_lot::RwLock;
 use replica::heal;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::member::load_board::LoadBoard;
 use crate::member::login::TokenOwner;
@@ -62,6 +62,8 @@ pub struct State {
     standby: Option<Arc<Standby>>,
     is_superseded: AtomicBool,
     redundancy: watch::Sender<Redundancy>,
+    /// Notified when a call ends with "database space exceeded".
+    pub(crate) space_refusals: Arc<Notify>,
     /// The cluster version, such as `3.7.0`, once it is decided.
     pub cluster_version: RwLock<Option<String>>,
     /// The storage version in the backend, such as `3.7.0`, once it is written.
@@ -116,6 +118,7 @@ impl State {
             standby: None,
             is_superseded: AtomicBool::new(false),
             redundancy: watch::Sender::new(Redundancy::Unasked),
+            space_refusals: Arc::default(),
             cluster_version: RwLock::default(),
             storage_version: RwLock::default(),
             defragmenting: AtomicBool::new(false),
@@ -268,6 +271,12 @@ impl State {
     #[must_use]
     pub fn redundancy(&self) -> &watch::Sender<Redundancy> {
         &self.redundancy
+    }
+
+    /// Waits until a call has ended with "database space exceeded" since the last wait. Only the server calls this.
+    #[doc(hidden)]
+    pub async fn space_refusal(&self) {
+        self.space_refusals.notified().await;
     }
 
     /// Whether this member leads, as far as it knows.

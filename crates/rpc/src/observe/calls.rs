@@ -194,6 +194,9 @@ impl Observer {
         }
         self.slow_steps.forget(info.key);
         self.traces.end_call(info.key, status);
+        if status.message == Error::NoSpace.message() {
+            self.space_refusals.notify_one();
+        }
         if source == Source::Server {
             return;
         }

@@ -13,12 +13,13 @@ use super::{Next, Result};
 use crate::call::CallInfo;
 use crate::reactor_state::{NoSpace, ReactorState};
 
-/// Whether the backend has room for so many more bytes.
+/// Whether the backend has room for so many more bytes. A learner passes writes on, and leaves that to the voters.
 #[inline]
 pub(super) fn has_room(reactor: &ReactorState, cost: u64) -> bool {
     let quota = u64::try_from(reactor.link.limits.quota_bytes).ok().filter(|quota| *quota > 0);
     let size = reactor.link.state.db_size.load(Ordering::Relaxed);
     apply::quota::has_room(quota, u64::try_from(size).unwrap_or(0), cost)
+        || reactor.link.state.is_learner.load(Ordering::Relaxed)
 }
 
 /// Raises the alarm that this member has no space left, unless it is raised already, and then fails the call.

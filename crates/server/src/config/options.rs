@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::Version;
 use platform::{Clock, OsClock, Resources};
-use rpc::{Limits, Login, LoginOptions, RangeMemory};
+use rpc::{Limits, Login, LoginOptions, RangeMemory, RequestIds, SERVER_REACTOR};
 use settings::ExtraSettings;
 
 pub(crate) use self::apply_settings::apply_settings;
@@ -112,20 +112,30 @@ pub(crate) fn backend(config: &Config) -> backend::Options {
 /// The keys that a large deletion removes while requests wait: about a millisecond of work.
 const DELETION_STEP_KEYS: usize = 1024;
 
+fn learner_space(config: &Config, extra: &ExtraSettings) -> apply::LearnerSpace {
+    if extra.standby() {
+        apply::LearnerSpace::FallsBehind
+    } else if config.self_heal {
+        apply::LearnerSpace::IgnoresQuota
+    } else {
+        apply::LearnerSpace::RaisesAlarm
+    }
+}
+
 /// The options of the state machine.
 pub(crate) fn apply(
     config: &Config,
     settings: apply::Settings,
     resources: Resources,
     member_id: u64,
-    first_request_id: u64,
+    extra: &ExtraSettings,
     cluster_version: Version,
     clock: OsClock,
 ) -> apply::Options {
     apply::Options {
         member_id,
         settings,
-        learner_space: apply::LearnerSpace::RaisesAlarm,
+        learner_space: learner_space(config, extra),
         snapshot_count: config.snapshot_count,
         snapshot_bytes: log_bytes(resources),
         defers_long_ranges: true,
@@ -138,7 +148,7 @@ pub(crate) fn apply(
         },
         publish_timeout: config.request_timeout(),
         cluster_version,
-        first_request_id,
+        first_request_id: RequestIds::new(member_id, SERVER_REACTOR, clock.unix_time()).next_id(),
         watch: mvcc::watch::Options {
             progress_notify_interval: config.watch_progress_notify_interval,
             seed: clock.unix_time().as_nanos() as u64,

@@ -21,7 +21,7 @@ use crate::standby::{SharedLookout, Startup};
 use crate::start::data_dir::{self, Loaded};
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
-use crate::storage::disk_guard::DiskGuard;
+use crate::storage::disk_guard::{DiskGuard, IncomingSnapshots};
 use crate::storage::memory_lock::MemoryLock;
 use crate::storage::metered_disk::{Metered, MeteredDisk};
 use crate::threads::apply::Outputs;
@@ -87,12 +87,19 @@ impl Launch<'_> {
 
         let role = standby.as_ref().map(|tasks| Arc::clone(&tasks.role));
         let presence = Presence { hold: self.hold, standby: role, lookout };
-        let peers = self.start_peers(shared, &applier, &peers, &reporters, presence)?;
+        let peers =
+            self.start_peers(shared, &applier, &peers, &reporters, &disks.guard, presence)?;
         let leader = threads::peers::start_asking_leader(shared, &peers, descriptors);
         if let Some(tasks) = standby {
             let committed = replica.logged_commit();
             let startup = Startup { committed, published: admitted, ready: ready.clone() };
-            tasks.start(shared, &peers.requests, startup, peers.transport.handle());
+            tasks.start(
+                shared,
+                &peers.requests,
+                startup,
+                disks.guard.clone(),
+                peers.transport.handle(),
+            );
         }
         let start_monitor =
             |record| heal::monitor::start(shared, &peers.requests, record, start, published, admit);
@@ -106,7 +113,7 @@ impl Launch<'_> {
         }
         let (to_watch, watchers, watch) = threads::watch::start(shared, hub)?;
         let disk_guard = disks.guard.clone();
-        disk_guard.configure(applier.settings());
+        disk_guard.configure(&applier);
         let Writers { to_commit, commit, to_disk, disk } =
             disks.start_writers(shared, &applier, committer, writer, wal_dir.clone())?;
         let scrub = threads::scrub::start(shared, &peers.requests)?;
@@ -171,11 +178,13 @@ impl Launch<'_> {
         applier: &Applier,
         named: &[(u64, Vec<String>)],
         reporters: &Reporters,
+        guard: &DiskGuard,
         presence: Presence,
     ) -> Result<Peers, LaunchError> {
         // The syncs of a received database must not count as those of the log.
         let snap_dir = self.config.data_dir().join("member/snap");
-        let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);
+        let disk = Layered::new(SystemDisk::default(), IncomingSnapshots(guard.clone()));
+        let unmetered = Snapshotter::new(disk, &snap_dir);
         let tls = &self.security.peers;
         let access_lines = reporters.access_lines();
         threads::peers::start(shared, tls, applier, unmetered, named, access_lines, presence)

@@ -131,7 +131,7 @@ impl SlotTaker {
 }
 
 /// Asks a member at each of its URLs, until one has its report.
-async fn ask(member: &Member, pages: &PageClient) -> SlotAnswer {
+pub(super) async fn ask(member: &Member, pages: &PageClient) -> SlotAnswer {
     let mut result = SlotAnswer::Down;
     for call in member.peer_urls.iter().flat_map(|url| pages.call(url, PeerPage::DefragTurn)) {
         match pages.connections.send(Call { answer_bytes_max: REPORT_BYTES_MAX, ..call }).await {

@@ -9,7 +9,6 @@ use mvcc::watch::Hub;
 use platform::{Clock, Disk};
 use replica::boot::{Forced, Loaded, Start, Storage, check_pages};
 use replica::{Boot, LogWriter, Replica};
-use rpc::{RequestIds, SERVER_REACTOR};
 use tracing::info;
 use transport::Tls;
 
@@ -63,21 +62,12 @@ pub(crate) fn restore<D: Disk>(
     if check == DataCheck::Pages {
         check_pages(start, &backend.reader()).map_err(LaunchError::Database)?;
     }
-    let first_request_id = RequestIds::new(member_id, SERVER_REACTOR, clock.unix_time()).next_id();
     // With several members, the version is raised once the versions of all of them are known.
     let is_alone = peers.is_empty() && cluster.members().len() < 2;
     let first_version = if is_alone { hold.highest() } else { Version::CLUSTER_MIN };
     let (mut applier, hub) = Applier::restore(
         backend,
-        options::apply(
-            config,
-            settings,
-            resources,
-            member_id,
-            first_request_id,
-            first_version,
-            clock,
-        ),
+        options::apply(config, settings, resources, member_id, extra, first_version, clock),
         cluster,
         loaded.conf_state,
         loaded.snapshot_index,

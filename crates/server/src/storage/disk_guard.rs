@@ -1,4 +1,4 @@
-//! With `--auto-free-retention`, keeps a member alive on a full disk. [`Reserve`] makes the decisions.
+//! Keeps a member that [watches its disks](Applier::watches_disks) alive when they are full. [`Reserve`] makes the decisions.
 //!
 //! The guard is a layer of the disks of the log and the database. A write that finds no room is made again after the reserve and old
 //! segments are gone, and then waits for room, as on a disk that has stalled. Nothing of it was acknowledged, and no sync is repeated.
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use apply::DiskSpace;
+use apply::{Applier, DiskSpace};
 use parking_lot::Mutex;
 use platform::{Call, Clock, Layer, OsClock, OsDisk};
 use replica::boot::Files;
@@ -21,8 +21,11 @@ use tracing::warn;
 const PAUSE: Duration = Duration::from_millis(50);
 /// After so many failures the log says that a write waits.
 const LOGGED_FAILURES: u32 = 5;
+/// How long the disk counts as full after an attempt of a write, and after one to receive a snapshot, which is repeated less often.
+const FULL_AFTER_WRITE: Duration = Duration::from_secs(1);
+const FULL_AFTER_SNAPSHOT: Duration = Duration::from_secs(10);
 
-/// What apply, the disk thread and the commit thread share about the disks. It does nothing until the setting is turned on.
+/// What apply, the disk thread and the commit thread share about the disks. It does nothing until the member watches its disks.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskGuard(Arc<Inner>);
 
@@ -30,6 +33,7 @@ pub(crate) struct DiskGuard(Arc<Inner>);
 struct Inner {
     clock: OsClock,
     reserve: Mutex<Reserve<OsDisk>>,
+    full_until: Mutex<Duration>,
     /// The disk thread uses these for each append, and must not wait for a measurement.
     is_on: AtomicBool,
     is_log_short: AtomicBool,
@@ -41,16 +45,17 @@ impl DiskGuard {
         Self(Arc::new(Inner {
             clock,
             reserve: Mutex::new(Reserve::new(files, wal::SEGMENT_BYTES, request_timeout)),
+            full_until: Mutex::default(),
             is_on: AtomicBool::new(false),
             is_log_short: AtomicBool::new(false),
             recorded: AtomicU64::new(0),
         }))
     }
 
-    /// Follows the setting. After its end the guard stays on, because the disk may have no room for a prepared segment. No write
+    /// Follows [`Applier::watches_disks`]. After that ends, the guard stays on, because the disk may have no room for a prepared segment. No write
     /// waits beyond the request timeout then, since no alarm would follow.
-    pub(crate) fn configure(&self, settings: &apply::Settings) {
-        if settings.auto_free_retention.is_some() {
+    pub(crate) fn configure(&self, applier: &Applier) {
+        if applier.watches_disks() {
             self.0.is_on.store(true, Ordering::Relaxed);
         } else if self.is_on() {
             self.0.is_log_short.store(false, Ordering::Relaxed);
@@ -65,6 +70,15 @@ impl DiskGuard {
     /// Whether the last measurement calls for short segments.
     pub(crate) fn is_log_short(&self) -> bool {
         self.0.is_log_short.load(Ordering::Relaxed)
+    }
+
+    /// Whether a write waits for space, or a snapshot from the leader has just failed for lack of it.
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.clock.monotonic() < *self.0.full_until.lock()
+    }
+
+    fn note_full(&self, duration: Duration) {
+        *self.0.full_until.lock() = self.0.clock.monotonic() + duration;
     }
 
     /// Takes [`wal::Wal::snapshot_index`].
@@ -88,6 +102,25 @@ impl DiskGuard {
     /// See [`Reserve::stop`].
     pub(crate) fn stop(&self) {
         self.0.reserve.lock().stop();
+    }
+}
+
+/// The layer for snapshots from the leader. It only notes a full disk, because the leader repeats the whole transfer.
+#[derive(Clone, Debug)]
+pub(crate) struct IncomingSnapshots(pub(crate) DiskGuard);
+
+impl Layer for IncomingSnapshots {
+    fn around<T>(
+        &self,
+        _: &Path,
+        _: Call<'_>,
+        go: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<T> {
+        let result = go();
+        if result.as_ref().is_err_and(platform::is_disk_full) {
+            self.0.note_full(FULL_AFTER_SNAPSHOT);
+        }
+        result
     }
 }
 
@@ -115,6 +148,9 @@ impl Layer for DiskGuard {
                         %error,
                         "auto-free: the disk is full, and a write waits for room; enlarge the disk, or delete other files from it"
                     );
+                }
+                if failures >= LOGGED_FAILURES {
+                    self.note_full(FULL_AFTER_WRITE);
                 }
                 sleep(PAUSE);
             }

@@ -145,6 +145,7 @@ impl ApplyStage {
             let is_reconfigured = matches!(input, Input::Reconfigure(_));
             self.handle(input, out);
             if is_reconfigured {
+                self.outputs.disk_guard.configure(&self.applier);
                 self.publisher.publish_space(&self.applier);
             }
         }
@@ -157,7 +158,6 @@ impl ApplyStage {
             if checks_space {
                 let disk = self.outputs.disk_guard.measure(self.applier.wanted_disk_bytes());
                 self.handle(Input::Disk(disk), out);
-                self.publisher.publish_space(&self.applier);
                 now = self.clock.monotonic();
             }
             // Records must not pile up behind a stalled disk.
@@ -169,6 +169,9 @@ impl ApplyStage {
             let took = self.clock.monotonic() - now;
             if checks_space {
                 self.outputs.disk_guard.set_dispensable(self.applier.is_dispensable());
+                // The member may have been promoted.
+                self.outputs.disk_guard.configure(&self.applier);
+                self.publisher.publish_space(&self.applier);
             }
             self.publisher.on_tick(&self.applier, is_compacting, now, took);
             self.dispatch(out);
@@ -201,7 +204,6 @@ impl ApplyStage {
     fn handle(&mut self, input: Input, out: &mut Output) {
         if let Input::Reconfigure(settings) = &input {
             self.warning_duration = settings.warning_duration;
-            self.outputs.disk_guard.configure(settings);
         }
         let begin = self.clock.monotonic();
         let entries = if let Input::Entries(entries) = &input { entries.len() } else { 0 };

@@ -18,7 +18,7 @@ use crate::LaunchError;
 use crate::config::version_hold::VersionHold;
 use crate::heal::donor::RunningMember;
 use crate::monitors::defrag_slots::SlotTaker;
-use crate::monitors::{cluster_version, corruption, peer_releases, redundancy};
+use crate::monitors::{cluster_version, corruption, peer_releases, redundancy, space_refusals};
 use crate::peers::promotion::OwnPromotions;
 use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, ask_leader, members};
@@ -72,6 +72,8 @@ pub(crate) fn start<D: Disk>(
     transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals));
     let redundancy =
         redundancy::run(Arc::clone(&requests), Arc::downgrade(&transport), shared.extra.standby());
+    let disks = shared.defrag_state.subscribe();
+    transport.handle().spawn(space_refusals::run(Arc::clone(&requests), disks));
     transport.handle().spawn(redundancy);
     lookout.start(Arc::clone(&requests), Arc::clone(&shared.metrics), transport.handle());
     Ok(Peers { transport, requests })

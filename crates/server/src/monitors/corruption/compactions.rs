@@ -25,8 +25,7 @@ pub(super) async fn check(requests: &PeerRequests, checked: &mut i64) {
     let mut count = hashes.len();
     for (number, local) in (1..).zip(hashes) {
         let peers =
-            fetch_all(&requests.state.cluster(), local.revision, requests.timeout, &requests.tls)
-                .await;
+            fetch_all(&requests.state.cluster(), local, requests.timeout, &requests.tls).await;
         if peers.is_empty() {
             continue;
         }

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use cluster::hashes::Hash;
-use cluster::{Cluster, hex};
+use cluster::{Cluster, Contact, Member, hex};
+use mvcc::KvHash;
+use replica::{has_added_itself, to_hash};
 use tokio::task::JoinSet;
-use tracing::warn;
+use tracing::{error, warn};
 use transport::{HashKv, Tls};
 
 use crate::peers::pages::{HashRefusal, PageClient};
@@ -24,13 +26,14 @@ pub(super) fn hash_in(answer: &HashKv) -> Hash {
     Hash { value, compact_revision, revision }
 }
 
-/// Asks all other members for their hash at a revision, except those without URLs.
+/// Asks all other members for their hash at the revision of `local`, except those without URLs. Returns those that [count](counts).
 pub(super) async fn fetch_all(
     cluster: &Cluster,
-    revision: i64,
+    local: KvHash,
     timeout: Duration,
     tls: &Tls,
 ) -> Vec<Peer> {
+    let revision = local.revision;
     let local_id = cluster.local_id();
     let cluster_id = cluster.id();
     let mut asking = JoinSet::new();
@@ -40,6 +43,7 @@ pub(super) async fn fetch_all(
         }
         let id = member.id;
         let urls = member.peer_urls.clone();
+        let member = member.clone();
         let pages = PageClient::new(tls, timeout);
         asking.spawn(async move {
             let mut answer = Err(HashRefusal::Failed("no URL".to_owned()));
@@ -54,10 +58,32 @@ pub(super) async fn fetch_all(
                     "failed hash kv request"
                 );
             }
-            Peer { id, urls, answer }
+if counts(&member, &pages).await { return Some(Peer { id, urls, answer }); }
+if answer.is_ok_and(|remote| hash_in(&remote).contradicts(to_hash(local))) {
+                error!(
+                    "remote-peer-id" = hex(id),
+                    "remote-peer-name" = member.name,
+                    revision,
+                    advice = "if the voters agree with each other, replace that learner before it gets a vote; see docs/tasks/corrupt.md",
+                    "a learner has other data than this member; no alarm is raised for it"
+                );
+}
+None
         });
     }
-    let mut peers = asking.join_all().await;
+    let mut peers: Vec<Peer> = asking.join_all().await.into_iter().flatten().collect();
     peers.sort_unstable_by_key(|peer| peer.id);
     peers
+}
+
+/// Whether a member's hash can raise CORRUPT or stop a start. Of the learners, only those that are known to be ordinary count.
+// DIFF(etcd): in etcd every learner counts.
+async fn counts(member: &Member, pages: &PageClient) -> bool {
+    if !member.is_learner {
+        return true;
+    }
+    if has_added_itself(member.id) {
+        return false;
+    }
+    pages.version_of(member, false).await.is_ok_and(|page| page.contact == Contact::Ordinary)
 }

@@ -11,9 +11,7 @@ use crate::peers::requests::PeerRequests;
 /// Compares the hashes of all revisions.
 pub(super) async fn check(requests: &PeerRequests) -> Result<(), String> {
     let (before, _) = requests.hash_kv(0).await?;
-    let peers =
-        fetch_all(&requests.state.cluster(), before.revision, requests.timeout, &requests.tls)
-            .await;
+    let peers = fetch_all(&requests.state.cluster(), before, requests.timeout, &requests.tls).await;
     requests.linearizable_read().await.map_err(|err| err.to_string())?;
     let (after, current) = requests.hash_kv(0).await?;
     let answered = peers.iter().filter(|peer| peer.answer.is_ok()).count();

@@ -26,6 +26,7 @@ struct Source {
     reader: mvcc::Reader,
     retention: Option<Duration>,
     room: Room,
+    is_disk_full: bool,
 }
 
 /// Apply's side of the metrics.
@@ -36,7 +37,7 @@ impl SpaceMeter {
         let source = Arc::default();
         let mut described = Quotas::default().collectors();
         let room = Room { disk: Some(DiskSpace::default()), ..Room::default() };
-        described.extend(auto_free(Duration::ZERO, room));
+        described.extend(auto_free(Duration::ZERO, room, false));
         let descriptions = described.iter().flat_map(|it| it.desc()).cloned().collect();
         let collector = SpaceCollector { source: Arc::downgrade(&source), descriptions };
         metrics.show(vec![Box::new(collector)]);
@@ -45,7 +46,12 @@ impl SpaceMeter {
 
     pub(super) fn publish(&self, applier: &Applier) {
         let retention = applier.settings().auto_free_retention;
-        *self.0.lock() = Some(Source { reader: applier.reader(), retention, room: applier.room() });
+        *self.0.lock() = Some(Source {
+            reader: applier.reader(),
+            retention,
+            room: applier.room(),
+            is_disk_full: applier.is_disk_full(),
+        });
     }
 }
 
@@ -62,9 +68,11 @@ impl Collector for SpaceCollector {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let source = self.source.upgrade().and_then(|source| source.lock().clone());
-        let Some(Source { reader, retention, room }) = source else { return Vec::new() };
+        let Some(Source { reader, retention, room, is_disk_full }) = source else {
+            return Vec::new();
+        };
         let of_quotas = reader.quotas().map(|report| quotas(&report).collectors());
-        let of_auto_free = retention.map(|retention| auto_free(retention, room));
+        let of_auto_free = retention.map(|retention| auto_free(retention, room, is_disk_full));
         of_quotas.iter().chain(&of_auto_free).flatten().flat_map(|it| it.collect()).collect()
     }
 }
@@ -82,7 +90,7 @@ fn quotas(report: &Report) -> Quotas {
     Quotas { rules_checksum, counting: is_counting, prefixes: prefixes.collect() }
 }
 
-fn auto_free(retention: Duration, room: Room) -> Vec<Box<dyn Collector>> {
+fn auto_free(retention: Duration, room: Room, is_disk_full: bool) -> Vec<Box<dyn Collector>> {
     let gauge = |name: &str, help: &str, value: f64| {
         let gauge = Gauge::new(format!("etcd_server_auto_free_{name}"), help);
         let gauge = gauge.expect("a fixed description");
@@ -91,6 +99,8 @@ fn auto_free(retention: Duration, room: Room) -> Vec<Box<dyn Collector>> {
     };
     let help = "The history that this member keeps when it frees space.";
     let mut gauges = vec![gauge("retention_seconds", help, retention.as_secs_f64())];
+    let help = "1 if a disk of this member is so full that it can be the cause of NOSPACE.";
+    gauges.push(gauge("disk_full", help, f64::from(is_disk_full)));
     if let Some((free, needed)) = room.disk_free_and_needed() {
         let help = "The free space on the disk of the database, or on that of the log if it has less to spare.";
         gauges.push(gauge("disk_available_bytes", help, free as f64));

@@ -1,0 +1,146 @@
+//! Logs why this member answers "database space exceeded". Its clients cannot be told, because they know the error by its text.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::etcdserverpb::AlarmType;
+use apply::{DefragState, SlotAnswer};
+use cluster::hex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::defrag_slots::ask;
+use crate::peers::pages::PageClient;
+use crate::peers::requests::PeerRequests;
+use crate::peers::waits::{is_connected, while_expected};
+
+/// The shortest time between two searches for the cause.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+/// The shortest time between two warnings about the same member, or about prefixes.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// The most prefixes that a warning names.
+const PREFIXES_MAX: usize = 5;
+
+/// Why a member has no space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    Database,
+    Disk,
+    /// The member has the alarm, and cannot be asked.
+    Unknown,
+}
+
+/// Runs as long as the runtime. `own` says whether this member's disks are full.
+pub(crate) async fn run(requests: Arc<PeerRequests>, own: watch::Receiver<DefragState>) {
+    let state = &requests.state;
+    let mut prefixes = Prefixes::default();
+    let mut warned_at: BTreeMap<u64, Instant> = BTreeMap::new();
+    loop {
+        state.space_refusal().await;
+        let has_prefix = prefixes.warn(&requests);
+        let alarms = state.alarms.read().clone();
+        let alarms = alarms.iter().filter(|it| it.alarm == i32::from(AlarmType::Nospace));
+        let mut ids: Vec<u64> = alarms.map(|alarm| alarm.member_id).collect();
+        // Without a leader, a member refuses writes over its quota, but cannot raise the alarm.
+        if ids.is_empty() && !has_prefix && !state.has_leader() {
+            ids.push(state.member_id);
+        }
+        warned_at.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
+        ids.retain(|id| !warned_at.contains_key(id));
+        for id in ids {
+            let cause = if id != state.member_id {
+                ask_for_cause(&requests, id).await
+            } else if own.borrow().disk_limit == Some(0) {
+                Cause::Disk
+            } else {
+                Cause::Database
+            };
+            warn_of_member(&requests, id, cause);
+            warned_at.insert(id, Instant::now());
+        }
+        sleep(SEARCH_INTERVAL).await;
+    }
+}
+
+async fn ask_for_cause(requests: &PeerRequests, id: u64) -> Cause {
+    let cluster = requests.state.cluster();
+    let Some(member) = cluster.member(id) else { return Cause::Unknown };
+    let pages = PageClient::new(&requests.tls, requests.timeout);
+    let asking = Box::pin(ask(member, &pages));
+    match while_expected(asking, || is_connected(&requests.state, id)).await {
+        Some(SlotAnswer::Report(report)) if report.is_disk_full() => Cause::Disk,
+        // A member without a report never raises the alarm for its disk.
+        Some(SlotAnswer::Report(_) | SlotAnswer::Absent) => Cause::Database,
+        Some(SlotAnswer::Down | SlotAnswer::Silent) | None => Cause::Unknown,
+    }
+}
+
+fn warn_of_member(requests: &PeerRequests, id: u64, cause: Cause) {
+    let name = name_of(requests, id);
+    let (label, text) = match cause {
+        Cause::Database => ("database", format!("the database of {name} has reached its quota")),
+        Cause::Disk => ("disk", format!("the disk of {name} is full")),
+        Cause::Unknown => {
+            ("unknown", format!("NOSPACE is raised for {name}, which is down or no member"))
+        }
+    };
+    warn!(
+        cause = label,
+        "member-id" = hex(id),
+        advice = "see docs/tasks/nospace.md",
+        "refused writes with database space exceeded: {text}"
+    );
+}
+
+fn name_of(requests: &PeerRequests, id: u64) -> String {
+    match requests.state.cluster().member(id) {
+        Some(member) if !member.name.is_empty() => member.name.clone(),
+        _ => hex(id),
+    }
+}
+
+/// Finds the prefixes whose quotas have refused writes.
+#[derive(Default)]
+struct Prefixes {
+    /// The refusals of each prefix at the last search.
+    counts: BTreeMap<String, u64>,
+    /// The prefixes for the next warning.
+    unreported: BTreeSet<String>,
+    warned_at: Option<Instant>,
+}
+
+impl Prefixes {
+    /// Logs a warning if one is due. Returns whether any prefix has refused writes since the last warning.
+    fn warn(&mut self, requests: &PeerRequests) -> bool {
+        let before = std::mem::take(&mut self.counts);
+        let usages = requests.reader().quotas().into_iter().flat_map(|report| report.usages);
+        for usage in usages.filter(|usage| usage.refused > 0) {
+            let name = usage.name();
+            if before.get(&name) != Some(&usage.refused) {
+                self.unreported.insert(name.clone());
+            }
+            self.counts.insert(name, usage.refused);
+        }
+        if self.unreported.is_empty() {
+            return false;
+        }
+        if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            self.warned_at = Some(Instant::now());
+            let all = std::mem::take(&mut self.unreported);
+            let named: Vec<&str> = all.iter().take(PREFIXES_MAX).map(String::as_str).collect();
+            let id = requests.state.member_id;
+            warn!(
+                cause = "prefix",
+                "member-id" = hex(id),
+                prefixes = named.join(" "),
+                "prefix-count" = all.len(),
+                advice = "see docs/tasks/quotas.md",
+                "refused writes with database space exceeded: a prefix is at its quota on {}",
+                name_of(requests, id)
+            );
+        }
+        true
+    }
+}
