@@ -45,7 +45,9 @@ impl PeerRelease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
     /// The cluster has as many learners as this member accepts.
-    #[error("the cluster has as many learners as --max-learners permits, or one at version 3.5")]
+    #[error(
+        "the cluster has as many learners as --max-learners permits, or one at version 3.5, which --max-cluster-version or a member of etcd may hold"
+    )]
     NoRoom,
     /// The member with this id may refuse another learner.
     #[error(

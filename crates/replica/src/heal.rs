@@ -55,7 +55,7 @@ pub use copy::revision_to_compare;
 pub use files::Loss;
 pub use history::History;
 pub use monitor::{Action, Facts, Monitor, MonitorOptions};
-pub use obstacle::{Obstacle, Refusal};
+pub use obstacle::{LearnerLimit, Obstacle, Refusal};
 pub use precheck::Precheck;
 pub use status::{LastAudit, Repairs, Replacement, Status};
 pub use successor::is_replaced;

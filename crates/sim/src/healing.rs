@@ -119,9 +119,9 @@ impl Site {
         matches!(self.healer.task, Some(Task::Clearance { .. }))
     }
 
-    /// Whether its clearance waits because of this obstacle.
-    pub(crate) fn waits_for(&self, obstacle: heal::Obstacle) -> bool {
-        self.is_applying() && self.healer.obstacle == Some(obstacle)
+    /// Why its clearance waits.
+    pub(crate) fn obstacle(&self) -> Option<heal::Obstacle> {
+        if self.is_applying() { self.healer.obstacle } else { None }
     }
 
     /// Whether its process runs, and self-healing does not keep clients away.

@@ -17,12 +17,12 @@ pub enum Concern {
     LeftBehind(String),
     /// Two members have different cluster ids, and no plan explains that.
     #[error(
-        "{0} and {1} are in different clusters, as after a takeover. Give all standbys in --endpoints to see which has old data"
+        "{0} and {1} are in different clusters, as after a takeover or a restore. After a takeover, give all standbys in --endpoints to see which has old data. A restored cluster has no standbys: move their data directories away, and add them again"
     )]
     Apart(String, String),
     /// A member cannot complete a linearizable read.
     #[error(
-        "{0} is not current with a quorum. Check the voters and the link to them, and that it does not run on an old data directory"
+        "{0} is not current with a quorum. Check the voters and the link to them, and that it does not run on an old data directory, such as one from before a restore"
     )]
     NotCurrent(String),
     /// A given member votes, and so does this one, which is not given.

@@ -23,7 +23,7 @@ use self::repair::Repair;
 use super::holdings::Holdings;
 use super::journal::{Journal, Notes, Stage};
 use super::vacancy::Vacancy;
-use super::{Files, History, Obstacle, Refusal, Replacement, Witness, successor};
+use super::{Files, History, LearnerLimit, Obstacle, Refusal, Replacement, Witness, successor};
 use crate::boot::Start;
 
 /// The pause before a repeated replacement begins at one second, and doubles this many times: to 17 minutes.
@@ -307,8 +307,14 @@ impl<D: Disk> Clearance<D> {
         if let Stage::Yielding { id } = self.journal.stage {
             return self.yield_backup(id);
         }
+        let has_only_strangers = self.has_only_strangers(round);
         let round = &self.sift(round);
-        let step = self.decide(round)?;
+        let step = match self.decide(round)? {
+            Step::Wait(Obstacle::Unanswered) if has_only_strangers => {
+                Step::Wait(Obstacle::OnlyStrangers)
+            }
+            step => step,
+        };
         // The others may lose their data, too, so each step of a replacement needs a proof of its own.
         let uses_up_proof = matches!(
             step,
@@ -496,8 +502,8 @@ impl<D: Disk> Clearance<D> {
         if let Some(step) = listed.and_then(|member| self.plan_copy(member, contact, round)) {
             return Ok(step);
         }
-        if !self.has_room(cluster, round) {
-            return Ok(Step::Wait(Obstacle::NoRoom));
+        if let Err(limit) = self.check_room(cluster, round) {
+            return Ok(Step::Wait(Obstacle::NoRoom(limit)));
         }
         Ok(match (self.journal.stage, listed) {
             (_, Some(member)) => self.remove(member, contact, round)?,
@@ -535,8 +541,8 @@ impl<D: Disk> Clearance<D> {
         self.take_data_from(contact.cluster, new, source.map(|it| &it.history))
     }
 
-    /// Whether the cluster takes this member as a learner. Members of quorate are expected to have this one's `--max-learners`.
-    fn has_room(&self, cluster: &Cluster, round: &Round) -> bool {
+    /// Checks that the cluster takes this member as a learner. Members of quorate are expected to have this one's `--max-learners`.
+    fn check_room(&self, cluster: &Cluster, round: &Round) -> Result<(), LearnerLimit> {
         let max_learners = self.applicant.max_learners;
         let others = cluster.members().filter(|member| !self.is_local(member)).map(|member| {
             let is_quorate = member.peer_urls.iter().any(|url| round.quorate_urls.contains(url));
@@ -544,7 +550,8 @@ impl<D: Disk> Clearance<D> {
             let release = is_quorate.then_some(PeerRelease::Quorate { max_learners });
             (member, release.or(has_answered.then_some(PeerRelease::Unnamed)))
         });
-        cluster::check_room_for_learner(round.cluster_version, max_learners, others).is_ok()
+        cluster::check_room_for_learner(round.cluster_version, max_learners, others)
+            .map_err(|error| LearnerLimit::behind(error, round.cluster_version))
     }
 
     /// The place that a current member keeps for this one's successor.

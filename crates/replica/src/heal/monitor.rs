@@ -16,7 +16,9 @@ use raft::Message;
 use self::stored_journal::StoredJournal;
 use super::journal::{Journal, Stage};
 use super::witness::{Claim, Relation, Witness};
-use super::{Audit, Files, History, LastAudit, Loss, Obstacle, Repairs, Start, Status, Verdict};
+use super::{
+    Audit, Files, History, LastAudit, LearnerLimit, Loss, Obstacle, Repairs, Start, Status, Verdict,
+};
 use crate::role::Role;
 use crate::{ConfProposal, Event};
 
@@ -618,8 +620,8 @@ impl<D: Disk> Monitor<D> {
         }
         let gets_copy =
             !self.is_verifying() && sources.iter().any(|id| audit.witnesses[id].repairs());
-        if !gets_copy && cluster.check_room_for_learner(facts.releases).is_err() {
-            return Some(Obstacle::NoRoom);
+        if !gets_copy && let Err(error) = cluster.check_room_for_learner(facts.releases) {
+            return Some(Obstacle::NoRoom(LearnerLimit::behind(error, cluster.version())));
         }
         (facts.uptime < self.earliest_stop).then_some(Obstacle::Pause)
     }

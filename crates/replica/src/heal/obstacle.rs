@@ -1,5 +1,7 @@
 //! Why a member is not repaired or replaced. Each text says what the operator can do.
 
+use cluster::{ProposalError, Version, learner_limit};
+
 /// Why a member has to wait, or goes on with damaged data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
@@ -10,6 +12,20 @@ pub enum Obstacle {
          without some of them, start once without --self-heal"
     )]
     Unanswered,
+    /// Only members that the flags do not name answer, and their cluster may be one that a takeover has left.
+    #[error(
+        "this member has no data, and none of the members in its --initial-cluster answers. Other members call it, but it cannot \
+         tell whether their cluster is its own. Start the named members. If they were replaced, or the cluster has moved, name the \
+         current members in --initial-cluster"
+    )]
+    OnlyStrangers,
+    /// Another member was restored, and this one may not copy its data yet.
+    #[error(
+        "this member has no data, and another member was restored from a backup. It copies that data once all members of the \
+         restored cluster and of its own --initial-cluster answer, and none runs on older data. Start the missing ones, and stop \
+         old members and standbys. Give this member the --initial-cluster of the restore, or restore the same backup on it"
+    )]
+    BesideRestored,
     /// The other members cannot commit the replacement.
     #[error(
         "this member has lost its data, and the other members have no quorum without it. Check that the volumes of its \
@@ -59,11 +75,8 @@ pub enum Obstacle {
     )]
     Needed,
     /// The cluster takes no further learner.
-    #[error(
-        "this member has to return as a learner, but the cluster has as many as --max-learners permits, or has one and \
-         a member that is etcd, or a voter that does not answer. Unless another member is healing or joining, promote or remove a learner"
-    )]
-    NoRoom,
+    #[error(transparent)]
+    NoRoom(LearnerLimit),
     /// The other members do not dial this process.
     #[error(
         "the other members do not reach this process at the member's peer URL, so the member may be running elsewhere. If this \
@@ -80,7 +93,7 @@ pub enum Obstacle {
     Unasked,
     /// The member does not know its cluster, and the answers show several.
     #[error(
-        "this member has no data, and its peers are in two clusters, as after a takeover. It joins neither. Correct \
+        "this member has no data, and its peers are in two clusters, as after a takeover or a restore. It joins neither. Correct \
          --initial-cluster so that it names only members of the right cluster. If that cluster still lists members that have \
          left for the other, remove them with `etcdctl member remove`"
     )]
@@ -126,6 +139,42 @@ pub enum Obstacle {
          stop this member, move its data directory away, and start it again"
     )]
     Unproven,
+}
+
+/// Why a cluster takes no further learner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LearnerLimit {
+    /// The cluster has as many learners as the flag permits.
+    #[error(
+        "this member has to join as a learner, but the cluster has as many as --max-learners permits. Standbys count, \
+         too. Unless another member is healing or joining, promote or remove a learner, or raise that flag on all members"
+    )]
+    Flag,
+    /// The cluster has the only learner that its version permits.
+    #[error(
+        "this member has to join as a learner, but the cluster has a learner or a standby, and its version 3.5 permits only one, \
+         whatever --max-learners says. Unless another member is healing or joining, remove that learner until this member has \
+         joined. The version rises once no member runs etcd 3.5 or has --max-cluster-version=3.5"
+    )]
+    Version,
+    /// The member with this id may refuse a further learner.
+    #[error(
+        "this member has to join as a further learner, and cannot tell whether the member {0:x} accepts one: that member runs etcd, \
+         does not answer, or has a lower --max-learners. Start it if it is down. Beside etcd, remove this member if it is listed, \
+         add it through a member of etcd, and start it without data"
+    )]
+    InDoubt(u64),
+}
+
+impl LearnerLimit {
+    /// The limit that has caused `error` in a cluster of this version.
+    pub(super) fn behind(error: ProposalError, version: Option<Version>) -> Self {
+        match error {
+            ProposalError::NoRoomAt(id) => Self::InDoubt(id),
+            _ if learner_limit(version, usize::MAX) == 1 => Self::Version,
+            _ => Self::Flag,
+        }
+    }
 }
 
 /// Why a member cannot be healed.

@@ -11,9 +11,9 @@ use mvcc::KvHash;
 use platform::{Disk, MemDisk};
 use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
 use replica::heal::{
-    Action, Answer, Applicant, Audit, Clearance, Facts, Files, History, Join, Loss, Monitor,
-    MonitorOptions, Obstacle, PeerHash, Precheck, Refusal, Round, Start, Step, Testimony, Verdict,
-    Witness,
+    Action, Answer, Applicant, Audit, Clearance, Facts, Files, History, Join, LearnerLimit, Loss,
+    Monitor, MonitorOptions, Obstacle, PeerHash, Precheck, Refusal, Round, Start, Step, Testimony,
+    Verdict, Witness,
 };
 
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -175,7 +175,11 @@ fn a_restored_backup_is_of_another_origin_although_its_log_begins_like_a_founder
 fn a_member_becomes_a_second_learner_only_among_members_of_quorate() {
     let learner = Member { is_learner: true, ..member(4) };
     let list = Cluster::from_members(7, [1, 2, 3].map(member).into_iter().chain([learner]));
-    for (quorate, minor, has_room) in [(2..5, 6, true), (3..5, 6, false), (2..5, 5, false)] {
+    for (quorate, minor, limit) in [
+        (2..5, 6, None),
+        (3..5, 6, Some(LearnerLimit::InDoubt(2))),
+        (2..5, 5, Some(LearnerLimit::Version)),
+    ] {
         let mut clearance = clearance_with_limit(empty_files(), 1, 2);
         [2, 3].into_iter().for_each(|id| clearance.on_call(id, 1, vec![url(id)]));
         let round = Round {
@@ -188,10 +192,33 @@ fn a_member_becomes_a_second_learner_only_among_members_of_quorate() {
         // The flags do not name the learner.
         assert!(matches!(clearance.step(&round), Ok(Step::Wait(Obstacle::Unasked))));
         match clearance.step(&round).expect("a step") {
-            Step::Propose { .. } => assert!(has_room),
-            step => assert!(!has_room && matches!(step, Step::Wait(Obstacle::NoRoom)), "{step:?}"),
+            Step::Propose { .. } => assert_eq!(limit, None),
+            Step::Wait(Obstacle::NoRoom(found)) => assert_eq!(limit, Some(found)),
+            step => panic!("{step:?}"),
         }
     }
+}
+
+#[test]
+fn an_empty_member_copies_a_restored_one_or_says_why_it_waits() {
+    let unserved = |id| Member { client_urls: Vec::new(), ..member(id) };
+    let list = Cluster::from_members(9, [1, 2, 3].map(unserved));
+    let step = |second: Answer, third: Option<Answer>, waiting: &[u64]| {
+        let waiting_urls = waiting.iter().copied().map(url).collect();
+        let mut round = Round { waiting_urls, ..Round::default() };
+        round.answers.insert(url(2), second);
+        round.answers.extend(third.map(|answer| (url(3), answer)));
+        clearance(empty_files(), 1).step(&round).expect("a step")
+    };
+    let restored = || Answer::Restored(list.clone());
+    for step in [step(restored(), Some(Answer::Empty), &[]), step(restored(), None, &[3])] {
+        assert!(matches!(step, Step::Start(Start::Successor(_))), "{step:?}");
+    }
+    for third in [None, Some(Answer::Stale(cluster()))] {
+        assert!(matches!(step(restored(), third, &[]), Step::Wait(Obstacle::BesideRestored)));
+    }
+    let without_keys = Answer::Stale(list.clone());
+    assert!(matches!(step(without_keys, None, &[3]), Step::Wait(Obstacle::Unanswered)));
 }
 
 #[test]

@@ -135,3 +135,18 @@ fn a_promoted_standby_that_a_takeover_has_left_out_serves_no_client() {
     let status = run(&cluster, left_out..left_out + 1, "standby status");
     assert_refused(status, "voter of the old cluster");
 }
+
+#[test]
+fn a_member_whose_flags_name_only_the_first_site_heals_after_a_move() {
+    let mut cluster = sites("standby-move-heal", 1, 3, &["--self-heal"]);
+    assert_refused(run(&cluster, 1..2, "migrate plan"), "only a standby or a learner");
+    run(&cluster, 1..4, "standby move --yes").expect("a move");
+    let old = cluster.id(1);
+    cluster.take(0).kill();
+    cluster.take(1).kill();
+    std::fs::remove_dir_all(cluster.data(1)).expect("emptied");
+    cluster.insert(1, standby(&cluster, 1).start());
+    assert_ne!(cluster.id(1), old);
+    assert_eq!(cluster.agree(), 1);
+    assert_eq!(voters(&cluster, 2), ["n1", "n2", "n3"]);
+}

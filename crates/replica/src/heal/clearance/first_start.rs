@@ -21,14 +21,22 @@ impl<D: Disk> Clearance<D> {
         let lists: Vec<&Cluster> = answers.values().filter_map(|it| self.list_in(it)).collect();
         let (local, others): (Vec<&Member>, Vec<&Member>) =
             lists.iter().flat_map(|list| list.members()).partition(|member| self.is_local(member));
+        let restored = answers.values().find(|answer| matches!(answer, Answer::Restored(_)));
+        let restored = restored.filter(|_| !known_bug!("heal-founders"));
+        let wait = |obstacle| Step::Wait(restored.map_or(obstacle, |_| Obstacle::BesideRestored));
         let shows_earlier_run =
             |list: &&Cluster| local.iter().any(|member| may_have_run(member, list));
         if lists.iter().any(shows_earlier_run) {
-            return Ok(Step::Wait(Obstacle::NoQuorum));
+            return Ok(wait(Obstacle::NoQuorum));
         }
         let is_valid = |it: &Answer| matches!(it, Answer::Empty) || self.list_in(it).is_some();
+        // A member with `--initial-cluster-state=existing` founds no empty cluster, but waits for the restored data, too.
+        let awaits_backup = |url: &String| restored.is_some() && round.waiting_urls.contains(url);
         let has_answered = |member: &Member| {
-            member.peer_urls.iter().any(|url| answers.get(url).is_some_and(is_valid))
+            member
+                .peer_urls
+                .iter()
+                .any(|url| answers.get(url).is_some_and(is_valid) || awaits_backup(url))
         };
         let is_in_all_lists = local.len() == lists.len();
         let is_unanimous =
@@ -46,10 +54,8 @@ impl<D: Disk> Clearance<D> {
         {
             return Ok(Step::Start(Start::First(member.id)));
         }
-        let restored = answers.values().find(|answer| matches!(answer, Answer::Restored(_)));
-        let restored = restored.filter(|_| !known_bug!("heal-founders"));
         Ok(match (local.first(), restored.and_then(|answer| self.list_in(answer))) {
-            _ if !is_unanimous => Step::Wait(Obstacle::Unanswered),
+            _ if !is_unanimous => wait(Obstacle::Unanswered),
             // A founder would have the same log as the restored member, but not its data. Without a log it gets a snapshot.
             (Some(member), Some(cluster)) => self.take_data_from(cluster, member.id, None)?,
             (Some(member), None) => Step::Start(Start::First(member.id)),

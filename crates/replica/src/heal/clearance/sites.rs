@@ -1,8 +1,9 @@
 //! Keeps a member that heals or joins from going back to a cluster that a takeover has left.
 //!
 //! A member without data and journal does not know its cluster, and its flags may name only the first site. So it follows every list
-//! of members before it decides. It also asks the *strangers*: processes that dial it, and that no list has. They can only show that
-//! a takeover has happened, because the old voters go on dialing the members of the new cluster.
+//! of members before it decides. It also asks the *strangers*: processes that dial it, and that no list has. They can show that
+//! a takeover has happened. The member follows them only if its flags are outdated, because the old voters go on dialing the members of
+//! the new cluster.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +12,7 @@ use cluster::{Cluster, Member};
 use known_bugs::known_bug;
 use platform::Disk;
 
+use super::first_start::may_have_run;
 use super::join::founders;
 use super::{Answer, Clearance, Round};
 use crate::heal::Obstacle;
@@ -32,11 +34,43 @@ impl<D: Disk> Clearance<D> {
         let lists = round.answers.values().filter_map(Answer::cluster);
         self.seen_cluster_ids.extend(lists.map(Cluster::id));
         let mut round = round.clone();
-        if !self.knows_cluster() {
+        if !self.knows_cluster() && !self.follows_strangers(&round) {
             round.answers.retain(|url, _| !self.stranger_urls.contains(url));
             round.witnesses.retain(|url, _| !self.stranger_urls.contains(url));
         }
         round
+    }
+
+    /// Whether strangers answer, and the named members have had their time and do not.
+    pub(super) fn has_only_strangers(&self, round: &Round) -> bool {
+        round.elapsed >= self.applicant.patience
+            && !round.answers.is_empty()
+            && round.answers.keys().all(|url| self.stranger_urls.contains(url))
+    }
+
+    /// Whether the strangers take the place of the members in the flags, as after a move, a takeover, a restore on other machines, or
+    /// the replacement of all founders.
+    fn follows_strangers(&self, round: &Round) -> bool {
+        let shows_it = |answer| self.list_in(answer).is_some_and(|it| self.has_outlived_flags(it));
+        self.has_only_strangers(round) && round.answers.values().all(shows_it)
+    }
+
+    /// Whether this member has run in `cluster`, and all others that its flags name have left it. Flags that were corrected after a
+    /// takeover do not lead back in this way: the old cluster lists the members that they name, or has this one as a standby.
+    fn has_outlived_flags(&self, cluster: &Cluster) -> bool {
+        let Some(local) = cluster.members().find(|it| self.is_local(it)) else { return false };
+        let has_other_name = local.is_started() && local.name != self.applicant.name;
+        if has_other_name || !may_have_run(local, cluster) {
+            return false;
+        }
+        let named = &self.applicant.others;
+        let listed = cluster.peer_urls();
+        if named.iter().flat_map(|member| &member.peer_urls).any(|url| listed.contains(url)) {
+            return false;
+        }
+        // A standby may have taken over alone, and name members that it has added since. Those would not be barred.
+        let is_standby = self.applicant.is_standby && Role::after(local) == Role::Learner;
+        !is_standby || named.iter().any(|member| cluster.is_barred(&member.peer_urls))
     }
 
     /// Takes the URLs for the next round from the answers and the calls. Returns whether there is one that `round` has not asked.

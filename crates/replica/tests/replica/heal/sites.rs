@@ -23,6 +23,14 @@ fn new(voters: &[u64]) -> Cluster {
     list(successor_id(OLD, 0), voters, &[])
 }
 
+/// Bars these voters in a cluster.
+fn moved_from(voters: &[u64], mut cluster: Cluster) -> Cluster {
+    let opened = backend::Backend::open(MemDisk::new(), "db".as_ref(), Default::default());
+    let (mut backend, _committer) = opened.expect("a backend");
+    cluster.bar_voters_of(&list(OLD, voters, &[]), &mut backend);
+    cluster
+}
+
 /// A member whose `--initial-cluster` names these others.
 fn applicant(id: u64, named: &[u64]) -> Applicant {
     Applicant {
@@ -158,7 +166,10 @@ fn a_voter_heals_while_the_second_site_is_down() {
     // A standby that answers must still be quorate.
     let beside_etcd: [Side<'_>; 1] = [(&[2, 3, 4], &old())];
     let as_etcd = |round: &mut Round| round.quorate_urls.retain(|it| *it != url(4));
-    assert_eq!(outcome(emptied(1, &[2, 3]), 1, &beside_etcd, as_etcd), Err(Obstacle::NoRoom));
+    assert_eq!(
+        outcome(emptied(1, &[2, 3]), 1, &beside_etcd, as_etcd),
+        Err(Obstacle::NoRoom(LearnerLimit::InDoubt(4)))
+    );
 }
 
 #[test]
@@ -171,11 +182,39 @@ fn a_member_without_a_journal_keeps_to_the_cluster_of_its_log() {
 
 #[test]
 fn a_voter_that_was_left_behind_does_not_add_itself_but_a_new_member_does() {
-    let opened = backend::Backend::open(MemDisk::new(), "db".as_ref(), Default::default());
-    let (mut backend, _committer) = opened.expect("a backend");
-    let mut moved = cluster();
-    moved.bar_voters_of(&list(OLD, &[4], &[]), &mut backend);
+    let moved = moved_from(&[4], cluster());
     let step = |at| join(&empty_files(), at, false, None, &moved);
     assert!(matches!(step(4), Step::Refuse(Refusal::Barred)));
     assert_eq!(proposed(&step(5)).change_type, ConfChangeType::AddLearnerNode);
+}
+
+#[test]
+fn a_member_heals_when_all_that_its_flags_name_have_left() {
+    let moved = list(OLD, &[4, 5, 6], &[]);
+    let restored = list(9, &[4, 5, 6], &[]);
+    let still_standby = moved_from(&[1, 2, 3], list(OLD, &[5, 6], &[4]));
+    for now in [moved, new(&[4, 5, 6]), restored, still_standby] {
+        assert_eq!(heal(4, &[1, 2, 3], &[(&[5, 6], &now)]), Ok(now.id()));
+    }
+    let last_founder = Applicant { is_founder: true, ..applicant(1, &[2, 3]) };
+    let clearance = Clearance::new(empty_files(), last_founder).expect("a clearance");
+    assert_eq!(outcome(clearance, 1, &[(&[8, 9], &list(OLD, &[1, 8, 9], &[]))], |_| {}), Ok(OLD));
+}
+
+#[test]
+fn callers_do_not_lead_a_member_away_from_flags_that_may_be_right() {
+    // The flags name the cluster of a takeover, which is down. The old voters go on dialing.
+    let namesake = Member { name: "other".to_owned(), ..member(4) };
+    let lists = [
+        old(),
+        list(OLD, &[1, 2, 3, 4], &[5, 6]),
+        list(OLD, &[1, 2, 3], &[4]),
+        cluster(),
+        Cluster::from_members(OLD, [member(1), member(2), member(3), namesake]),
+    ];
+    for theirs in lists {
+        assert_eq!(heal(4, &[5, 6], &[(&[1, 2, 3], &theirs)]), Err(Obstacle::OnlyStrangers));
+    }
+    let two: [Side<'_>; 2] = [(&[5, 6], &list(OLD, &[4, 5, 6], &[])), (&[8, 9], &new(&[4, 8, 9]))];
+    assert_eq!(heal(4, &[1], &two), Err(Obstacle::TwoClusters));
 }
