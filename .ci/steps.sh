@@ -406,7 +406,18 @@ step_cases() {
     install_for_tests
     from_debian curl
     keep_in_cache conformance/bin/quorate
-    "$debug/cases"
+    "$debug/cases" --except remedies
+}
+
+step remedies 20m 'the commands that our programs advise, pasted into a shell' --needs 'build release' --totals 'cases: ' \
+    --waits --ignores "$DOCUMENTS $(other_tests tests/cases)"
+step_remedies() {
+    install_for_tests
+    from_debian curl
+    from_debian jq
+    from_debian fuser psmisc
+    from_debian script bsdutils
+    "$debug/cases" remedies
 }
 
 step suite 55m "etcd's own tests" --needs 'build release' --totals 'suite: ' \

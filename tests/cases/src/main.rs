@@ -22,7 +22,8 @@ use lexopt::prelude::{Long, Value, ValueExt as _};
 
 use case::Case;
 
-const USAGE: &str = "usage: cargo xtask cases [--ours PATH] [--ref DIR] [--workers N] [NAME...]
+const USAGE: &str =
+    "usage: cargo xtask cases [--ours PATH] [--ref DIR] [--workers N] [--except NAME] [NAME...]
 A name is that of a group or of a case, such as startup or long/full-disk.";
 const WORKERS: usize = 4;
 /// The time limit for one run of a script. The slowest one waits for five minutes.
@@ -36,6 +37,7 @@ struct Options {
     reference: Option<PathBuf>,
     workers: usize,
     only: Vec<String>,
+    except: Vec<String>,
 }
 
 /// What all cases share.
@@ -58,7 +60,8 @@ fn main() -> ExitCode {
 /// If no case has such a name, or nothing can be run on this machine.
 fn run(options: Options) -> Result<bool, String> {
     let begun = Instant::now();
-    let cases = select(&options.only)?;
+    let mut cases = select(&options.only)?;
+    cases.retain(|case| !options.except.iter().any(|name| case.has_name(name)));
     let mut outcome = Outcome::default();
     let tools = match &options.reference {
         Some(_) => tools::folders()?,
@@ -99,6 +102,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("ours") => options.ours = Some(args.value()?.into()),
             Long("ref") => options.reference = Some(args.value()?.into()),
             Long("workers") => options.workers = args.value()?.parse::<NonZeroUsize>()?.get(),
+            Long("except") => options.except.push(args.value()?.string()?),
             Value(name) => options.only.push(name.string()?),
             _ => return Err(arg.unexpected()),
         }
