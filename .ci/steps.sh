@@ -22,7 +22,7 @@ readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
 readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring})
-readonly PART_SUITES=(known-bugs faults faults-chart cases manual peers runner raft-scripts)
+readonly PART_SUITES=(known-bugs faults faults-chart cases remedies manual peers runner raft-scripts)
 readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver)
 readonly PART_SIMULATOR=(sim sim-heal sim-mistakes sim-space sim-standby sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 
