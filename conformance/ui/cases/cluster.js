@@ -19,7 +19,7 @@ module.exports = {
       await tab.reads(main, 'Alarm NOSPACE on m1');
       await tab.reads(tab.role('table', 'Members'), `LeaderNOSPACE${etcd.url}3.7`);
       const header = tab.page.getByRole('banner');
-      await tab.reads(header, 'Alarm NOSPACE. The database has reached its quota');
+      await tab.reads(header, 'Alarm NOSPACE. A database or a disk is full');
       assert.doesNotMatch(await header.textContent(), /Writable/);
       await tab.press('Disarm');
       await tab.confirm('Disarm');

@@ -54,6 +54,17 @@ pub(crate) fn knows_successor(metrics: &Readings) -> bool {
     metrics.number("etcd_server_standby_successor_known") == Some(1)
 }
 
+/// Reads `memberID:7 alarm:NOSPACE`. etcd varies the spaces, and leaves out an id of 0.
+pub(crate) fn parse_alarm(error: &str) -> Option<(&str, u64)> {
+    let words: Vec<&str> = error.split_whitespace().collect();
+    let (id, kind) = match words[..] {
+        [id, kind] => (id.strip_prefix("memberID:")?.parse().ok()?, kind),
+        [kind] => (0, kind),
+        _ => return None,
+    };
+    Some((kind.strip_prefix("alarm:")?, id))
+}
+
 /// The cluster and the member that a status names as its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {

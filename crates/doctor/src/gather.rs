@@ -228,7 +228,7 @@ async fn look(
     Ok((time, look))
 }
 
-async fn metrics(client: &Client, url: &str) -> Result<Readings, Failure> {
+pub(crate) async fn metrics(client: &Client, url: &str) -> Result<Readings, Failure> {
     let missing = |why: String| Failure::new(format!("no metrics at {url}/metrics: {why}"));
     let response = client.http(url, "/metrics", None).await;
     let response = response.map_err(|error| missing(Failure::from(error).text))?;

@@ -1,6 +1,7 @@
 //! The forms in which findings show texts, members, sizes and times.
 
 use client::cluster::Member;
+use metrics::quotas::PrefixQuota;
 
 pub(crate) const MINUTE: i64 = 60;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
@@ -44,4 +45,13 @@ pub(crate) fn span(seconds: i64) -> String {
 /// A number of seconds since 1970 as a time in UTC.
 pub(crate) fn date(seconds: i64) -> String {
     jiff::Timestamp::from_second(seconds).map_or_else(|_| seconds.to_string(), |it| it.to_string())
+}
+
+/// A prefix, with what it uses of each limit.
+pub(crate) fn prefix_usage(quota: &PrefixQuota) -> String {
+    let figures = quota
+        .amounts()
+        .into_iter()
+        .filter_map(|(name, amount)| Some(format!("{name} {} of {}", amount.used, amount.limit?)));
+    format!("{}: {}", quota.prefix, figures.collect::<Vec<_>>().join(", "))
 }

@@ -49,8 +49,21 @@ enum Found {
     Silence,
 }
 
-/// Writes the hint for an error, if standard error is a terminal.
+/// Asks the members for the cause if the error is "database space exceeded", and writes it.
+fn write_space_causes(message: &str, session: &Session) {
+    if !message.contains(client::EtcdError::NoSpace.message()) {
+        return;
+    }
+    let Some(client) = session.last_client() else { return };
+    let client = client.with_timeout(session.timeout());
+    for cause in session.wait(doctor::no_space_causes(&client)) {
+        output::stderr(&format!("Cause: {}\n", crate::printable::escape(&cause)));
+    }
+}
+
+/// Writes the cause of a lack of space, and the hint for an error if standard error is a terminal.
 pub(crate) fn write(message: &str, session: &Session) {
+    write_space_causes(message, session);
     if !io::stderr().is_terminal() {
         return;
     }

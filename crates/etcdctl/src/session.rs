@@ -246,6 +246,11 @@ impl Session {
         entry.log_in(client, CLIENT_LOG).await
     }
 
+    /// The client that was made last.
+    pub(crate) fn last_client(&self) -> Option<Client> {
+        self.last_client.borrow().clone()
+    }
+
     /// The last failure to connect that made a call fail.
     pub(crate) fn connect_error(&self) -> Option<ConnectError> {
         let last = self.last_client.borrow().as_ref().and_then(Client::last_connect_error);

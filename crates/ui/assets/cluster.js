@@ -10,7 +10,7 @@ import { badge, card, mono, note, table } from './widgets.js';
 
 const ALARMS = {
   NOSPACE:
-    'The database has reached its quota, and the cluster refuses new data. Compact and defragment it or raise the quota, then disarm the alarm with etcdctl alarm disarm. The screen Usage shows what fills it.',
+    'The cluster refuses new data. Make room, then disarm the alarm with etcdctl alarm disarm. The screen Doctor has the steps, and the screen Usage shows what fills the database.',
   CORRUPT:
     'The member’s data differs from that of the others. Replace the member, then run etcdctl alarm disarm.',
 };
@@ -31,6 +31,7 @@ export function clusterScreen(app, signal) {
           cluster.error,
         ),
       cluster.alarms.map((alarm) => alarmNote(app, alarm, cluster)),
+      cluster.no_space.map((cause) => note('bad', h('strong', null, 'Cause: '), visible(cause))),
       tiles(cluster),
       card(
         'Members',

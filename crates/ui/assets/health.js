@@ -5,7 +5,7 @@ import { plural } from './format.js';
 import { badge, note } from './widgets.js';
 
 const EFFECTS = {
-  NOSPACE: 'The database has reached its quota, so the cluster refuses new data.',
+  NOSPACE: 'A database or a disk is full, so the cluster refuses new data.',
   CORRUPT: 'The data of a member differs from that of the others.',
 };
 

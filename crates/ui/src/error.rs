@@ -63,6 +63,18 @@ impl Error {
         error
     }
 
+    /// Like [`Error::of_write`], but asks the members for the cause if the write has found no space.
+    pub(crate) async fn of_put(client: &client::Client, error: client::Error) -> Self {
+        let lacks_space = error.is(EtcdError::NoSpace);
+        let mut error = Self::of_write(error);
+        if lacks_space {
+            for cause in doctor::no_space_causes(client).await {
+                error.message = format!("{} Cause: {cause}.", error.message);
+            }
+        }
+        error
+    }
+
     /// The error of a request that changes something other than keys.
     pub(crate) fn of_request(error: client::Error) -> Self {
         let mut error = Self::from(error);
@@ -87,7 +99,7 @@ impl From<client::Error> for Error {
                 Code::Compacted.because("The cluster has compacted this revision.")
             }
             _ if error.is(EtcdError::NoSpace) => Code::Invalid.because(
-                "The database has reached its quota. Compact and defragment it, then disarm the alarm.",
+                "There is no space for this write. The screen Doctor says what to do.",
             ),
             _ if error.is(EtcdError::UserEmpty) => Code::Denied
                 .because("The cluster requires a login. Run etcdctl again with --user."),

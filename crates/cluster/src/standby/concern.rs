@@ -1,6 +1,6 @@
 //! What an operator must know about the standbys, besides their lag.
 
-use super::{Contact, Listing, Refusal, Report, Seat, Survey};
+use super::{Contact, Listing, Refusal, Report, Seat, Shortage, Survey};
 
 /// A state that needs an operator. The texts in the variants are the names of members.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,8 +86,12 @@ impl Survey {
         if let Some(successor) = &own.successor {
             return Some(Concern::Obstacle(Refusal::Superseded(own.name(), successor.cluster_id)));
         }
-        if !own.has_quorum {
+        // A full disk explains why the member is not current, and a reached quota does not.
+        if !own.has_quorum && own.shortage != Some(Shortage::Disk) {
             return Some(Concern::NotCurrent(own.name()));
+        }
+        if let Some(shortage) = own.shortage {
+            return Some(Concern::Obstacle(Refusal::NoSpace(own.name(), shortage)));
         }
         self.about_lists(own).or_else(|| self.about_move(own))
     }

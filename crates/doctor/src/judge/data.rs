@@ -6,7 +6,8 @@ use cluster::hashes::majority;
 
 use super::{Cluster, Seen, Sheet, space};
 use crate::Severity::{Critical, Warning};
-use crate::facts::Hashes;
+use crate::alarm_cause;
+use crate::facts::{Hashes, parse_alarm};
 
 /// The error in a status that the check of the quorum reports.
 const NO_LEADER: &str = "etcdserver: no leader";
@@ -39,6 +40,7 @@ pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             .collect();
         let (effect, mut remedy) = match kind {
             "NOSPACE" => {
+                evidence.extend(ids.iter().filter_map(|id| no_space_cause(cluster, *id)));
                 evidence.extend(cluster.seen.iter().map(|seen| space::sizes(*seen)));
                 ("the cluster refuses writes that need space", space::end_alarm(cluster, &ids))
             }
@@ -53,6 +55,11 @@ pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         remedy.push(cluster.command_without(&ids, "alarm disarm"));
         sheet.find(Critical, format!("the alarm {kind} is raised: {effect}"), evidence, remedy);
     }
+}
+
+fn no_space_cause(cluster: &Cluster<'_>, id: u64) -> Option<String> {
+    let seen = cluster.seen.iter().find(|seen| seen.member.entry.id == id)?;
+    Some(alarm_cause(&seen.name(), Some(&seen.last.status), seen.last.metrics.as_ref().ok()))
 }
 
 /// Reports what a member's scrub has found, and takes the member's `errors` as further evidence. A member of etcd has no scrub.
@@ -91,17 +98,6 @@ fn damaged_pages(
             ["# Make room on that disk, and restart the member."],
         );
     }
-}
-
-/// Reads `memberID:7 alarm:NOSPACE`. etcd varies the spaces, and leaves out an id of 0.
-fn parse_alarm(error: &str) -> Option<(&str, u64)> {
-    let words: Vec<&str> = error.split_whitespace().collect();
-    let (id, kind) = match words[..] {
-        [id, kind] => (id.strip_prefix("memberID:")?.parse().ok()?, kind),
-        [kind] => (0, kind),
-        _ => return None,
-    };
-    Some((kind.strip_prefix("alarm:")?, id))
 }
 
 pub(super) fn hashes(cluster: &Cluster<'_>, sheet: &mut Sheet) {

@@ -5,7 +5,7 @@ use metrics::quotas::{PrefixQuota, Quotas};
 
 use super::{Cluster, Seen, Sheet};
 use crate::Severity::{Critical, Info, Warning};
-use crate::text::{size, span};
+use crate::text::{prefix_usage, size, span};
 
 /// The percentage of a limit from which a prefix is named.
 const NEAR: u64 = 80;
@@ -50,18 +50,10 @@ fn prefixes(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
         sheet.find(
             severity,
             format!("{what}: {at_least}{}", found.len()),
-            found.into_iter().take(PREFIXES_MAX).map(describe).chain(more),
+            found.into_iter().take(PREFIXES_MAX).map(|quota| format!("{}, on {}", prefix_usage(quota), seen.name())).chain(more),
             ["# Raise --prefix-quotas, or delete keys there. Written bytes count for one period.".to_owned(), seen.command("usage")],
         );
     }
-}
-
-fn describe(quota: &PrefixQuota) -> String {
-    let figures = quota
-        .amounts()
-        .into_iter()
-        .filter_map(|(name, amount)| Some(format!("{name} {} of {}", amount.used, amount.limit?)));
-    format!("{}: {}", quota.prefix, figures.collect::<Vec<_>>().join(", "))
 }
 
 /// The seconds of `--auto-free-retention`, if it is on.

@@ -1,5 +1,7 @@
 //! How far the standbys are behind, and whether they have taken over.
 
+use cluster::standby::Shortage;
+
 use super::{Cluster, Seen, Sheet};
 use crate::Severity::{Critical, Info, Warning};
 use crate::facts::{Member, knows_successor};
@@ -70,6 +72,11 @@ pub(super) fn lag(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
         revisions(cluster, seen).map_or("an unknown number of".to_owned(), |it| it.to_string());
     let summary = format!("the standby {} is {revisions} revisions and {time} behind", seen.name());
     let status = seen.command("standby status");
+    if let Some(shortage) = shortage(seen) {
+        let advice = format!("# {}. To check it:", shortage.advice());
+        let title = format!("the standby {} has no space", seen.name());
+        sheet.find(Warning, title, [shortage.to_string()], [&advice, &status]);
+    }
     if seconds.is_some() && seconds <= value(seen, BOUND) {
         let evidence = ["it is within --standby-max-staleness"];
         return sheet.find(Info, summary, evidence, ["# To follow it:", &status]);
@@ -80,6 +87,12 @@ pub(super) fn lag(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
         ["it refuses to answer from its own data, and a takeover would lose what it lacks"],
         ["# Check its link to the voters, and its disk. If the first site is gone, see docs/tasks/standby.md.", &status],
     );
+}
+
+fn shortage(seen: Seen<'_>) -> Option<Shortage> {
+    let mut series = seen.last.metrics.as_ref().ok()?.series(Shortage::METRIC);
+    let (raised, _) = series.find(|(_, value)| *value > 0.0)?;
+    Shortage::ALL.into_iter().find(|it| raised.label("cause") == Some(it.label()))
 }
 
 /// The revisions that the standby lacks. Without a voter that is ahead of it, only the standby can say that there are none.

@@ -31,6 +31,8 @@ pub(crate) struct Overview {
     pub(crate) error: Option<String>,
     pub(super) members: Vec<Member>,
     pub(super) alarms: Vec<Alarm>,
+    /// Why NOSPACE is raised, for each member that has it.
+    pub(super) no_space: Vec<String>,
     pub(super) database: Option<Database>,
 }
 

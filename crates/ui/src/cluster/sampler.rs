@@ -75,7 +75,11 @@ impl Sampler {
         new.retain(|endpoint| !answers.contains_key(endpoint));
         answers.extend(self.ask(new).await);
         self.calls.retain(|endpoint| answers.contains_key(endpoint));
-        self.summarize(&answers)
+        let mut overview = self.summarize(&answers);
+        if overview.alarm_kinds().contains("NOSPACE") {
+            overview.no_space = doctor::no_space_causes(&lister).await;
+        }
+        overview
     }
 
     fn endpoint(&self, member: &client::cluster::Member) -> Option<String> {
@@ -128,7 +132,16 @@ impl Sampler {
         let cluster_id = statuses().next().map(|status| status.cluster);
         let revision = statuses().map(|status| status.revision).max();
         let alarms = alarms.into_iter().collect();
-        Overview { cluster_id, leader, revision, error, members, alarms, database }
+        Overview {
+            cluster_id,
+            leader,
+            revision,
+            error,
+            members,
+            alarms,
+            no_space: Vec::new(),
+            database,
+        }
     }
 
     fn member(&self, member: &client::cluster::Member, answers: &Answers) -> Member {

@@ -42,7 +42,13 @@ pub(crate) async fn put(store: &Store, request: PutRequest) -> Result<Value> {
     if ttl < 1 {
         return Err(Code::Invalid.because("The time to live must be at least one second."));
     }
-    let lease = store.client.lease_grant(ttl).await?.id;
+    let lease = match store.client.lease_grant(ttl).await {
+        Ok(lease) => lease.id,
+        Err(error) if error.is(client::EtcdError::NoSpace) => {
+            return Err(Error::of_put(&store.client, error).await);
+        }
+        Err(error) => return Err(error.into()),
+    };
     let result = commit(store, key, mod_revision, put.lease(lease).into()).await;
     // A write that was not answered may have attached the key. Its lease stays, and expires by itself.
     if result.as_ref().is_err_and(|error| error.code != Code::Unavailable) {
@@ -65,7 +71,10 @@ pub(crate) async fn restore(store: &Store, request: RestoreRequest) -> Result<Va
 
 async fn commit(store: &Store, key: Bytes, mod_revision: i64, op: Op) -> Result<Value> {
     let is_unchanged = Compare::mod_revision(key, Comparison::Equal, mod_revision);
-    let response = store.client.txn().when(is_unchanged).then(op).await.map_err(Error::of_write)?;
+    let response = match store.client.txn().when(is_unchanged).then(op).await {
+        Ok(response) => response,
+        Err(error) => return Err(Error::of_put(&store.client, error).await),
+    };
     if response.succeeded {
         return Ok(json!({ "revision": response.header.unwrap_or_default().revision }));
     }

@@ -1,7 +1,7 @@
 //! The decisions of `etcdctl standby move` and `etcdctl standby status`. The voter is 1, and the standbys are 2 and 3.
 
 use cluster::standby::relocation::{Move, Step, View};
-use cluster::standby::{Announcement, Concern};
+use cluster::standby::{Announcement, Concern, Shortage};
 
 use super::*;
 
@@ -129,4 +129,16 @@ fn the_status_does_not_take_a_given_member_that_is_down_for_one_of_the_other_sit
     assert_eq!(survey.concerns(), [Concern::UnfinishedMove("m1".into())]);
     survey.reports[0].members.pop();
     assert_eq!(survey.concerns(), []);
+}
+
+#[test]
+fn a_standby_without_space_fails_the_status_and_stops_a_move() {
+    for shortage in Shortage::ALL {
+        let (mut survey, _) = working(&members(Contact::Ordinary), 1);
+        survey.reports[0].shortage = Some(shortage);
+        survey.reports[0].has_quorum = shortage == Shortage::Quota;
+        let refusal = Refusal::NoSpace(survey.reports[0].name(), shortage);
+        assert_eq!(survey.concerns(), [Concern::Obstacle(refusal.clone())]);
+        assert_eq!(Move::new(&survey, &[], true).err(), Some(refusal));
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use cluster::standby::{Concern, Report};
+use cluster::standby::{Concern, Report, Shortage};
 use cobra::Command;
 
 use super::site::Site;
@@ -46,6 +46,10 @@ pub(super) fn row(Answer { endpoint, page }: &Answer<Report>) -> Row<'_> {
     let state = match page {
         Report { is_damaged: true, .. } => format!("damaged {role}"),
         Report { successor: Some(_), .. } => format!("{role} of the old cluster"),
+        Report { shortage: Some(Shortage::Disk), .. } => format!("{role} with a full disk"),
+        Report { shortage: Some(Shortage::Quota), has_quorum: true, .. } => {
+            format!("{role} over its quota")
+        }
         Report { has_quorum: true, .. } => role.to_owned(),
         Report { revisions_behind: Some(_), .. } => format!("{role} catching up"),
         _ => format!("{role} cut off"),

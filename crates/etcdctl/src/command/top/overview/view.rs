@@ -103,7 +103,16 @@ fn trouble_of(picture: &Picture, look: &Look) -> Vec<String> {
     // An alarm reads `memberID:12 alarm:NOSPACE`, with the id in decimal.
     let as_alarm = |error: &str| {
         let (id, alarm) = error.strip_prefix("memberID:")?.split_once("alarm:")?;
-        Some(format!("alarm {alarm} on member {}", name(picture, id.trim().parse().ok()?)))
+        let id: u64 = id.trim().parse().ok()?;
+        let member = name(picture, id);
+        let text = format!("alarm {alarm} on member {member}");
+        let status = look.status.as_ref().ok()?;
+        // Only the member that has the alarm knows its cause.
+        if alarm == "NOSPACE" && status.header.is_some_and(|header| header.member_id == id) {
+            let cause = doctor::alarm_cause(&member, Some(status), look.metrics.as_ref());
+            return Some(format!("{text}: {cause}"));
+        }
+        Some(text)
     };
     let readable = |error: &str| as_alarm(error).unwrap_or_else(|| error.to_owned());
     match &look.status {

@@ -1,0 +1,154 @@
+//! Says why writes fail with "database space exceeded": because of a database, a disk or a prefix, and on which member.
+
+use std::collections::BTreeSet;
+
+use client::Client;
+use client::maintenance::StatusResponse;
+use futures_util::future::{join, join_all};
+use metrics::Readings;
+use metrics::quotas::Quotas;
+
+use crate::facts::{Identity, parse_alarm};
+use crate::gather;
+use crate::text::{prefix_usage, size};
+
+/// The most members, and the most prefixes of each member, that are named.
+const NAMED_MAX: usize = 7;
+/// From this percentage of its quota on, a database may have no room for a write.
+const FULL_PERCENT: i64 = 95;
+
+/// Says why the member `name` has the alarm NOSPACE. `status` and `metrics` are that member's own, if it has answered.
+#[must_use]
+pub fn alarm_cause(
+    name: &str,
+    status: Option<&StatusResponse>,
+    metrics: Option<&Readings>,
+) -> String {
+    let Some(status) = status else {
+        return format!("NOSPACE is raised for {name}, which could not be asked for the cause");
+    };
+    let number = |name: &str| metrics?.number(name);
+    let quota = match status.db_size_quota {
+        0 => number("etcd_server_quota_backend_bytes").unwrap_or(0),
+        quota => quota,
+    };
+    let is_at_quota = quota > 0 && status.db_size.saturating_mul(100) / quota >= FULL_PERCENT;
+    let free = number("etcd_server_auto_free_disk_available_bytes");
+    let is_disk_full = match number("etcd_server_auto_free_disk_full") {
+        Some(flag) => flag == 1,
+        // Earlier releases lack that metric.
+        None => !is_at_quota && free < number("etcd_server_auto_free_disk_needed_bytes"),
+    };
+    let sizes = if quota > 0 {
+        format!("{} of {}", size(status.db_size), size(quota))
+    } else {
+        size(status.db_size)
+    };
+    let database = format!("the database of {name} has reached its quota ({sizes})");
+    let disk = format!("the disk of {name} is full ({} free)", size(free.unwrap_or(0)));
+    match (is_at_quota, is_disk_full) {
+        (true, true) => format!("{database}, and {disk}"),
+        (true, false) => database,
+        (false, true) => disk,
+        (false, false) => {
+            format!("the database of {name} now has {sizes}, but its alarm is not disarmed")
+        }
+    }
+}
+
+/// Names the prefixes whose quotas refuse writes at the member `name`.
+fn prefix_causes(name: &str, metrics: &Readings) -> Vec<String> {
+    let mut prefixes = Quotas::read(metrics.samples()).unwrap_or_default().prefixes;
+    prefixes.retain(|quota| quota.enforced && quota.refused > 0);
+    // A prefix below its limits can refuse a large transaction, but more likely it was full earlier.
+    if prefixes.iter().any(|quota| quota.percent() >= 100) {
+        prefixes.retain(|quota| quota.percent() >= 100);
+    }
+    let describe = |quota| {
+        format!("{name} has refused writes for the quota of the prefix {}", prefix_usage(quota))
+    };
+    prefixes.iter().take(NAMED_MAX).map(describe).collect()
+}
+
+/// What a member has answered at a URL. The metrics need no login, so a user may get them without the status.
+struct Answer {
+    url: String,
+    status: Option<StatusResponse>,
+    metrics: Option<Readings>,
+}
+
+impl Answer {
+    async fn ask(client: &Client, url: String) -> Self {
+        let (status, metrics) =
+            Box::pin(join(client.status(&url), gather::metrics(client, &url))).await;
+        Self { url, status: status.ok(), metrics: metrics.ok() }
+    }
+
+    fn id(&self) -> Option<u64> {
+        Some(Identity::of(self.status.as_ref()?).member_id)
+    }
+}
+
+/// Asks the members why the endpoints of `client` refuse writes for lack of space, and returns a clause for each cause.
+/// Prefixes are named only if there is no alarm, which stops all writes. Each call has the client's timeout.
+pub async fn no_space_causes(client: &Client) -> Vec<String> {
+    let asking = join_all(client.endpoints().into_iter().map(|url| Answer::ask(client, url)));
+    let (mut answers, list) = Box::pin(join(asking, client.member_list_serializable())).await;
+    let members = list.map(|list| list.members).unwrap_or_default();
+    let member = |id: u64| members.iter().find(|member| member.id == id);
+    let name = |id: u64| match member(id) {
+        Some(member) if !member.name.is_empty() => member.name.clone(),
+        _ => format!("{id:x}"),
+    };
+    let mut alarmed = BTreeSet::new();
+    for status in answers.iter().filter_map(|answer| answer.status.as_ref()) {
+        for error in &status.errors {
+            if let Some(("NOSPACE", id)) = parse_alarm(error) {
+                alarmed.insert(id);
+            }
+        }
+    }
+    let mut causes = Vec::new();
+    if alarmed.is_empty() {
+        for answer in &answers {
+            let Some(metrics) = &answer.metrics else { continue };
+            let name = answer.id().map_or_else(|| answer.url.clone(), name);
+            causes.extend(prefix_causes(&name, metrics));
+        }
+    }
+    for id in alarmed.into_iter().take(NAMED_MAX) {
+        if answers.iter().all(|answer| answer.id() != Some(id))
+            && let Some(url) = member(id).and_then(|it| client.urls_of(it).into_iter().next())
+        {
+            answers.push(Answer::ask(client, url).await);
+        }
+        let own = answers.iter().find(|answer| answer.id() == Some(id));
+        let status = own.and_then(|it| it.status.as_ref());
+        causes.push(alarm_cause(&name(id), status, own.and_then(|it| it.metrics.as_ref())));
+    }
+    causes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alarm_is_traced_to_the_database_or_the_disk() {
+        let tight = "etcd_server_auto_free_disk_available_bytes 5\netcd_server_auto_free_disk_needed_bytes 9\n";
+        let flag = |value| format!("{tight}etcd_server_auto_free_disk_full {value}\n");
+        for (db_size, page, is_database, is_disk) in [
+            (100, String::new(), true, false),
+            (100, flag(0), true, false),
+            (100, flag(1), true, true),
+            (10, flag(1), false, true),
+            (10, tight.to_owned(), false, true),
+            (10, flag(0), false, false),
+        ] {
+            let status = StatusResponse { db_size, db_size_quota: 100, ..Default::default() };
+            let text = alarm_cause("m2", Some(&status), Some(&Readings::parse(&page)));
+            assert_eq!(text.contains("the database of m2 has reached"), is_database, "{text}");
+            assert_eq!(text.contains("the disk of m2 is full"), is_disk, "{text}");
+        }
+    }
+}
