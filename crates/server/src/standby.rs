@@ -75,6 +75,8 @@ pub(crate) struct Role {
     /// See [`Contact::Busy`].
     is_busy: AtomicBool,
     shortage: parking_lot::Mutex<Option<Shortage>>,
+    /// Whether the disk has had no room for a snapshot since the member was last current.
+    pub(crate) lacks_room_for_snapshot: AtomicBool,
     /// Held while a request to `/standby` uses the disk.
     disk_turn: Arc<Mutex<()>>,
     limits: TimeLimits,
@@ -129,6 +131,7 @@ impl Tasks {
             takeover,
             is_busy,
             shortage: parking_lot::Mutex::default(),
+            lacks_room_for_snapshot: AtomicBool::new(false),
             disk_turn,
             limits,
             lookout,

@@ -70,6 +70,9 @@ pub trait Owner: Send + Sync + 'static {
     /// Takes the [`Owner::introduction`] of a member whose snapshot begins to arrive. It is empty if the member has none.
     fn expect_snapshot(&self, _introduction: &[u8]) {}
 
+    /// Learns that the disk has had no room for a snapshot. The leader sends it again.
+    fn snapshot_found_no_room(&self) {}
+
     /// The data behind `/members/rows` and `/members/database`. With `None` these pages do not exist.
     fn donor(&self) -> Option<Arc<dyn Donor>> {
         None

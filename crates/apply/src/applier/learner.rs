@@ -1,6 +1,6 @@
 //! Keeps a learner's lack of space from stopping the writes of the voters.
 //!
-//! These rules only decide what a member proposes. A committed alarm counts on every member, whoever it names.
+//! These rules only decide what a member proposes. A committed alarm counts on every member, even if it names a learner.
 // DIFF(etcd): every learner of etcd raises NOSPACE at its quota.
 
 use std::time::Duration;

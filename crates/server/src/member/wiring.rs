@@ -21,7 +21,7 @@ use crate::standby::{SharedLookout, Startup};
 use crate::start::data_dir::{self, Loaded};
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
-use crate::storage::disk_guard::{DiskGuard, IncomingSnapshots};
+use crate::storage::disk_guard::DiskGuard;
 use crate::storage::memory_lock::MemoryLock;
 use crate::storage::metered_disk::{Metered, MeteredDisk};
 use crate::threads::apply::Outputs;
@@ -87,8 +87,7 @@ impl Launch<'_> {
 
         let role = standby.as_ref().map(|tasks| Arc::clone(&tasks.role));
         let presence = Presence { hold: self.hold, standby: role, lookout };
-        let peers =
-            self.start_peers(shared, &applier, &peers, &reporters, &disks.guard, presence)?;
+        let peers = self.start_peers(shared, &applier, &peers, &reporters, presence)?;
         let leader = threads::peers::start_asking_leader(shared, &peers, descriptors);
         if let Some(tasks) = standby {
             let committed = replica.logged_commit();
@@ -178,13 +177,11 @@ impl Launch<'_> {
         applier: &Applier,
         named: &[(u64, Vec<String>)],
         reporters: &Reporters,
-        guard: &DiskGuard,
         presence: Presence,
     ) -> Result<Peers, LaunchError> {
         // The syncs of a received database must not count as those of the log.
         let snap_dir = self.config.data_dir().join("member/snap");
-        let disk = Layered::new(SystemDisk::default(), IncomingSnapshots(guard.clone()));
-        let unmetered = Snapshotter::new(disk, &snap_dir);
+        let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);
         let tls = &self.security.peers;
         let access_lines = reporters.access_lines();
         threads::peers::start(shared, tls, applier, unmetered, named, access_lines, presence)

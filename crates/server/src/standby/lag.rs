@@ -44,6 +44,7 @@ pub(super) async fn read(role: &Role, requests: &PeerRequests) -> bool {
     let is_current = hears_leader && requests.linearizable_read().await.is_ok();
     if is_current {
         role.standby.lag().on_read(begun);
+        role.lacks_room_for_snapshot.store(false, Ordering::Relaxed);
     }
     is_current && role.standby.has_started()
 }

@@ -21,9 +21,8 @@ use tracing::warn;
 const PAUSE: Duration = Duration::from_millis(50);
 /// After so many failures the log says that a write waits.
 const LOGGED_FAILURES: u32 = 5;
-/// How long the disk counts as full after an attempt of a write, and after one to receive a snapshot, which is repeated less often.
+/// How long the disk counts as full after an attempt of a write.
 const FULL_AFTER_WRITE: Duration = Duration::from_secs(1);
-const FULL_AFTER_SNAPSHOT: Duration = Duration::from_secs(10);
 
 /// What apply, the disk thread and the commit thread share about the disks. It does nothing until the member watches its disks.
 #[derive(Clone, Debug)]
@@ -72,13 +71,9 @@ impl DiskGuard {
         self.0.is_log_short.load(Ordering::Relaxed)
     }
 
-    /// Whether a write waits for space, or a snapshot from the leader has just failed for lack of it.
+    /// Whether a write waits for space.
     pub(crate) fn is_full(&self) -> bool {
         self.0.clock.monotonic() < *self.0.full_until.lock()
-    }
-
-    fn note_full(&self, duration: Duration) {
-        *self.0.full_until.lock() = self.0.clock.monotonic() + duration;
     }
 
     /// Takes [`wal::Wal::snapshot_index`].
@@ -102,25 +97,6 @@ impl DiskGuard {
     /// See [`Reserve::stop`].
     pub(crate) fn stop(&self) {
         self.0.reserve.lock().stop();
-    }
-}
-
-/// The layer for snapshots from the leader. It only notes a full disk, because the leader repeats the whole transfer.
-#[derive(Clone, Debug)]
-pub(crate) struct IncomingSnapshots(pub(crate) DiskGuard);
-
-impl Layer for IncomingSnapshots {
-    fn around<T>(
-        &self,
-        _: &Path,
-        _: Call<'_>,
-        go: impl FnOnce() -> io::Result<T>,
-    ) -> io::Result<T> {
-        let result = go();
-        if result.as_ref().is_err_and(platform::is_disk_full) {
-            self.0.note_full(FULL_AFTER_SNAPSHOT);
-        }
-        result
     }
 }
 
@@ -150,7 +126,7 @@ impl Layer for DiskGuard {
                     );
                 }
                 if failures >= LOGGED_FAILURES {
-                    self.note_full(FULL_AFTER_WRITE);
+                    *self.0.full_until.lock() = now + FULL_AFTER_WRITE;
                 }
                 sleep(PAUSE);
             }

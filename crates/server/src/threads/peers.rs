@@ -220,6 +220,12 @@ impl Owner for EventReceiver {
         }
     }
 
+    fn snapshot_found_no_room(&self) {
+        if let Some(role) = &self.standby {
+            role.lacks_room_for_snapshot.store(true, Ordering::Relaxed);
+        }
+    }
+
     fn donor(&self) -> Option<Arc<dyn Donor>> {
         self.healing()?;
         Some(Arc::new(RunningMember(Arc::clone(&self.requests))))

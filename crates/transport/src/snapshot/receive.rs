@@ -100,6 +100,7 @@ pub(crate) async fn receive(
             );
             fail();
             if matches!(err, SaveError::DiskFull(_)) {
+                shared.owner.snapshot_found_no_room();
                 tokio::time::sleep(DISK_FULL_PAUSE).await;
             }
             return Err(ReceiveError::Save(Box::new(err)));
