@@ -24,7 +24,7 @@ readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring})
 readonly PART_SUITES=(known-bugs faults faults-chart cases remedies manual peers runner raft-scripts)
 readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver)
-readonly PART_SIMULATOR=(sim sim-heal sim-mistakes sim-space sim-standby sim-twice sim-found sim-quiet crash sim-known-bugs keep)
+readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 
 # What some steps never read. Only `tidy` and the packages read the pages of BACKGROUND.
 readonly BACKGROUND='ARCHITECTURE.md CONTRIBUTING.md docs/internals docs/reference/large-databases.md docs/reference/performance.md'
@@ -457,30 +457,24 @@ step_robustness() { "$debug/robustness" --last-release; }
 
 # The simulator. Each limit leaves time for its build.
 
-step sim 20m 'clusters under random faults' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim() { cargo xtask sim --seeds 300; }
+step sim 20m 'clusters with mixed features under random faults' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
+step_sim() { cargo xtask sim --seeds 2000; }
 
-step sim-heal 15m 'members that lose data and heal' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim_heal() { cargo xtask sim --heal --seeds 300; }
+step sim-long 25m 'long runs with many calls' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
+step_sim_long() { cargo xtask sim --long --seeds 400; }
 
 step sim-mistakes 15m "an operator's mistakes" --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_mistakes() { cargo xtask sim --mistakes --seeds 300; }
 
-step sim-space 15m 'full databases and quotas by prefix' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim_space() { cargo xtask sim --space --seeds 300; }
-
-step sim-standby 15m 'moves, takeovers and failbacks' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim_standby() { cargo xtask sim --standby --seeds 1000; }
-
 step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: ' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim_twice() { cargo xtask sim --twice 50; }
+step_sim_twice() { cargo xtask sim --twice 100 && cargo xtask sim --twice 50 --long; }
 
 # They repeat the finding as long as the simulator draws the same plan for them.
 step sim-found 15m 'seeds that have led to a fix' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_found() {
     local seed
     for seed in 1082 12352 12635 19242 20750 24474 34938 39022; do
-        cargo xtask sim --seed "$seed" --no-rest
+        cargo xtask sim --long --features none --seed "$seed" --no-rest
     done
 }
 

@@ -8,14 +8,14 @@ use crate::programs::{QUICK_RELEASE, set_profile};
 use crate::{root, target_dir};
 
 /// Runs the simulator's program `sim` or `crash` with these arguments. Returns true if nothing has
-/// failed. `sim --twice N` is handled here: it checks that N seeds give the same runs in two processes.
+/// failed. `sim --twice N [OPTIONS]` is handled here: it checks that N seeds give the same runs in two processes.
 pub(crate) fn run(program: &str, arguments: &[String]) -> Result<bool, String> {
     let path = build(program)?;
-    if let [word, seeds] = arguments
+    if let [word, seeds, options @ ..] = arguments
         && word == "--twice"
         && program == "sim"
     {
-        return twice(&path, seeds);
+        return twice(&path, seeds, options);
     }
     let status = Command::new(path).args(arguments).status();
     status.map(|status| status.success()).map_err(|err| format!("{program}: {err}"))
@@ -36,10 +36,10 @@ pub(crate) fn build(program: &str) -> Result<PathBuf, String> {
 }
 
 /// Runs the same seeds in two processes at the same time, and compares their traces.
-fn twice(program: &Path, seeds: &str) -> Result<bool, String> {
+fn twice(program: &Path, seeds: &str, options: &[String]) -> Result<bool, String> {
     let start = || {
         let mut command = Command::new(program);
-        command.args(["--traces", "--threads", "1", "--seeds", seeds]);
+        command.args(["--traces", "--threads", "1", "--seeds", seeds]).args(options);
         command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()
     };
     let traces = |child: std::io::Result<std::process::Child>| {

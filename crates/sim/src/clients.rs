@@ -28,8 +28,8 @@ use crate::observer::Observer;
 use crate::plan::{MS, Plan, SECOND};
 use crate::process::Output;
 use crate::rng::Rng;
-use crate::users;
 use crate::world::{Action, World};
+use crate::{backups, users};
 
 /// A call that waits for its answer.
 #[derive(Clone, Debug)]
@@ -375,6 +375,10 @@ impl World {
             }
             Output::LeaseAnswer(token, answer) => self.relay_answer(site, token, answer),
             Output::WatchResponse(response) => self.handle_watch_response(site, response),
+            Output::Answer(backups::TOKEN, apply::Answer::View(view)) => {
+                self.begin_download(site, view)
+            }
+            Output::Answer(backups::TOKEN, _) => self.sites[site].backup = None,
             Output::Answer(_, apply::Answer::DiskFull) => {}
             Output::Answer(token, _) => self.note_written(site, token),
             Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}

@@ -4,12 +4,19 @@
 use std::collections::BTreeMap;
 
 use crate::corruption::{LOSSES, REPLACED};
+use crate::features::Features;
 use crate::nemesis::KINDS;
 use crate::run::Options;
-use crate::{healing, mistakes, standby};
+use crate::{backups, healing, mistakes, space, standby};
 
-/// The number of seeds from which on everything must have happened.
-pub const SEEDS_MANY: u64 = 300;
+/// The number of seeds from which on everything must have happened; `None` if the features are not left to the seeds.
+#[must_use]
+pub fn seeds_needed(options: &Options) -> Option<u64> {
+    if options.features.is_some() || options.forced != Features::default() {
+        return None;
+    }
+    Some(if options.is_long || options.has_mistakes { 300 } else { 1000 })
+}
 
 /// Events other than faults that are counted, and must happen.
 const OTHERS: [&str; 32] = [
@@ -47,24 +54,31 @@ const OTHERS: [&str; 32] = [
     "refused for a permission",
 ];
 
-/// The names of all events that have never happened. Runs with self-healing or mistakes have lists of their own.
+/// The names of all events that have never happened. Short runs must show those of all features.
 #[must_use]
 pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&'static str> {
     let kinds = KINDS.iter().map(|(_, name)| *name);
     let all: Vec<_> = match options {
-        Options { has_standbys: true, .. } => standby::EVENTS.into(),
         Options { has_mistakes: true, .. } => mistakes::EVENTS.into(),
-        Options { is_short_of_space: true, .. } => crate::space::EVENTS.into(),
-        Options { heals: true, .. } => healing::EVENTS.into(),
-        _ => kinds.chain(LOSSES).chain([REPLACED]).chain(OTHERS).collect(),
+        Options { is_long: true, .. } => {
+            kinds.chain(LOSSES).chain([REPLACED]).chain(OTHERS).collect()
+        }
+        _ => [&healing::EVENTS[..], &space::EVENTS, &standby::EVENTS, &backups::EVENTS].concat(),
     };
     all.into_iter().filter(|name| counts.get(name).is_none_or(|count| *count == 0)).collect()
+}
+
+/// Whether this counts a known limit of self-healing.
+#[must_use]
+pub fn is_healing_limit(name: &str) -> bool {
+    healing::CEILINGS.iter().any(|(limit, _)| *limit == name)
 }
 
 /// The limits and excuses that so many runs have needed more often than their ceilings allow, each with what was allowed.
 #[must_use]
 pub fn too_frequent(counts: &BTreeMap<&'static str, u64>, runs: u64) -> Vec<(&'static str, u64)> {
     let ceilings = mistakes::ceilings().chain(healing::CEILINGS);
+    let runs = counts.get(healing::RUN_WITH_LOSSES).copied().unwrap_or(runs);
     let allowed = ceilings.map(|(name, per_thousand)| {
         let expected = per_thousand * runs / 1000;
         // Few runs can be unlucky.
@@ -89,11 +103,12 @@ mod tests {
     #[test]
     fn coverage_reports_events_that_never_happened() {
         let mut counts: BTreeMap<&'static str, u64> = BTreeMap::new();
-        let all = missing(&counts, &Options::default());
+        let options = Options { is_long: true, ..Options::default() };
+        let all = missing(&counts, &options);
         assert!(all.len() > KINDS.len());
         counts.extend(all.iter().map(|name| (*name, 1)));
-        assert!(missing(&counts, &Options::default()).is_empty());
+        assert!(missing(&counts, &options).is_empty());
         counts.insert("torn write", 0);
-        assert_eq!(missing(&counts, &Options::default()), ["torn write"]);
+        assert_eq!(missing(&counts, &options), ["torn write"]);
     }
 }

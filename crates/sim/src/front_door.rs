@@ -14,6 +14,7 @@ use replica::{Event, Proposal};
 
 use crate::plan::{MS, Plan, SECOND};
 use crate::process::Process;
+use crate::users;
 use crate::world::{Action, World};
 
 /// The memory for writes, as a multiple of the plain window. A stretched window takes at most a quarter of it.
@@ -137,8 +138,11 @@ pub struct FrontDoor {
     probe_at: u64,
 }
 
-fn entry(id: u64, op: OpRef<'_>) -> Bytes {
-    InternalRequestRef { id, op: Some(op), ..Default::default() }.encode_to_vec().into()
+fn entry(id: u64, identity: &auth::Identity, op: OpRef<'_>) -> Bytes {
+    let username = identity.name.as_bytes();
+    InternalRequestRef { id, username, auth_revision: identity.revision, op: Some(op) }
+        .encode_to_vec()
+        .into()
 }
 
 impl FrontDoor {
@@ -190,14 +194,16 @@ impl World {
         op: OpRef<'_>,
         claim: Option<Claim>,
     ) -> bool {
+        let Some(process) = &self.sites[site].process else { return false };
+        let identity = users::identity(process, "root");
         let write = Write {
             id,
             client: OTHER_CLIENT,
-            data: entry(id, op),
+            data: entry(id, &identity, op),
             reach: Reach::Keys,
             deadline: None,
         };
-        self.admit(site, write, "");
+        self.admit(site, write, &identity.name);
         let door = &mut self.sites[site].door;
         let is_taken = door.admission.get(id).is_some();
         door.claims.extend(claim.filter(|_| is_taken).map(|claim| (id, claim)));
@@ -215,7 +221,10 @@ impl World {
         let door = &mut self.sites[site].door;
         door.probe_at = self.now + SECOND;
         door.doubts.on_probe(id);
-        door.admission.add_unawaited(Proposal { id, data: entry(id, OpRef::Alarm(&[])) });
+        door.admission.add_unawaited(Proposal {
+            id,
+            data: entry(id, &auth::Identity::default(), OpRef::Alarm(&[])),
+        });
         self.end_door_turn(site);
     }
 

@@ -4,6 +4,7 @@
 mod checks;
 mod damage;
 mod inquiry;
+mod join;
 mod plan;
 mod repair;
 
@@ -20,7 +21,7 @@ use replica::heal::{
 };
 use replica::{ConfProposal, Event, Promoter};
 
-pub(crate) use self::checks::CEILINGS;
+pub(crate) use self::checks::{CEILINGS, RUN_WITH_LOSSES};
 pub(crate) use self::damage::has_stray_row;
 use self::inquiry::Round;
 use crate::plan::MS;
@@ -34,7 +35,9 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// What must happen at least once in many runs.
-pub(crate) const EVENTS: [&str; 20] = [
+pub(crate) const EVENTS: [&str; 22] = [
+    "member joins",
+    "standby healed",
     "emptied disk",
     "emptied log",
     "flipped bit",
@@ -65,7 +68,7 @@ pub struct Healer {
     /// The questions that the task waits for.
     round: Option<Round>,
     /// Whether the site has lost data and is not healed yet.
-    is_hit: bool,
+    pub(crate) is_hit: bool,
     /// Whether that loss may have touched its log. Otherwise it must keep its id.
     is_log_hit: bool,
     /// What it has last sent ahead of a message.
@@ -114,6 +117,11 @@ impl Site {
         Some(self.process.as_ref()?.reader.compact_revision()).filter(|revision| *revision > 0)
     }
 
+    /// Whether it has lost data, or the others might not recognize it after a loss.
+    fn is_weak(&self) -> bool {
+        self.healer.is_hit || !(self.healer.is_established || self.runs_etcd)
+    }
+
     /// Whether its clearance is running.
     pub(crate) fn is_applying(&self) -> bool {
         matches!(self.healer.task, Some(Task::Clearance { .. }))
@@ -135,6 +143,15 @@ impl Site {
 }
 
 impl World {
+    /// Whether a site has `--self-heal`.
+    pub(crate) fn heals(&self, site: usize) -> bool {
+        self.plan.heals() && !self.sites[site].runs_etcd
+    }
+
+    fn has_etcd(&self) -> bool {
+        self.sites.iter().any(|place| place.runs_etcd)
+    }
+
     /// Starts a member that has usable data, or else its clearance.
     pub(crate) fn boot_healing(&mut self, site: usize, forces: bool) {
         let result = self.resume_or_apply(site, forces);

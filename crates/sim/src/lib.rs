@@ -17,11 +17,13 @@
 //! A run begins with faults, during which only safety is checked. Then the faults end, and the
 //! members must serve and agree within a time limit.
 
+pub mod backups;
 pub mod check;
 pub mod clients;
 pub mod corruption;
 pub mod coverage;
 pub mod crash;
+pub mod features;
 pub mod front_door;
 pub mod healing;
 pub mod mask;

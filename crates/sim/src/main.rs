@@ -15,7 +15,7 @@ use options::Options;
 use sim::plan::Plan;
 use sim::rng::Rng;
 use sim::run::{self, Report};
-use sim::shrink;
+use sim::{coverage, shrink};
 use summary::Summary;
 
 /// The interval of the progress line.
@@ -86,14 +86,9 @@ fn repeat(options: &Options, seed: u64, run: &run::Options) -> String {
     if let Some(calls) = &run.mask.calls {
         line.push_str(&format!(" --calls {calls}"));
     }
-    if run.is_short_of_space {
-        line.push_str(" --space");
-    }
-    if run.heals {
-        line.push_str(" --heal");
-    }
-    if run.has_standbys {
-        line.push_str(" --standby");
+    line.push_str(&format!(" --features {}", run.features_of(seed)));
+    if run.is_long {
+        line.push_str(" --long");
     }
     if run.has_mistakes {
         line.push_str(" --mistakes");
@@ -162,6 +157,9 @@ fn tell(options: &Options, report: &Report) {
     }
     if !report.violations.is_empty() {
         println!("{}", repeat(options, seed, &options.run));
+    }
+    for limit in report.counts.keys().filter(|name| coverage::is_healing_limit(name)) {
+        println!("{limit} (seed {seed}, {})", report.features);
     }
     if options.traces {
         println!("seed {seed}: trace {:016x} of {} steps", report.trace, report.steps);

@@ -10,6 +10,7 @@ use prost::Message;
 use raft::{ConfChange, ConfChangeType};
 use replica::{ConfProposal, Event, Proposal};
 
+use crate::features::Feature;
 use crate::nemesis::Fault;
 use crate::plan::{MS, SECOND};
 use crate::process::Identity;
@@ -62,6 +63,9 @@ impl World {
             return false;
         }
         let (change_type, node_id, context) = match change {
+            Change::AddLearner if self.plan.features.has(Feature::Join) => {
+                return self.start_joiner();
+            }
             Change::AddLearner | Change::AddVoter => {
                 let alive = self.sites.iter().filter(|site| !site.is_gone).count();
                 if self.sites.len() >= SITES_MAX || alive >= SITES_ALIVE_MAX {
@@ -134,7 +138,7 @@ impl World {
         // An operator starts the new member without knowing whether it was added.
         let delay = self.rng.between(50 * MS, 3 * SECOND);
         self.after(delay, Action::Boot(number));
-        if is_learner && !self.plan.heals && self.rng.chance(600_000) {
+        if is_learner && !self.plan.heals() && self.rng.chance(600_000) {
             self.after(delay, Action::PromoteLearner(id, PROMOTION_TRIES));
         }
         true

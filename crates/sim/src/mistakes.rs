@@ -15,7 +15,7 @@ mod outcome;
 mod rule;
 mod schedule;
 mod supervisor;
-mod volume;
+pub(crate) mod volume;
 mod writes;
 
 use std::cell::RefCell;
@@ -25,6 +25,7 @@ pub(crate) use self::operator::member_at;
 pub use self::operator::{Machine, Operator};
 use self::outcome::{Excuse, Harm, Outcome};
 pub use self::schedule::{Act, Schedule};
+use crate::features::Feature;
 use crate::plan::{MS, Plan, SECOND};
 use crate::process::panic_text;
 use crate::rng::Rng;
@@ -123,7 +124,8 @@ struct Trial<'a> {
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
-    let plan = Plan::mistakes(&mut rng).for_seed(seed);
+    let mut plan = Plan::mistakes(&mut rng).for_seed(seed);
+    plan.set_features(options.features_of(seed).among(&[Feature::HeldVersion]), &rng);
     let trial = Trial { seed, plan, rng, options, failed_reruns: RefCell::default() };
     let (mut report, healed) = trial.play(true, 0);
     for story in trial.plan.schedule.iter().flat_map(|schedule| &schedule.stories) {
@@ -133,12 +135,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
         return report;
     }
     let (twin_report, twin) = trial.play(false, 0);
-    report.trace ^= twin_report.trace.rotate_left(1);
-    report.steps += twin_report.steps;
-    report.time += twin_report.time;
-    report.answered += twin_report.answered;
-    report.story.extend(twin_report.story);
-    report.violations.extend(twin_report.violations);
+    report.append(twin_report);
     if !twin.harms_beyond(&healed).is_empty() {
         report.counts.insert("better than the twin", 1);
     }
@@ -169,7 +166,11 @@ impl Trial<'_> {
         trace
             .say(0, || format!("--- self-healing: {heals}; luck {luck}; {:?}", self.plan.settings));
         let rng = Rng::new(self.rng.clone().draw() ^ luck).fork();
-        let mut world = World::new(Plan { heals, ..self.plan.clone() }, rng, trace);
+        let mut plan = self.plan.clone();
+        if heals {
+            plan.features = plan.features.with(Feature::SelfHeal);
+        }
+        let mut world = World::new(plan, rng, trace);
         world.mask = self.options.mask.clone();
         // A clearance makes a start slower, so it must not count against self-healing that a twin is quick.
         world.operator.start_delay = luck % 2 * 3 * SECOND;

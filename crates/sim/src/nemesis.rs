@@ -337,7 +337,8 @@ impl World {
                 self.schedule(site);
             }
             Fault::CorruptDisk => return self.corrupt_disk(site),
-            Fault::Wipe if self.plan.heals => return self.lose_data(site),
+            Fault::Wipe if self.has_scripted_losses() => return false,
+            Fault::Wipe if self.plan.heals() => return self.lose_data(site),
             Fault::Wipe => return self.wipe(site),
             Fault::Drift => {
                 let drift = *self.rng.pick(&[self.plan.drift, CLOCK_DRIFT]);

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use sim::features::Features;
 use sim::mask::Numbers;
 use sim::run;
 
 pub(crate) const USAGE: &str =
     "usage: sim [--seed S] [--seeds N] [--first-seed F] [--minutes M] [--threads T]
-           [--traces] [--first-failure] [--story] [--shrink] [--faults LIST] [--calls LIST] [--no-rest] [--space]
-           [--known-bug NAME] [--quiet-hour] [--heal] [--standby] [--mistakes]
+           [--traces] [--first-failure] [--story] [--shrink] [--faults LIST] [--calls LIST] [--no-rest] [--long]
+           [--known-bug NAME] [--quiet-hour] [--features LIST] [--with LIST] [--mistakes]
   --seed S         run one seed, and print its checksum
   --seeds N        run N seeds (100), from the first on
   --first-seed F   start at seed F (1)
@@ -22,10 +23,10 @@ pub(crate) const USAGE: &str =
   --faults LIST    with --seed: only these faults take place, such as 3,7-12 or none
   --calls LIST     with --seed: only these calls
   --no-rest        end when the members agree, without the long rest
-  --space          short runs in which databases fill up and free themselves, and tenants meet quotas;
-                   each fourth seed plays small volumes, with auto-free and without
-  --heal           short runs in which members lose data, and heal themselves
-  --standby        short runs with a second site: moves and takeovers, with an operator's mistakes
+  --long           long runs with many calls and a long rest, which draw fewer features
+  --features LIST  exactly these features instead of those that each seed draws: none, or some of
+                   self-heal,join,auto-free,prefix-quotas,standbys,backups,held-version,etcd-member
+  --with LIST      these features in addition
   --mistakes       short runs with an operator's mistakes, each with self-healing and without
   --quiet-hour     measure the CPU cost of simulating three idle members for an hour
   --known-bug NAME reintroduce a bug; only in the builds of `cargo xtask sim` and of the tests";
@@ -80,9 +81,9 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
             "--first-failure" => options.stops = true,
             "--story" => options.run.tell = true,
             "--quiet-hour" => options.is_quiet = true,
-            "--space" => options.run.is_short_of_space = true,
-            "--heal" => options.run.heals = true,
-            "--standby" => options.run.has_standbys = true,
+            "--long" => options.run.is_long = true,
+            "--features" => options.run.features = Some(features(value()?)?),
+            "--with" => options.run.forced = features(value()?)?,
             "--mistakes" => options.run.has_mistakes = true,
             "--shrink" => options.shrinks = true,
             "--faults" => options.run.mask.faults = Some(list(value()?)?),
@@ -99,6 +100,10 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
         }
     }
     Ok(options)
+}
+
+fn features(text: &str) -> Result<Features, String> {
+    Features::parse(text).ok_or(format!("{text} is not a list of features"))
 }
 
 fn list(text: &str) -> Result<Numbers, String> {

@@ -3,8 +3,10 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use cluster::Version;
 use replica::admission::WINDOW;
 
+use crate::features::{Feature, Features};
 use crate::membership::Change;
 use crate::mistakes::Schedule;
 use crate::nemesis::{Fault, KINDS};
@@ -139,8 +141,8 @@ pub struct Plan {
     pub calls: Vec<u64>,
     /// Whether there are users, roles and permissions, which change all the time.
     pub has_users: bool,
-    /// Whether the members heal themselves and promote learners.
-    pub heals: bool,
+    /// The optional features.
+    pub features: Features,
     /// In a run with an operator's mistakes: all faults and calls.
     pub schedule: Option<Schedule>,
     /// The members' options.
@@ -150,7 +152,79 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Draws the plan of a seed.
+    /// Draws the plan of a seed with these features. Each adds its faults, and leaves out those that it cannot be judged under.
+    #[must_use]
+    pub fn mixed(rng: &mut Rng, features: Features, is_long: bool) -> Self {
+        let mut plan = Self::draw(rng);
+        plan.set_features(features, rng);
+        if !is_long {
+            plan.shorten(rng);
+        }
+        if features.has(Feature::EtcdMember) {
+            plan.members = plan.members.max(3);
+        }
+        if plan.has_tenants() {
+            plan.add_tenants(rng);
+        }
+        if features.has(Feature::SelfHeal) {
+            plan.add_healing(rng);
+        }
+        if features.has(Feature::Standbys) {
+            plan.add_standbys(rng);
+        }
+        plan
+    }
+
+    /// Sets the features, and chooses the held version without a draw from `rng`.
+    pub(crate) fn set_features(&mut self, features: Features, rng: &Rng) {
+        self.features = features;
+        if features.has(Feature::HeldVersion) {
+            self.settings.held_version =
+                Some(Version::new(3, *rng.clone().fork().pick(&[5, 6]), 0));
+        }
+    }
+
+    fn shorten(&mut self, rng: &mut Rng) {
+        self.clients = self.clients.min(3);
+        self.watchers = self.watchers.min(1);
+        self.think = *rng.pick(&[50 * MS, 150 * MS]);
+        self.faults_for = rng.between(6, 16) * SECOND;
+        self.work_for = SECOND;
+        self.rest_for = 0;
+        self.distance = None;
+        self.value_bytes = self.value_bytes.min(200);
+        self.large_values = 0;
+        self.settings.log_bytes = None;
+        self.weights.interval = *rng.pick(&[500 * MS, SECOND, 3 * SECOND]);
+    }
+
+    /// Leaves the members and the alarms to self-healing, or to the operator of the standbys.
+    pub(crate) fn leave_out_operator(&mut self) {
+        self.faults_for = self.faults_for.min(60 * SECOND);
+        self.rest_for = 0;
+        self.distance = None;
+        self.settings.quota = None;
+        self.settings.log_bytes = None;
+        self.set_weight(0, |fault| match fault {
+            Fault::Members(change) => change != Change::AddLearner,
+            _ => fault == Fault::Disarm || fault == Fault::CorruptDisk,
+        });
+    }
+
+    pub(crate) fn set_weight(&mut self, new: u64, is_meant: impl Fn(Fault) -> bool) {
+        for ((fault, _), weight) in KINDS.iter().zip(&mut self.weights.kinds) {
+            if is_meant(*fault) {
+                *weight = new;
+            }
+        }
+    }
+
+    /// Whether the members heal themselves and promote learners.
+    pub(crate) fn heals(&self) -> bool {
+        self.features.has(Feature::SelfHeal)
+    }
+
+    /// Draws the plan of a long run without features.
     #[must_use]
     pub fn draw(rng: &mut Rng) -> Self {
         // A generator of its own, so that this draw leaves the rest of the seed's plan as it was.
@@ -231,13 +305,16 @@ impl Plan {
             apply_time: *own.pick(&[0, 0, MS / 10, 5 * MS]),
             calls,
             has_users,
-            heals: false,
+            features: Features::default(),
             schedule: None,
             settings: Settings {
                 election_ticks: *rng.pick(&[10, 10, 5]),
                 tick: Duration::from_millis(*rng.pick(&[100, 100, 50])),
                 pre_vote: !rng.chance(150_000),
                 max_learners: 1,
+                held_version: None,
+                space: None,
+                learner_space: apply::LearnerSpace::RaisesAlarm,
                 snapshot_count: if is_forgetful { 10 } else { *rng.pick(&[10, 50, 200, 10_000]) },
                 catchup_entries: if is_forgetful { 0 } else { *rng.pick(&[0, 5, 100, 5_000]) },
                 log_bytes: (own.below(6) == 5).then(|| *own.pick(&[200, 2_000, 20_000])),

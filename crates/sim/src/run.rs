@@ -8,6 +8,7 @@ use backend::Bucket;
 use mvcc::RangeArgs;
 
 use crate::check::linear;
+use crate::features::{Feature, Features};
 use crate::mask::Mask;
 use crate::nemesis::{CLOCK_DRIFT, Fault};
 use crate::plan::{Plan, SECOND};
@@ -31,6 +32,8 @@ const PLACED_WITHIN: u64 = 2400 * SECOND;
 pub struct Report {
     /// The seed.
     pub seed: u64,
+    /// The features of the run.
+    pub features: Features,
     /// What was wrong; empty if all is well.
     pub violations: Vec<String>,
     /// A checksum over everything that happened.
@@ -70,13 +73,13 @@ pub struct Options {
     pub mask: Mask,
     /// Whether the members rest for a long while in the end.
     pub has_rest: bool,
-    /// Whether the plans are those of [`Plan::healing`].
-    pub heals: bool,
-    /// Whether they are those of [`Plan::space`].
-    pub is_short_of_space: bool,
-    /// Whether they are those of [`Plan::standbys`].
-    pub has_standbys: bool,
-    /// Whether they are those of [`Plan::mistakes`], each with a twin.
+    /// Whether the run is long, and has many calls.
+    pub is_long: bool,
+    /// The features, unless the seed draws them.
+    pub features: Option<Features>,
+    /// Features that the run has in addition.
+    pub forced: Features,
+    /// Whether the plans are those of [`Plan::mistakes`], each with a twin.
     pub has_mistakes: bool,
 }
 
@@ -86,11 +89,32 @@ impl Default for Options {
             tell: false,
             mask: Mask::default(),
             has_rest: true,
-            heals: false,
-            is_short_of_space: false,
-            has_standbys: false,
+            is_long: false,
+            features: None,
+            forced: Features::default(),
             has_mistakes: false,
         }
+    }
+}
+
+impl Options {
+    /// The features of a seed.
+    #[must_use]
+    pub fn features_of(&self, seed: u64) -> Features {
+        let features = self.features.unwrap_or_else(|| Features::draw(seed, self.is_long));
+        features.iter().chain(self.forced.iter()).collect()
+    }
+}
+
+impl Report {
+    /// Adds the findings and the work of another run of the same seed, but not its counts.
+    pub(crate) fn append(&mut self, other: Self) {
+        self.trace ^= other.trace.rotate_left(1);
+        self.steps += other.steps;
+        self.time += other.time;
+        self.answered += other.answered;
+        self.story.extend(other.story);
+        self.violations.extend(other.violations);
     }
 }
 
@@ -100,17 +124,21 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if options.has_mistakes {
         return crate::mistakes::run(seed, options);
     }
-    if options.is_short_of_space && crate::space::has_twin(seed) {
-        return crate::space::twins::run(seed, options);
-    }
+    let features = options.features_of(seed);
     let mut rng = Rng::new(seed);
-    let plan = match options {
-        Options { is_short_of_space: true, .. } => Plan::space(&mut rng),
-        Options { has_standbys: true, .. } => Plan::standbys(&mut rng),
-        Options { heals: true, .. } => Plan::healing(&mut rng),
-        _ => Plan::draw(&mut rng),
-    };
-    run_plan(seed, plan.for_seed(seed), rng, options)
+    let plan = Plan::mixed(&mut rng, features, options.is_long).for_seed(seed);
+    let mut report = run_plan(seed, plan, rng, options);
+    if features.has(Feature::AutoFree)
+        && crate::space::has_twin(seed)
+        && report.violations.is_empty()
+    {
+        let twins = crate::space::twins::run(seed, options);
+        for (name, count) in &twins.counts {
+            *report.counts.entry(name).or_default() += count;
+        }
+        report.append(twins);
+    }
+    report
 }
 
 /// Runs a plan.
@@ -124,11 +152,7 @@ pub fn run_plan(seed: u64, plan: Plan, rng: Rng, options: &Options) -> Report {
     let mut too_hard = 0;
     // A panic in a member is a finding like any other.
     let result = catch_unwind(AssertUnwindSafe(|| {
-        if options.is_short_of_space {
-            world.live_short_of_space();
-        } else {
-            world.live();
-        }
+        world.live();
         if world.observer.violations.is_empty() {
             world.in_each_cluster(|world| too_hard += world.judge_histories());
         }
@@ -141,6 +165,11 @@ pub fn run_plan(seed: u64, plan: Plan, rng: Rng, options: &Options) -> Report {
 
 pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
     let mut counts = std::mem::take(&mut world.faults);
+    world.in_each_cluster(|world| {
+        for (name, count) in &world.observer.space_events {
+            *counts.entry(name).or_default() += count;
+        }
+    });
     let deletions = &world.observer.stepped_deletions;
     counts.extend([
         ("lost message", world.net.lost),
@@ -169,6 +198,7 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
     ]);
     Report {
         seed,
+        features: world.plan.features,
         violations: world.observer.violations,
         trace: world.trace.hash(),
         steps: world.trace.steps(),
@@ -189,6 +219,12 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
 impl World {
     /// Plays the run: first the faults, then a time in which all must serve, then a rest, and perhaps bursts at a distance.
     fn live(&mut self) {
+        if self.plan.has_tenants() {
+            self.begin_space();
+        }
+        if self.plan.features.has(Feature::Backups) {
+            self.backup_turn();
+        }
         match self.has_standbys() {
             true => self.live_with_two_sites(),
             false => self.run_until(self.plan.faults_for),
@@ -196,18 +232,13 @@ impl World {
         self.heal();
         let healed = self.now;
         // The operator of a run with standbys has repaired the members already.
-        let loses_data = self.plan.heals && !self.has_standbys();
+        let loses_data = self.plan.heals() && !self.has_standbys();
         if loses_data {
             self.await_healing();
         }
+        self.await_space(healed);
         self.step_until(self.now + PROGRESS_WITHIN, "serve all clients", |world| {
-            let members = world.members();
-            !members.is_empty()
-                && members.iter().all(|site| {
-                    world.sites[*site].process.is_some()
-                        && (!world.is_voter(*site)
-                            || world.clients.served.get(site).is_some_and(|at| *at > healed))
-                })
+            world.has_served_since(healed)
         });
         // Among other faults a leader seldom lasts long enough to find itself slow.
         if let Some(leader) = self.leader().filter(|_| self.plan.work_for > STARVED_FOR) {
@@ -215,11 +246,12 @@ impl World {
         }
         self.run_until(self.now + self.plan.work_for);
         self.clients.is_working = false;
+        self.end_space();
         let stopped = self.now;
         self.step_until(stopped + QUIET_WITHIN, "agree", |world| {
             world.now > stopped + SECOND && world.is_quiet()
         });
-        if !self.plan.heals && !self.has_standbys() && self.observer.violations.is_empty() {
+        if !self.plan.heals() && !self.has_standbys() && self.observer.violations.is_empty() {
             self.check_service_after_loss();
             let served = self.now;
             self.step_until(served + QUIET_WITHIN, "agree again", |world| {
@@ -249,6 +281,24 @@ impl World {
         }
     }
 
+    /// Whether all members run, and each voter has taken a put that began after this time.
+    pub(crate) fn has_served_since(&self, time: u64) -> bool {
+        let members = self.members();
+        !members.is_empty()
+            && members.iter().all(|site| {
+                self.sites[*site].process.is_some()
+                    && (!self.is_voter(*site) || self.clients.served.get(site) > Some(&time))
+            })
+    }
+
+    /// Whether the release at which the version is held, if any, could still start on a member's database.
+    pub(crate) fn keeps_held_version(&self, process: &Process) -> bool {
+        let Some(held) = self.plan.settings.held_version else { return true };
+        let storage = cluster::load_storage_version(&process.applier.backend().reader());
+        process.applier.cluster().version() <= Some(held)
+            && storage.is_ok_and(|it| it <= held.storage())
+    }
+
     /// Compares the states of all members, whatever index they are at.
     pub(crate) fn compare_states(&mut self) {
         for site in self.members() {
@@ -265,6 +315,9 @@ impl World {
         for site in self.members() {
             let Some(process) = &self.sites[site].process else { continue };
             wrong.extend(process.misconfigured());
+            if !self.keeps_held_version(process) {
+                wrong.push(format!("m{site} has left the held version"));
+            }
             let rows = process.applier.backend().reader();
             let args = RangeArgs { key: b"a", range_end: b"\0", ..RangeArgs::default() };
             let read = process.reader.range(&args, |row| {
@@ -336,7 +389,8 @@ impl World {
     pub(crate) fn describe(&self) -> String {
         let mut text = String::new();
         for (number, site) in self.sites.iter().enumerate() {
-            let state = match &site.process {
+            let mut state = match &site.process {
+                None if site.is_applying() => format!("waits for {:?}", site.obstacle()),
                 None => "down".to_owned(),
                 Some(process) => format!(
                     "term {} leader {:x} applied {} revision {} {}",
@@ -347,6 +401,15 @@ impl World {
                     process.replica.describe()
                 ),
             };
+            if let Some(process) = &site.process
+                && site.space.is_some()
+            {
+                state.push_str(&format!(
+                    " {:?} alarms {:x?}",
+                    process.applier.room(),
+                    process.space_alarms()
+                ));
+            }
             let wal::Metadata { node_id, cluster_id } = site.identity.metadata;
             text.push_str(&format!("m{number} ({node_id:x} of {cluster_id:x}): {state}; "));
         }

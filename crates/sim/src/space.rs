@@ -1,25 +1,26 @@
-//! Runs with `--space`: databases fill up and free themselves, and tenants meet their quotas, among the other faults.
+//! Auto-free and prefix quotas: databases fill up and free themselves, and tenants meet their quotas, among the other faults.
 //!
 //! The operator changes settings on some members and not on others, sets quotas below what is stored, fills disks, and clears
-//! alarms too early. In the end the operator mends the settings and deletes the tenants' keys, and the alarms must end by themselves.
-//! Each fourth seed plays a story on small volumes instead, with `--auto-free-retention` and without it (`twins.rs`).
+//! alarms too early. When the faults end, the operator mends the settings and deletes the tenants' keys, and the alarms must end by themselves.
+//! Each fourth seed with auto-free also plays a story on small volumes, with the setting and without it (`twins.rs`).
 
 mod reports;
 mod tenants;
 pub(crate) mod twins;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apply::{Applier, DiskLevel, Settings, SpaceEvent};
 
-pub(crate) use self::tenants::Tenants;
+use self::tenants::Tenants;
 pub(crate) use self::twins::Calls;
-use crate::nemesis::{Fault, KINDS};
+use crate::features::Feature;
+use crate::nemesis::Fault;
 use crate::observer::Observer;
 use crate::plan::{MS, Plan, SECOND};
 use crate::rng::Rng;
-use crate::world::World;
+use crate::world::{Action, World};
 
 /// What must happen in a run over many seeds.
 pub const EVENTS: [&str; 20] = [
@@ -50,9 +51,9 @@ const COMPACT: usize = 11;
 const STEP: u64 = 100 * MS;
 /// The shortest retention that the operator sets.
 const RETENTION: u64 = SECOND;
-const QUOTA: u64 = 192 << 10;
+pub(crate) const QUOTA: u64 = 192 << 10;
 /// A failed defragmentation is repeated after a minute.
-const FREED_WITHIN: u64 = 120 * SECOND;
+pub(crate) const FREED_WITHIN: u64 = 120 * SECOND;
 
 /// Whether a seed plays one of the twins' stories.
 pub(crate) fn has_twin(seed: u64) -> bool {
@@ -60,191 +61,202 @@ pub(crate) fn has_twin(seed: u64) -> bool {
 }
 
 impl Plan {
-    /// Draws a short run in which only the members compact.
-    #[must_use]
-    pub fn space(rng: &mut Rng) -> Self {
-        let mut plan = Self::draw(rng);
-        plan.members = *rng.pick(&[1, 3, 3, 3]);
-        plan.clients = 1;
-        plan.watchers = plan.watchers.min(1);
-        plan.keys = plan.keys.min(8);
-        plan.think = 100 * MS;
-        plan.faults_for = rng.between(6, 12) * SECOND;
-        plan.value_bytes = plan.value_bytes.min(200);
-        plan.large_values = 0;
-        plan.has_users = false;
-        plan.drift = 0;
-        plan.distance = None;
-        plan.calls[COMPACT] = 0;
-        plan.settings.quota = None;
-        plan.settings.log_bytes = None;
-        plan.settings.segment_bytes = 64 << 10;
-        plan.weights.interval = *rng.pick(&[SECOND, 3 * SECOND]);
-        for ((fault, _), weight) in KINDS.iter().zip(&mut plan.weights.kinds) {
-            // A retention is measured by a member's own clock. The keys of a burst would fill the database for good.
-            if matches!(fault, Fault::Drift | Fault::Leap | Fault::Burst) {
-                *weight = 0;
-            }
+    /// Whether tenants write large values.
+    pub(crate) fn has_tenants(&self) -> bool {
+        self.features.has(Feature::AutoFree) || self.features.has(Feature::PrefixQuotas)
+    }
+
+    /// Leaves most of the database to the tenants.
+    pub(crate) fn add_tenants(&mut self, rng: &mut Rng) {
+        self.keys = self.keys.min(8);
+        self.think = self.think.max(100 * MS);
+        self.faults_for = self.faults_for.min(60 * SECOND);
+        self.value_bytes = self.value_bytes.min(200);
+        self.large_values = 0;
+        self.settings.quota = None;
+        self.settings.log_bytes = None;
+        self.settings.segment_bytes = 64 << 10;
+        if self.features.has(Feature::AutoFree) && rng.chance(850_000) {
+            self.drift = 0;
+            self.calls[COMPACT] = 0;
+            self.set_weight(0, |fault| matches!(fault, Fault::Drift | Fault::Leap | Fault::Burst));
         }
-        plan
+    }
+
+    /// Whether only the members compact, and measure the retention with exact clocks.
+    fn has_exact_retention(&self) -> bool {
+        self.calls[COMPACT] == 0
+            && self.drift == 0
+            && !self.has(Fault::Drift)
+            && !self.has(Fault::Leap)
     }
 }
 
-/// What the operator has given a machine.
+/// The tenants, and the operator who looks after the space.
 #[derive(Debug)]
-struct Machine {
-    settings: Settings,
-    is_disk_full: bool,
-    /// The life of the process that has the settings.
-    configured: Option<u64>,
-}
-
-struct Run<'a> {
-    world: &'a mut World,
-    machines: Vec<Machine>,
+pub(crate) struct Space {
+    pub(crate) tenants: Tenants,
     usual: Settings,
-    tenants: Tenants,
-    /// The newest revision at each step.
-    revisions: BTreeMap<u64, i64>,
+    /// The newest revision at each turn, by cluster and time.
+    revisions: BTreeMap<u64, BTreeMap<u64, i64>>,
+    /// The sites whose settings or disks the operator has to mend.
+    changed: BTreeSet<usize>,
 }
 
 impl World {
-    /// Plays a plan of [`Plan::space`].
-    pub(crate) fn live_short_of_space(&mut self) {
+    /// Lets the tenants and their operator begin.
+    pub(crate) fn begin_space(&mut self) {
         let mut tenants = Tenants::new(self.rng.fork());
-        let usual = Settings {
-            quota: Some(QUOTA),
-            auto_free_retention: Some(Duration::from_nanos(RETENTION)),
-            prefix_quotas: tenants.draw_rules(),
+        let mut usual = Settings {
             compaction_batch_limit: self.plan.settings.compaction_batch_limit,
             ..Settings::default()
         };
-        let mut run =
-            Run { world: self, machines: Vec::new(), usual, tenants, revisions: BTreeMap::new() };
-        while run.is_sound() && run.world.now < run.world.plan.faults_for {
-            run.step();
-            run.make_mistake();
-            run.tenants.write(run.world);
+        if self.plan.features.has(Feature::AutoFree) {
+            // The keys of a burst would fill the database for good.
+            usual.quota = if self.plan.has(Fault::Burst) { None } else { Some(QUOTA) };
+            usual.auto_free_retention = Some(Duration::from_nanos(RETENTION));
         }
-        run.recover();
+        if self.plan.features.has(Feature::PrefixQuotas) {
+            usual.prefix_quotas = tenants.draw_rules();
+        }
+        self.space =
+            Some(Space { tenants, usual, revisions: BTreeMap::new(), changed: BTreeSet::new() });
+        self.space_turn();
+    }
+
+    pub(crate) fn space_turn(&mut self) {
+        let Some(mut space) = self.space.take() else { return };
+        for site in 0..self.sites.len() {
+            let is_mended = !self.is_hostile && space.changed.remove(&site);
+            if is_mended || self.sites[site].space.is_none() {
+                self.set_space(site, space.usual.clone(), false);
+            }
+        }
+        self.take_slots();
+        self.in_each_cluster(|world| space.check_history(world));
+        if self.is_hostile {
+            space.make_mistake(self);
+            self.focus_on_any();
+            space.tenants.write(self);
+        } else {
+            self.in_each_cluster(|world| {
+                if world.has_space_alarm() {
+                    Tenants::delete_all(world);
+                }
+            });
+        }
+        self.space = Some(space);
+        self.after(STEP, Action::Space);
+    }
+
+    /// Gives a site its settings and the state of its disk. A member of etcd takes none, and has a large quota.
+    pub(crate) fn set_space(&mut self, site: usize, settings: Settings, looks_full: bool) {
+        let place = &mut self.sites[site];
+        if place.runs_etcd {
+            return;
+        }
+        self.trace.say(self.now, || format!("m{site} gets {settings:?}, full disk: {looks_full}"));
+        if let Some(process) = &mut place.process {
+            process.tell_space(&settings, looks_full);
+        }
+        place.space = Some(settings);
+        place.looks_full = looks_full;
+        self.schedule(site);
+    }
+
+    /// Whether the leader knows of a NOSPACE alarm.
+    pub(crate) fn has_space_alarm(&self) -> bool {
+        let leader = self.leader().and_then(|site| self.sites[site].process.as_ref());
+        leader.is_some_and(|leader| !leader.space_alarms().is_empty())
+    }
+
+    /// Checks that the members serve and end their alarms by themselves after the faults, and that they have counted the tenants' keys.
+    pub(crate) fn await_space(&mut self, healed: u64) {
+        if self.space.is_none() {
+            return;
+        }
+        self.step_until(self.now + FREED_WITHIN, "take a put at each voter", |world| {
+            world.has_served_since(healed)
+        });
+        self.check_ledgers();
+        Tenants::delete_all(self);
+    }
+
+    /// Waits for the last alarm, and lifts the quota for the bursts of the remaining phases.
+    pub(crate) fn end_space(&mut self) {
+        if self.space.is_none() {
+            return;
+        }
+        self.step_until(self.now + FREED_WITHIN, "agree without an alarm", |world| {
+            let mut members =
+                world.members().into_iter().filter_map(|site| world.sites[site].process.as_ref());
+            members.all(|it| it.applier.alarms().is_empty() && !it.is_counting())
+                && world.is_quiet()
+        });
+        self.check_ledgers();
+        let Some(space) = &mut self.space else { return };
+        space.usual.quota = None;
+        space.changed.extend(0..self.sites.len());
+        // An alarm may have been proposed already.
+        self.run_until(self.now + SECOND);
+        self.step_until(self.now + FREED_WITHIN, "end the last alarm", |it| !it.has_space_alarm());
+        self.space = None;
+    }
+
+    fn check_ledgers(&mut self) {
+        let Some(space) = self.space.take() else { return };
+        for site in self.running() {
+            space.tenants.check_ledger(self, site);
+        }
+        self.space = Some(space);
     }
 }
 
-impl Run<'_> {
-    fn is_sound(&self) -> bool {
-        self.world.observer.violations.is_empty()
-    }
-
-    fn step(&mut self) {
-        self.machines.resize_with(self.world.sites.len(), || Machine {
-            settings: self.usual.clone(),
-            is_disk_full: false,
-            configured: None,
-        });
-        for site in self.world.running() {
-            self.inform(site);
-            self.world.schedule(site);
-        }
-        self.world.take_slots();
-        self.world.run_until(self.world.now + STEP);
-        self.revisions.insert(self.world.now, self.world.observer.revision());
-        self.check_history();
-    }
-
-    /// Gives a process its settings and the state of its disk.
-    fn inform(&mut self, site: usize) {
-        let place = &mut self.world.sites[site];
-        let machine = &mut self.machines[site];
-        let Some(process) = &mut place.process else { return };
-        if machine.configured != Some(place.life) {
-            machine.configured = Some(place.life);
-            process.tell_space(&machine.settings, machine.is_disk_full);
-        }
-    }
-
+impl Space {
     /// Now and then changes one machine, or all.
-    fn make_mistake(&mut self) {
-        let rng = &mut self.world.rng;
+    fn make_mistake(&mut self, world: &mut World) {
+        let rng = &mut world.rng;
         if !rng.chance(50_000) {
             return;
         }
-        let only = rng.chance(600_000).then(|| rng.below(self.machines.len() as u64) as usize);
-        let kind = rng.below(5);
+        let only = rng.chance(600_000).then(|| rng.below(world.sites.len() as u64) as usize);
+        let first = if world.plan.features.has(Feature::AutoFree) { 0 } else { 3 };
+        let last = if world.plan.features.has(Feature::PrefixQuotas) { 4 } else { 2 };
+        let kind = rng.between(first, last);
         let quota = *rng.pick(&[Some(QUOTA / 4), Some(QUOTA), Some(2 * QUOTA), None]);
         let retention = *rng.pick(&[None, Some(RETENTION), Some(3600 * SECOND)]);
         let rules = self.tenants.draw_rules();
-        let machines = self.machines.iter_mut().enumerate();
-        for (site, machine) in machines.filter(|(site, _)| only.is_none_or(|only| only == *site)) {
+        for site in (0..world.sites.len()).filter(|site| only.is_none_or(|only| only == *site)) {
+            let Some(mut settings) = world.sites[site].space.clone() else { continue };
+            let mut looks_full = world.sites[site].looks_full;
             match kind {
-                0 => machine.settings.quota = quota,
-                1 => machine.settings.auto_free_retention = retention.map(Duration::from_nanos),
-                2 => machine.is_disk_full = !machine.is_disk_full,
-                _ => machine.settings.prefix_quotas = rules.clone(),
+                0 => settings.quota = quota,
+                1 => settings.auto_free_retention = retention.map(Duration::from_nanos),
+                2 => looks_full = !looks_full,
+                _ => settings.prefix_quotas = rules.clone(),
             }
-            machine.configured = None;
-            self.world.trace.say(self.world.now, || format!("m{site} gets {machine:?}"));
+            world.set_space(site, settings, looks_full);
+            self.changed.insert(site);
         }
         if only.is_some() {
-            self.world.count_fault("settings differ");
+            world.count_fault("settings differ");
         }
     }
 
     /// Checks that each revision of the last retention can still be read.
-    fn check_history(&mut self) {
-        let begin = self.world.now.saturating_sub(RETENTION);
-        let oldest = self.revisions.range(begin..).next().map_or(0, |(_, revision)| *revision);
-        let processes = self.world.sites.iter().filter_map(|site| site.process.as_ref());
-        let compacted = processes.map(|process| process.reader.compact_revision()).max();
+    fn check_history(&mut self, world: &mut World) {
+        if !world.plan.has_exact_retention() {
+            return;
+        }
+        let revisions = self.revisions.entry(world.cluster_id).or_default();
+        revisions.insert(world.now, world.observer.revision());
+        let begin = world.now.saturating_sub(RETENTION);
+        let oldest = revisions.range(begin..).next().map_or(0, |(_, revision)| *revision);
+        let compacted = world.in_focus().filter_map(|site| world.sites[site].compaction()).max();
         if let Some(compacted) = compacted.filter(|compacted| *compacted > oldest) {
-            let what = format!(
+            world.observer.violation(format!(
                 "history is compacted to {compacted}, but {oldest} is within the retention"
-            );
-            self.world.observer.violation(what);
-        }
-    }
-
-    fn recover(&mut self) {
-        self.world.heal();
-        let healed = self.world.now;
-        for machine in &mut self.machines {
-            machine.settings = self.usual.clone();
-            machine.is_disk_full = false;
-            machine.configured = None;
-        }
-        self.step_until("take a put at each voter", |run| {
-            Tenants::delete_all(run.world);
-            let world = &*run.world;
-            let mut voters = world.members().into_iter().filter(|site| world.is_voter(*site));
-            world.leader().is_some()
-                && voters.all(|it| world.clients.served.get(&it) > Some(&healed))
-        });
-        self.world.clients.is_working = false;
-        self.step_until("agree without an alarm", |run| {
-            Tenants::delete_all(run.world);
-            let leader = run.world.leader().and_then(|it| run.world.sites[it].process.as_ref());
-            leader.is_some_and(|it| it.applier.alarms().is_empty()) && run.world.is_quiet()
-        });
-        self.world.compare_states();
-        for site in self.world.running() {
-            self.tenants.check_ledger(self.world, site);
-        }
-        for (name, count) in std::mem::take(&mut self.world.observer.space_events) {
-            self.world.faults.insert(name, count);
-        }
-    }
-
-    fn step_until(&mut self, what: &str, is_so: impl Fn(&mut Self) -> bool) {
-        let end = self.world.now + FREED_WITHIN;
-        while self.is_sound() && !is_so(self) {
-            if self.world.now > end {
-                let processes = self.world.sites.iter().filter_map(|site| site.process.as_ref());
-                let rooms: Vec<_> =
-                    processes.map(|it| (it.applier.room(), it.applier.alarms())).collect();
-                let what =
-                    format!("the members do not {what}: {rooms:?}; {}", self.world.describe());
-                self.world.observer.violation(what);
-            }
-            self.step();
+            ));
         }
     }
 }
@@ -263,9 +275,12 @@ impl Observer {
             SpaceEvent::Disk(DiskLevel::Full) => ("disk nearly full", true),
             SpaceEvent::Disk(_) => ("disk short or roomy", true),
             SpaceEvent::RaiseForDisk => ("alarm for a full disk", endangers_quorum),
-            SpaceEvent::Join => ("alarm joined", !applier.alarms().is_empty()),
+            SpaceEvent::Join => ("alarm joined", is_voter && !applier.alarms().is_empty()),
             SpaceEvent::Clear(id) if id == cluster.local_id() => {
-                ("alarm ended by itself", has_room)
+                ("alarm ended by itself", has_room || !is_voter)
+            }
+            SpaceEvent::Clear(id) if cluster.member(id).is_some_and(|it| it.is_learner) => {
+                ("alarm of a learner", is_voter)
             }
             SpaceEvent::Clear(id) => ("alarm of a stranger", cluster.member(id).is_none()),
             SpaceEvent::Waiting(_) => ("alarm of another member", true),

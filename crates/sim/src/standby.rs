@@ -1,10 +1,11 @@
 //! Runs with `--standby`: an operator moves the cluster to a second site or takes over there, and makes mistakes, among the other faults.
 //!
 //! The decisions are those of [`cluster::standby`]. `start.rs`, `member.rs` and `page.rs` carry them out as the server does, and
-//! `commands.rs` as `etcdctl` does. `stories.rs` says what happens, `operator.rs` how it is put right, and `checks.rs` what must hold.
+//! `commands.rs` as `etcdctl` does. `first_site.rs` and `stories.rs` say what happens, `operator.rs` how it is put right, and `checks.rs` what must hold.
 
 mod checks;
 mod commands;
+mod first_site;
 mod member;
 mod operator;
 mod page;
@@ -18,7 +19,7 @@ use cluster::standby::{Refusal, Seat, takeover};
 use platform::MemDisk;
 
 use self::member::Role;
-use crate::nemesis::{Fault, KINDS};
+use crate::nemesis::Fault;
 use crate::plan::{MS, Plan, SECOND};
 use crate::rng::Rng;
 use crate::world::World;
@@ -50,47 +51,50 @@ pub const EVENTS: [&str; 27] = [
     "call refused by a standby",
     "member superseded",
     "leader forgotten",
-    "tenant refused",
-    "compaction for room",
+    "served beside a full standby",
+    "served beside a full standby that is down",
 ];
 
 impl Plan {
-    /// Draws a short run with a second site. It has few calls, and ends when the operator is done.
-    #[must_use]
-    pub fn standbys(rng: &mut Rng) -> Self {
-        let mut plan = Self::healing(rng);
-        plan.members = *rng.pick(&[1, 3, 3]);
-        plan.standbys = *rng.pick(&[1, 2, 3, 3, 3, 3]);
-        plan.heals = rng.chance(500_000);
-        plan.has_users = rng.chance(400_000);
-        plan.clients = 2;
-        plan.watchers = 1;
-        plan.keys = plan.keys.min(8);
-        plan.think = 250 * MS;
-        plan.work_for = 0;
-        plan.window = 8 << 10;
-        plan.lag = plan.lag.min(10);
+    /// How many learners the members accept.
+    pub(crate) fn learner_limit(&self) -> usize {
+        cluster::learner_limit(self.settings.held_version, self.settings.max_learners)
+    }
+
+    /// Adds a second site. The run has few calls, and ends when the operator is done.
+    pub(crate) fn add_standbys(&mut self, rng: &mut Rng) {
+        self.leave_out_operator();
+        self.members = *rng.pick(&[1, 3, 3]);
+        self.has_users = rng.chance(400_000);
+        self.clients = 2;
+        self.watchers = 1;
+        self.keys = self.keys.min(8);
+        self.think = 250 * MS;
+        self.faults_for /= 2;
+        self.work_for = 0;
+        self.value_bytes = self.value_bytes.min(200);
+        self.large_values = 0;
+        self.window = 8 << 10;
+        self.lag = self.lag.min(10);
         // A leader and a learner whose log has gone back exchange appends and refusals as fast as the network allows.
-        plan.net.delay = (2 * MS, plan.net.delay.1.clamp(2 * MS, 20 * MS));
-        plan.net.stream_byte = plan.net.stream_byte.min(1_000);
-        let settings = &mut plan.settings;
+        self.net.delay = (2 * MS, self.net.delay.1.clamp(2 * MS, 20 * MS));
+        self.net.stream_byte = self.net.stream_byte.min(1_000);
+        if !self.has_tenants() {
+            self.settings.segment_bytes = self.settings.segment_bytes.min(16 << 10);
+        }
+        let settings = &mut self.settings;
         settings.tick = Duration::from_millis(100);
         settings.election_ticks = 5;
         settings.pre_vote = true;
         settings.max_learners = 4;
         settings.has_priorities = false;
         settings.snapshot_count = settings.snapshot_count.max(50);
-        settings.segment_bytes = settings.segment_bytes.min(16 << 10);
         settings.batch_interval = Duration::from_millis(100);
         settings.batch_limit = 10_000;
-        plan.weights.interval = *rng.pick(&[SECOND, 2 * SECOND, 5 * SECOND]);
-        for ((fault, _), weight) in KINDS.iter().zip(&mut plan.weights.kinds) {
-            // Members and data directories change only as the stories say.
-            if matches!(fault, Fault::Members(_) | Fault::Wipe) {
-                *weight = 0;
-            }
-        }
-        plan
+        self.standbys = self.learner_limit().min(*rng.pick(&[1, 2, 3, 3, 3, 3]));
+        self.weights.interval = *rng.pick(&[SECOND, 2 * SECOND, 5 * SECOND]);
+        // Members change only as the stories say.
+        self.set_weight(0, |fault| matches!(fault, Fault::Members(_)));
     }
 }
 
@@ -99,15 +103,12 @@ impl Plan {
 pub(crate) struct Host {
     /// `--standby-max-staleness`, if it has `--standby`.
     pub(crate) bound: Option<Duration>,
-    /// Whether it has `--join`.
-    pub(crate) joins: bool,
     /// Its `--max-learners`, if that is lower than the others'.
     max_learners: Option<usize>,
     /// A data directory with which it may return, and the id of its member.
     earlier: Option<(u64, MemDisk)>,
     /// What has happened to its data since the operator has last added it.
     pub(crate) loss: Option<Loss>,
-    is_disk_full: bool,
     /// The plan that its last start has found in the data directory.
     takeover: Option<takeover::Plan>,
     /// Its answer to the last plan, if it has refused that.
@@ -132,8 +133,8 @@ pub(crate) enum Loss {
 pub(crate) struct TwoSites {
     /// Whether the operator, who is in the second site, cannot reach the first.
     is_cut: bool,
-    /// The settings about space, if the run has any.
-    space: Option<apply::Settings>,
+    /// Whether members lose data at random, and have to heal without the operator.
+    has_random_losses: bool,
     told: Option<Told>,
     /// The plans whose source has started in the new cluster.
     founded: Vec<takeover::Plan>,
@@ -158,6 +159,11 @@ impl World {
     /// Whether this run has a second site.
     pub(crate) fn has_standbys(&self) -> bool {
         self.plan.standbys > 0
+    }
+
+    /// Whether members lose data only as the stories say.
+    pub(crate) fn has_scripted_losses(&self) -> bool {
+        self.has_standbys() && !self.two_sites.has_random_losses
     }
 
     /// Counts an event, and adds it to the story.

@@ -1,9 +1,10 @@
 //! Sums up the reports of all runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sim::coverage;
+use sim::features::{Feature, Features};
 use sim::run::{Options, Report};
 
 /// Sums over all runs.
@@ -19,6 +20,10 @@ pub(crate) struct Summary {
     events: u64,
     states: u64,
     too_hard: u64,
+    /// The number of seeds with each set of features.
+    features: BTreeMap<Features, u64>,
+    failed_seeds: BTreeSet<u64>,
+    last_seed: u64,
     counts: BTreeMap<&'static str, u64>,
 }
 
@@ -27,6 +32,11 @@ impl Summary {
         let is_good = report.violations.is_empty();
         self.passed += u64::from(is_good);
         self.failed += u64::from(!is_good);
+        if !is_good {
+            self.failed_seeds.insert(report.seed);
+        }
+        self.last_seed = self.last_seed.max(report.seed);
+        *self.features.entry(report.features).or_default() += 1;
         self.nanoseconds += u128::from(report.time);
         self.steps += report.steps;
         self.answered += report.answered;
@@ -50,12 +60,28 @@ impl Summary {
 
     /// Counts each expected event that has never happened as a failure, if the run had enough seeds.
     pub(crate) fn expect_all_kinds(&mut self, options: &Options) {
-        if self.passed + self.failed < coverage::SEEDS_MANY {
+        if coverage::seeds_needed(options).is_none_or(|needed| self.passed + self.failed < needed) {
             return;
         }
         for name in coverage::missing(&self.counts, options) {
             println!("never happened: {name}");
             self.failed += 1;
+        }
+    }
+
+    /// Prints how many seeds have had each pair of features. The diagonal has the seeds of each feature.
+    fn print_pairs(&self) {
+        println!(
+            "{:14}{}",
+            "seeds with",
+            Feature::ALL.map(|it| format!("{:>14}", it.name())).concat()
+        );
+        for one in Feature::ALL {
+            let cells = Feature::ALL.map(|other| {
+                let sets = self.features.iter().filter(|(set, _)| set.has(one) && set.has(other));
+                format!("{:14}", sets.map(|(_, seeds)| seeds).sum::<u64>())
+            });
+            println!("{:14}{}", one.name(), cells.concat());
         }
     }
 
@@ -75,6 +101,11 @@ impl Summary {
         println!("{:10} states compared", self.states);
         println!("{:10} histories too hard to judge", self.too_hard);
         println!("{:10.2} seeds a second", seeds / took.as_secs_f64().max(1e-9));
+        self.print_pairs();
+        if !self.failed_seeds.is_empty() {
+            println!("failed seeds: {:?}", self.failed_seeds);
+        }
+        println!("continue with --first-seed {}", self.last_seed.wrapping_add(1));
         println!("{} passed, {} failed", self.passed, self.failed);
     }
 }

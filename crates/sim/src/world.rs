@@ -16,6 +16,7 @@ use self::delivery::SnapshotTransfer;
 use self::focus::Records;
 pub use self::site::Site;
 use crate::clients::Clients;
+use crate::features::Feature;
 use crate::mask::Mask;
 use crate::mistakes::Operator;
 use crate::nemesis::FaultEnd;
@@ -26,7 +27,7 @@ use crate::process::{Death, Identity, Stage};
 use crate::queue::Queue;
 use crate::relay;
 use crate::rng::Rng;
-use crate::space::Calls;
+use crate::space::{Calls, Space};
 use crate::standby::TwoSites;
 use crate::trace::Trace;
 use crate::watchers::Watchers;
@@ -72,6 +73,10 @@ pub enum Action {
     Disarm,
     /// An operator tries to promote the learner with this id, and has this many retries left.
     PromoteLearner(u64, u64),
+    /// The tenants and their operator take their turn.
+    Space,
+    /// A backup begins, and earlier ones are completed.
+    Backup,
     /// A member is cut off.
     Cut(usize),
     /// The self-healing of a member takes its turn: site, life.
@@ -124,8 +129,10 @@ pub struct World {
     pub operator: Operator,
     /// What the operator has done and been told, in runs with standbys.
     pub(crate) two_sites: TwoSites,
-    /// The open calls of the client in the twins of `--space`.
+    /// The open calls of the client in the twins on small volumes.
     pub(crate) calls: Calls,
+    /// The tenants and their operator, while they are at work.
+    pub(crate) space: Option<Space>,
     /// How many ids [`World::next_request_id`] has made.
     pub(crate) requests: u64,
     /// A checksum of everything that has happened.
@@ -201,6 +208,7 @@ impl World {
             operator: Operator::default(),
             two_sites: TwoSites::default(),
             calls: Calls::default(),
+            space: None,
             requests: 0,
             sites,
             trace,
@@ -223,6 +231,9 @@ impl World {
             rng,
             plan,
         };
+        if world.plan.features.has(Feature::EtcdMember) {
+            world.sites[world.plan.members - 1].runs_etcd = true;
+        }
         if world.plan.has_users {
             world.observer.users.insert(0, Arc::default());
         }
@@ -318,6 +329,8 @@ impl World {
             Action::Timeout(call) => self.handle_timeout(call),
             Action::Watcher(watcher) => self.watcher_turn(watcher),
             Action::Fault => self.next_fault(),
+            Action::Space => self.space_turn(),
+            Action::Backup => self.backup_turn(),
             Action::EndFault(end) => self.end_fault(end),
             Action::Boot(site) => self.boot(site),
             Action::Replace(site) => self.replace(site),

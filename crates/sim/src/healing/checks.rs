@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cluster::{Member, hex};
 use raft::{ConfChangeType, Message, SnapshotStatus};
 use replica::Event;
-use replica::heal::{Loss, Refusal, Verdict};
+use replica::heal::{Loss, Obstacle, Refusal, Verdict};
 
 use super::{corrupt_alarms, has_stray_row};
 use crate::plan::SECOND;
@@ -18,8 +18,11 @@ const TIE_MAX: u64 = 20 * SECOND;
 
 const UNCONTRADICTED: &str = "known limit: no voter could contradict a wrong snapshot";
 const TIE: &str = "known limit: a tie of hashes needs an operator";
-/// How many of a thousand runs may meet each known limit.
-pub(crate) const CEILINGS: [(&str, u64); 2] = [(UNCONTRADICTED, 2), (TIE, 8)];
+const UNPROVEN: &str = "known limit: beside etcd, a wrong hash needs an operator";
+/// Counts the runs in which members lose data at random.
+pub(crate) const RUN_WITH_LOSSES: &str = "run with losses of data";
+/// How many of a thousand such runs may meet each known limit.
+pub(crate) const CEILINGS: [(&str, u64); 3] = [(UNPROVEN, 20), (UNCONTRADICTED, 2), (TIE, 8)];
 
 impl World {
     /// Notes that the member of a site has lost its log, so that it must never be heard of again.
@@ -31,8 +34,8 @@ impl World {
     /// Checks that a member that has itself replaced could not be repaired.
     pub(super) fn expect_lost_log(&mut self, site: usize) {
         let Site { healer, host, life, .. } = &self.sites[site];
-        let is_intact = match self.has_standbys() {
-            true => *life > 0 && host.loss.is_none() && !host.joins,
+        let is_intact = match self.has_scripted_losses() {
+            true => *life > 0 && host.loss.is_none() && !self.joins(site),
             false => healer.is_established && !healer.is_log_hit,
         };
         if is_intact {
@@ -49,10 +52,11 @@ impl World {
     }
 
     pub(super) fn handle_refusal(&mut self, site: usize, refusal: &Refusal) {
+        let is_expected = self.must_be_member(site);
         let healer = &mut self.sites[site].healer;
         healer.is_refused = true;
         // An operator starts a new member without knowing whether it was added. With standbys, a move removes the founders.
-        if site < self.plan.members && !healer.is_removed && !self.has_standbys() {
+        if is_expected && !healer.is_removed && !self.has_scripted_losses() {
             self.observer.violation(format!("m{site} is refused: {refusal}"));
         }
         self.kill(site);
@@ -87,51 +91,66 @@ impl World {
                 self.observer.violation(format!("m{site} has accepted damaged data"));
             }
         } else if (place.healer.is_hit || !place.healer.is_established)
-            && !self.has_standbys()
+            && !self.has_scripted_losses()
             && is_confirmed
             && place.serves()
-            && self.is_stored_as_voter(process.id)
+            && self.is_stored(process.id, place.host.bound.is_some())
         {
+            let event = if place.host.bound.is_some() { "standby healed" } else { "member healed" };
             let healer = &mut self.sites[site].healer;
             healer.is_established = true;
             healer.is_log_hit = false;
             if std::mem::take(&mut healer.is_hit) {
-                self.count_fault("member healed");
+                self.count_fault(event);
             }
         }
     }
 
-    /// Whether the databases of all sound founders show `id` as a voter that has run. Until then a power failure can make them
+    /// Whether the databases of all sound founders show `id` as a voter, or a standby, that has run. Until then a power failure can make them
     /// forget the promotion, so the cluster cannot bear the next loss yet.
-    fn is_stored_as_voter(&self, id: u64) -> bool {
+    fn is_stored(&self, id: u64, is_standby: bool) -> bool {
         let stored = |place: &Site| {
             let file = place.process.as_ref()?.reader.backend().snapshot();
             Member::from_json(file.get(Bucket::Members.name(), hex(id).as_bytes()).ok()??).ok()
         };
         let mut sound = self.sites[..self.plan.members].iter().filter(|place| !place.healer.is_hit);
-        sound.all(|place| stored(place).is_some_and(|it| it.is_published() && !it.is_learner))
+        sound.all(|place| {
+            stored(place).is_some_and(|it| it.is_published() && it.is_learner == is_standby)
+        })
     }
 
-    /// Goes on until all founders are sound, every member votes, and no alarm is left.
+    /// Goes on until all founders are sound, every member but the standbys votes, and no alarm is left.
     pub(crate) fn await_healing(&mut self) {
+        self.count_fault(RUN_WITH_LOSSES);
         let begin = self.now;
         self.step_until(begin + HEAL_WITHIN, "heal", |world| {
-            world.is_healed() || (world.now > begin + TIE_MAX && world.is_tied())
+            world.is_healed() || (world.now > begin + TIE_MAX && world.known_limit().is_some())
         });
-        if self.is_tied() && !self.is_healed() {
-            self.settle_tie();
+        if let Some(limit) = self.known_limit()
+            && !self.is_healed()
+        {
+            self.count_fault(limit);
+            self.empty_damaged();
         }
         self.step_until(self.now + HEAL_WITHIN, "heal", Self::is_healed);
     }
 
-    fn is_healed(&self) -> bool {
+    /// Whether a site must end as a member. The addition of any other may have been lost.
+    fn must_be_member(&self, site: usize) -> bool {
+        site < self.plan.members || self.joins(site) || self.has_standbys()
+    }
+
+    pub(crate) fn is_healed(&self) -> bool {
         let members = self.members();
         let is_sound = |site: &usize| {
             let place = &self.sites[*site];
             let is_calm = place.process.as_ref().is_some_and(|it| corrupt_alarms(it).is_empty());
-            is_calm && place.healer.is_established && !place.healer.is_hit && self.is_voter(*site)
+            is_calm && !place.is_weak() && self.is_voter(*site) == place.host.bound.is_none()
         };
-        (0..self.plan.members).all(|site| members.contains(&site)) && members.iter().all(is_sound)
+        (0..self.sites.len())
+            .filter(|site| self.must_be_member(*site))
+            .all(|site| members.contains(&site))
+            && members.iter().all(is_sound)
     }
 
     /// Whether the leader finds no majority for a hash, which happens if a deciding voter needs a snapshot.
@@ -140,11 +159,25 @@ impl World {
         leader.is_some_and(|(monitor, _)| monitor.verdict() == Some(Verdict::Disputed))
     }
 
-    /// Does what the log advises at a tie: empties the damaged members.
-    fn settle_tie(&mut self) {
-        self.count_fault(TIE);
-        for site in self.running() {
-            if self.sites[site].process.as_ref().is_some_and(|it| has_stray_row(&it.reader)) {
+    /// Why the members need an operator, if they do. A member of etcd shows no history, so it cannot prove that it has all data of a damaged member.
+    fn known_limit(&self) -> Option<&'static str> {
+        let is_unproven = |place: &Site| {
+            let keeps_data = match place.monitor() {
+                Some((monitor, _)) => monitor.verdict() == Some(Verdict::Diverged),
+                None => place.obstacle() == Some(Obstacle::OtherHistory),
+            };
+            keeps_data && place.has_silent_damage()
+        };
+        if self.has_etcd() && self.sites.iter().any(is_unproven) {
+            return Some(UNPROVEN);
+        }
+        self.is_tied().then_some(TIE)
+    }
+
+    /// Does what the log advises: empties the damaged members.
+    fn empty_damaged(&mut self) {
+        for site in 0..self.sites.len() {
+            if self.sites[site].has_silent_damage() {
                 self.empty_disk(site);
                 self.after(0, Action::Boot(site));
             }
@@ -183,6 +216,9 @@ impl World {
     fn remove_and_empty(&mut self) {
         let Some(leader) = self.leader() else { return };
         let site = (leader + 1) % self.plan.members;
+        if !self.heals(site) {
+            return;
+        }
         let id = self.sites[site].identity.metadata.node_id;
         self.kill(site);
         match self.rng.chance(500_000) {

@@ -11,7 +11,7 @@ use platform::{Disk, File, MemDisk, Open};
 use prost::Message as _;
 
 use crate::plan::MS;
-use crate::world::{Action, World};
+use crate::world::{Action, Site, World};
 
 const DATABASE: &str = "/data/member/snap/db";
 /// The key of a row that stands for silent damage. It changes the hash, no compaction removes it, and no client reads it, so
@@ -22,7 +22,18 @@ const STRAY_REVISION: &[u8] = b"\0\0\0\0\0\0\0\x01_\0\0\0\0\0\0\0\0";
 
 /// Whether a store has silent damage.
 pub(crate) fn has_stray_row(reader: &mvcc::Reader) -> bool {
-    reader.backend().get(Bucket::Key, STRAY_REVISION).is_ok_and(|row| row.is_some())
+    is_stray_row_in(reader.backend())
+}
+
+fn is_stray_row_in(rows: &backend::Reader) -> bool {
+    rows.get(Bucket::Key, STRAY_REVISION).is_ok_and(|row| row.is_some())
+}
+
+impl Site {
+    /// Whether its member has silent damage, while it runs or waits for its clearance.
+    pub(super) fn has_silent_damage(&self) -> bool {
+        self.rows().is_some_and(|rows| is_stray_row_in(&rows))
+    }
 }
 
 fn add_stray_row(disk: &MemDisk, path: &Path) -> Result<(), Box<dyn Error>> {
@@ -78,7 +89,7 @@ fn remove_log(disk: &MemDisk) -> std::io::Result<()> {
 }
 
 impl World {
-    /// Makes a founder lose data in one of several ways, if a majority keeps its own. Returns whether it did.
+    /// Makes a founder or a standby lose data in one of several ways, if a majority keeps its own. Returns whether it did.
     pub(crate) fn lose_data(&mut self, site: usize) -> bool {
         if !self.may_lose_data(site) {
             return false;
@@ -87,7 +98,13 @@ impl World {
         self.kill(site);
         self.mend_disk(site);
         let disk = self.sites[site].disk.clone();
-        let (name, is_done) = match self.rng.below(if is_again { 3 } else { 10 }) {
+        let kind = if !self.has_room_for_successor(site) {
+            // Beside etcd, silent damage may need a replacement, too.
+            self.rng.between(4, if self.has_etcd() { 6 } else { 9 })
+        } else {
+            self.rng.below(if is_again { 3 } else { 10 })
+        };
+        let (name, is_done) = match kind {
             0 | 1 => {
                 self.empty_disk(site);
                 ("emptied disk", true)
@@ -119,16 +136,20 @@ impl World {
     /// Leaves out the two moments at which an emptied member cannot be recognized: before the others have stored the founding,
     /// and between its removal and its return.
     fn may_lose_data(&self, site: usize) -> bool {
-        let is_weak = |other: &usize| {
-            let healer = &self.sites[*other].healer;
-            *other != site && (healer.is_hit || !healer.is_established)
-        };
+        let is_weak = |other: &usize| *other != site && self.sites[*other].is_weak();
         let place = &self.sites[site];
         let founders = self.plan.members;
-        site < founders
+        (site < founders || place.host.bound.is_some())
+            && (!place.healer.is_hit || self.has_room_for_successor(site))
             && place.process.is_some()
             && place.healer.is_established
             && (0..founders).filter(is_weak).count() < (founders - 1) / 2
+    }
+
+    /// Whether the standbys leave a place for the learner that would replace a member. Otherwise it needs an operator if it loses its log.
+    pub(crate) fn has_room_for_successor(&self, site: usize) -> bool {
+        let limit = if self.has_etcd() { 1 } else { self.plan.learner_limit() };
+        self.plan.standbys.saturating_sub(usize::from(site >= self.plan.members)) < limit
     }
 
     /// Ends the process of a site, and gives it a new disk.

@@ -156,7 +156,7 @@ impl World {
             for other in reached {
                 let place = &self.sites[other];
                 let process = place.process.as_ref();
-                let runs = process.is_some() || place.is_applying();
+                let runs = (process.is_some() || place.is_applying()) && !place.runs_etcd;
                 answers.quorate_urls.extend(runs.then(|| url(other)));
                 answers.standby_urls.extend(process.and(place.host.bound).map(|_| url(other)));
                 let version = process.and_then(|it| it.applier.cluster().version());

@@ -13,9 +13,10 @@ use crate::world::{Site, World};
 
 impl Site {
     /// The rows that it gives to others.
-    fn rows(&self) -> Option<backend::Reader> {
+    pub(super) fn rows(&self) -> Option<backend::Reader> {
         match &self.healer.task {
             Some(Task::Clearance { clearance, .. }) => clearance.rows(),
+            _ if self.runs_etcd => None,
             _ => Some(self.process.as_ref()?.reader.backend().clone()),
         }
     }

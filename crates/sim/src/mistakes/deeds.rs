@@ -57,7 +57,7 @@ impl World {
 
     /// An empty member must not found the cluster again beside a member that it reaches and that has data.
     pub(super) fn judge_founding(&mut self, site: usize, id: u64, initial: &Cluster) {
-        if !self.plan.heals || initial.member(id).is_none() {
+        if !self.plan.heals() || initial.member(id).is_none() {
             return;
         }
         for other in self.reachable(site).into_iter().filter(|other| *other < self.plan.members) {

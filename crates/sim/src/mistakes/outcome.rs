@@ -249,7 +249,7 @@ impl World {
             let idle_since = idle_since.max(self.operator.busy_until);
             let wait = match serving.len() {
                 0 if self.sites.iter().any(Site::is_applying) => SETTLE_WITHOUT_QUORUM,
-                _ if serving == expected && self.plan.heals => SETTLE_MIN,
+                _ if serving == expected && self.plan.heals() => SETTLE_MIN,
                 _ if serving == expected => 0,
                 _ => SETTLE_IDLE,
             };

@@ -103,7 +103,7 @@ impl World {
     /// Handles a process that ends by itself, although its disk works.
     pub(crate) fn supervise(&mut self, site: usize, death: &Death) {
         self.sites[site].machine.struck_at = self.now;
-        let restarts_itself = self.plan.heals && self.heal_after_death(site, death);
+        let restarts_itself = self.heals(site) && self.heal_after_death(site, death);
         self.kill(site);
         if restarts_itself {
             return self.restart_to_heal(site);

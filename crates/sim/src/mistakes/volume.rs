@@ -127,7 +127,7 @@ pub(super) fn damage_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> O
 }
 
 /// Makes a data directory for the local member of `cluster` from a snapshot, as `etcdutl snapshot restore` does.
-pub(super) fn restore(database: &[u8], cluster: &Cluster, segment_bytes: u64) -> Outcome<MemDisk> {
+pub(crate) fn restore(database: &[u8], cluster: &Cluster, segment_bytes: u64) -> Outcome<MemDisk> {
     let disk = MemDisk::new();
     let index = cluster.members().len() as u64;
     let term = 1;

@@ -31,7 +31,7 @@ impl Process {
             self.applier.handle(Input::Disk(disk), now, &mut output);
         }
         self.applier.tick(now, &mut output);
-        self.guard.set_dispensable(self.applier.is_dispensable());
+        self.guard.set_dispensable(self.applier.is_dispensable() || !self.applier.watches_disks());
         // The server ticks only at the times that the applier names.
         if !is_due && has_work_of_tick(&output) {
             let id = self.id;

@@ -28,7 +28,7 @@ pub struct Identity {
     pub founders: Vec<Member>,
 }
 
-/// The settings that all members of a run share.
+/// The settings of a member. All members of a run share most of them.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Ticks in an election timeout.
@@ -39,6 +39,8 @@ pub struct Settings {
     pub pre_vote: bool,
     /// How many learners the cluster may have.
     pub max_learners: usize,
+    /// `--max-cluster-version`.
+    pub held_version: Option<cluster::Version>,
     /// Whether members have different priorities; see [`Settings::priority_of`].
     pub has_priorities: bool,
     /// Whether a slow leader hands over. The consensus stage must then run at [`Replica::pace_due`].
@@ -73,6 +75,10 @@ pub struct Settings {
     pub watch_outstanding: usize,
     /// The most bytes that the database may have.
     pub quota: Option<u64>,
+    /// The settings of one member about space, which replace `quota` and `compaction_batch_limit`.
+    pub space: Option<apply::Settings>,
+    /// What one member does about a lack of space while it has no vote.
+    pub learner_space: apply::LearnerSpace,
     /// See [`apply::Options::deletion_step_keys`].
     pub deletion_step_keys: Option<NonZeroUsize>,
 }
@@ -253,11 +259,13 @@ fn apply_options(id: u64, name: &str, settings: &Settings, seed: u64) -> apply::
     let election_timeout = settings.tick * settings.election_ticks;
     apply::Options {
         member_id: id,
-        settings: apply::Settings {
+        cluster_version: settings.held_version.unwrap_or(apply::Options::default().cluster_version),
+        settings: settings.space.clone().unwrap_or_else(|| apply::Settings {
             quota: settings.quota,
             compaction_batch_limit: settings.compaction_batch_limit,
             ..apply::Settings::default()
-        },
+        }),
+        learner_space: settings.learner_space,
         snapshot_count: settings.snapshot_count,
         defers_long_ranges: true,
         deletion_step_keys: settings.deletion_step_keys,

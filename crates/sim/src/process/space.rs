@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use api::etcdserverpb::AlarmType;
 use apply::{Command, DefragNeed, DiskSpace, Input, SlotAnswer, SlotReport, SlotStep};
 use platform::{Call, Layer, Layered, MemDisk};
 use replica::{Event, Recourse, Reserve};
@@ -88,13 +89,18 @@ impl Process {
     pub fn tell_space(&mut self, settings: &apply::Settings, looks_full: bool) {
         self.inputs.push_back(Input::Reconfigure(settings.clone()));
         self.looks_full = looks_full;
+        if settings.auto_free_retention.is_some() || self.applier.waits_for_disk() {
+            self.guard_disk();
+        } else if let Some(state) = self.guard.lock().as_mut() {
+            state.is_log_short = false;
+            state.reserve.set_dispensable(true);
+        }
+    }
+
+    /// Lets writes to a full disk wait for room.
+    pub(crate) fn guard_disk(&self) {
         let mut state = self.guard.lock();
-        if settings.auto_free_retention.is_none() {
-            if let Some(state) = state.as_mut() {
-                state.is_log_short = false;
-                state.reserve.set_dispensable(true);
-            }
-        } else if state.is_none() {
+        if state.is_none() {
             let files = files_on(self.disk.clone());
             let timeout = self.settings.time_limits().request();
             *state = Some(State {
@@ -106,6 +112,17 @@ impl Process {
                 loan: None,
             });
         }
+    }
+
+    /// Whether it still counts the stored keys for its quotas.
+    pub(crate) fn is_counting(&self) -> bool {
+        self.reader.quotas().is_some_and(|report| report.is_counting)
+    }
+
+    /// The ids in its NOSPACE alarms.
+    pub(crate) fn space_alarms(&self) -> Vec<u64> {
+        let alarms = self.applier.alarms().get(AlarmType::Nospace.into());
+        alarms.into_iter().map(|(id, _)| id).collect()
     }
 
     /// Whether a write waits for room.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use apply::SlotAnswer;
-use cluster::Member;
+use apply::{DefragSlots, SlotAnswer};
+use cluster::{Cluster, Member};
 
 use crate::world::World;
 
@@ -15,7 +15,7 @@ impl World {
         if !process.is_some_and(|it| it.applier.defrag_state(now).asks_for_room) {
             return;
         }
-        let answers = self.ask_for_reports(site, |member| !member.is_learner);
+        let answers = self.ask_for_reports(site, |_, member| !member.is_learner);
         if let Some(process) = &mut self.sites[site].process {
             process.tell_other_disks(answers);
         }
@@ -28,7 +28,7 @@ impl World {
             if !self.sites[site].process.as_mut().is_some_and(|it| it.wants_slot(now)) {
                 continue;
             }
-            let answers = self.ask_for_reports(site, |_| true);
+            let answers = self.ask_for_reports(site, DefragSlots::asks);
             if self.sites[site].process.as_mut().is_some_and(|it| it.take_slot(now, &answers)) {
                 self.count_fault("turn to defragment");
                 self.schedule(site);
@@ -39,11 +39,12 @@ impl World {
     fn ask_for_reports(
         &mut self,
         site: usize,
-        is_asked: fn(&Member) -> bool,
+        is_asked: fn(&Cluster, &Member) -> bool,
     ) -> BTreeMap<u64, SlotAnswer> {
         let Some(process) = &self.sites[site].process else { return BTreeMap::new() };
         let others = process.applier.cluster().members().filter(|it| it.id != process.id);
-        let ids: Vec<u64> = others.filter(|it| is_asked(it)).map(|it| it.id).collect();
+        let ids: Vec<u64> =
+            others.filter(|it| is_asked(process.applier.cluster(), it)).map(|it| it.id).collect();
         ids.into_iter().map(|id| (id, self.ask_for_report(site, id))).collect()
     }
 

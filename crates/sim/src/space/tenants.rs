@@ -15,6 +15,7 @@ use mvcc::{RangeArgs, Reader};
 use pb::request_op::Request;
 use prost::Message as _;
 
+use crate::process::Process;
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -37,6 +38,7 @@ const REQUEST_BYTES_MAX: u64 = VALUE_BYTES_MAX + 100;
 const BURST: u64 = 6;
 
 /// A write that waits for earlier ones to its prefix, in the process with this life.
+#[derive(Debug)]
 struct Held {
     site: usize,
     life: u64,
@@ -44,6 +46,7 @@ struct Held {
     request: Request,
 }
 
+#[derive(Debug)]
 pub(crate) struct Tenants {
     rng: Rng,
     /// The keys of each folder. With many, the current keys fill the database.
@@ -295,11 +298,22 @@ impl Tenants {
         is_admitted
     }
 
-    /// Compares a member's figures with its keys, unless it is in the middle of counting or deleting them.
-    pub(crate) fn check_ledger(&self, world: &mut World, site: usize) {
-        let process = world.sites[site].process.as_ref().filter(|it| !it.applier.is_deleting());
-        let Some(reader) = process.map(|it| &it.reader) else { return };
-        let Some(report) = reader.quotas().filter(|report| !report.is_counting) else { return };
+    pub(super) fn check_ledger(&self, world: &mut World, site: usize) {
+        let Some(process) = &world.sites[site].process else { return };
+        match self.compare_ledger(process) {
+            Ok(true) => world.count_fault("ledger checked"),
+            Ok(false) => {}
+            Err(difference) => world.observer.violation(format!("m{site} is wrong: {difference}")),
+        }
+    }
+
+    /// Compares a member's figures with its keys. Returns false if it has none, or is in the middle of counting or deleting keys.
+    pub(crate) fn compare_ledger(&self, process: &Process) -> Result<bool, String> {
+        let reader = &process.reader;
+        let Some(report) = reader.quotas() else { return Ok(false) };
+        if report.is_counting || process.applier.is_deleting() {
+            return Ok(false);
+        }
         let mut expected: BTreeMap<String, (u64, u64)> = BTreeMap::new();
         for (key, size) in stored(reader) {
             if let Some(name) = account_of(self.layouts[&report.rules_checksum], &key) {
@@ -311,8 +325,8 @@ impl Tenants {
         let used = report.usages.iter().filter(|usage| usage.keys + usage.bytes > 0);
         let found: BTreeMap<_, _> = used.map(|it| (it.name(), (it.keys, it.bytes))).collect();
         if found != expected {
-            world.observer.violation(format!("m{site} counts {found:?}, but stores {expected:?}"));
+            return Err(format!("it counts {found:?}, but stores {expected:?}"));
         }
-        world.count_fault("ledger checked");
+        Ok(true)
     }
 }

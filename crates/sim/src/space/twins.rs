@@ -13,6 +13,7 @@ pub(crate) use self::client::Calls;
 use self::client::Heard;
 use self::story::{Deed, SEGMENT, Story, Volume};
 use super::FREED_WITHIN;
+use crate::features::Feature;
 use crate::plan::{MS, SECOND};
 use crate::process::{Process, panic_text};
 use crate::rng::Rng;
@@ -51,7 +52,11 @@ struct Run<'a> {
 pub(crate) fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
     let story = Story::draw(&mut rng);
-    let plan = story.plan(&mut rng);
+    let mut plan = story.plan(&mut rng);
+    plan.set_features(
+        options.features_of(seed).among(&[Feature::SelfHeal, Feature::HeldVersion]),
+        &rng,
+    );
     let world = || {
         let mut trace = if options.tell { Trace::telling() } else { Trace::default() };
         trace.say(0, || format!("{story:?}"));
@@ -68,7 +73,7 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
         run.recover(refusals > 0);
     });
     world.count_fault(if twin_serves { "the twin serves" } else { "the twin fails" });
-    world.faults.append(&mut world.observer.space_events);
+
     run::report(seed, world, 0)
 }
 
@@ -130,12 +135,7 @@ impl Run<'_> {
 
     fn configure(&mut self) {
         for site in 0..self.disks.len() {
-            let place = &mut self.world.sites[site];
-            place.space = Some(self.settings.clone());
-            if let Some(process) = &mut place.process {
-                process.tell_space(&self.settings, false);
-            }
-            self.world.schedule(site);
+            self.world.set_space(site, self.settings.clone(), false);
         }
     }
 

@@ -75,7 +75,7 @@ impl World {
             && !self.reachable(site).into_iter().any(can_tell)
     }
 
-    /// Checks that a standby neither understates its lag nor keeps a silent leader, and that a removed voter has not come back by itself.
+    /// Checks that a standby does not understate its lag, keep a silent leader or raise NOSPACE, and that a removed voter has not come back by itself.
     pub(super) fn check_member(&mut self, site: usize) {
         let now = self.clock(site);
         let silence = self.plan.settings.time_limits().lookout().silence.as_nanos() as u64;
@@ -87,6 +87,8 @@ impl World {
         let age =
             role.lag.filter(|_| role.has_data(process)).and_then(|it| it.age(now - role.launched));
         let id = process.id;
+        let holds_alarm = is_standby && process.space_alarms().contains(&id);
+        self.require(!holds_alarm, || format!("the standby m{site} has raised NOSPACE"));
         self.require(!is_deaf, || format!("m{site} names a leader after a long silence"));
         let is_honest = age.is_none_or(|age| self.is_within(site, age));
         self.require(is_honest, || {

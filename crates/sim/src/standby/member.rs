@@ -83,13 +83,6 @@ impl Site {
     pub(crate) fn knows_successor(&self) -> bool {
         self.role().is_some_and(|(role, _)| role.lookout.successor_id().is_some())
     }
-
-    /// Gives its process the settings about space, if there are any.
-    pub(super) fn tell_space(&mut self, settings: Option<&apply::Settings>) {
-        if let Some((process, settings)) = self.process.as_mut().zip(settings) {
-            process.tell_space(settings, self.host.is_disk_full);
-        }
-    }
 }
 
 impl World {
@@ -98,7 +91,6 @@ impl World {
         let now = self.clock(site);
         let limits = self.plan.settings.time_limits().lookout();
         let place = &mut self.sites[site];
-        place.tell_space(self.two_sites.space.as_ref());
         let files = StandbyFiles(place.files());
         let Some(process) = &mut place.process else { return };
         process.hub.set_users(&process.auth, &mut Vec::new());
@@ -177,6 +169,9 @@ impl World {
 
     /// Gives the lookout an answer, if there is one, asks its questions, and acts on what it knows.
     fn look_out(&mut self, site: usize, answer: Option<(Question, Option<Sighting>)>) {
+        if self.sites[site].runs_etcd {
+            return;
+        }
         let now = self.clock(site);
         let life = self.sites[site].life;
         let reachable = self.reachable(site);

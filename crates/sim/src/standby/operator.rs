@@ -31,7 +31,7 @@ impl World {
     }
 
     /// Whether the member at a site has started in the cluster in focus, has caught up once, and has the leader's members.
-    fn is_in_order(&self, site: usize) -> bool {
+    pub(super) fn is_in_order(&self, site: usize) -> bool {
         let leader = self.leader().and_then(|leader| self.sites[leader].process.as_ref());
         let (Some(leader), Some((role, process))) = (leader, self.sites[site].role()) else {
             return false;
@@ -95,12 +95,11 @@ impl Run<'_> {
         }
     }
 
-    /// Ends the faults, makes room on the disks, and corrects `--max-learners`.
+    /// Ends the faults, and corrects `--max-learners`.
     pub(super) fn end_faults(&mut self) {
         self.world.trace.say(self.world.now, || "the faults end".to_owned());
         self.world.heal();
         for site in 0..self.world.sites.len() {
-            self.set_disk_full(site, false);
             let host = &mut self.world.sites[site].host;
             if host.max_learners.take().is_some() {
                 host.loss = Some(Loss::Members);
@@ -120,15 +119,6 @@ impl Run<'_> {
         world.clients.healed = None;
         world.net.quality = world.plan.net.clone();
         world.after(world.plan.weights.interval / 2, Action::Fault);
-    }
-
-    pub(super) fn set_disk_full(&mut self, site: usize, is_full: bool) {
-        let world = &mut *self.world;
-        if mem::replace(&mut world.sites[site].host.is_disk_full, is_full) != is_full {
-            world.trace.say(world.now, || format!("the disk of m{site} is full: {is_full}"));
-            world.sites[site].tell_space(world.two_sites.space.as_ref());
-            world.schedule(site);
-        }
     }
 
     /// Removes the members that are stopped, or have lost data and do not recover. Adds those of them anew that are endpoints.
@@ -169,9 +159,12 @@ impl Run<'_> {
         place.machine.says_existing = true;
         place.host.earlier = Some(former);
         place.host.loss = None;
+        place.runs_etcd = false;
         place.host.bound = Some(Duration::from_secs(*self.rng.pick(&BOUNDS)));
         // A command may have barred its URL.
-        let adds_itself = place.host.joins && world.two_sites.told.is_none();
+        let adds_itself = world.joins(site)
+            && world.two_sites.told.is_none()
+            && world.has_room_for_successor(site);
         let peer_urls = vec![url(site)];
         let id = member_id(&peer_urls, &world.now.to_string());
         let context =

@@ -1,32 +1,20 @@
 //! What the flags and the data directory of a site decide at the start of its process, and at its end.
 
 use replica::boot::accepts_learners;
-use replica::heal::{Join, Start};
+use replica::heal::Start;
 use replica::standby::StandbyFiles;
 
 use super::Loss;
 use crate::healing::url;
 use crate::mistakes::member_at;
-use crate::plan::SECOND;
+
 use crate::process::{Death, Process};
 use crate::world::World;
-
-/// The time after which a supervisor gives all members another `--join-incarnation`.
-const INCARNATION: u64 = 3 * SECOND;
 
 impl World {
     /// The `--max-learners` of a site.
     pub(crate) fn max_learners(&self, site: usize) -> usize {
         self.sites[site].host.max_learners.unwrap_or(self.plan.settings.max_learners)
-    }
-
-    pub(crate) fn join_options(&self, site: usize) -> Option<Join> {
-        self.sites[site].host.joins.then(|| Join {
-            incarnation: (self.now / INCARNATION).to_string(),
-            is_wanted: true,
-            seed: self.now,
-            token: None,
-        })
     }
 
     /// Carries out a takeover that the member has accepted. Every start begins with this.

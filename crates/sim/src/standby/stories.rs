@@ -1,7 +1,6 @@
 //! What happens to the two sites. Each part begins among faults and mistakes, and is finished without them.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use cluster::Member;
 use platform::{MemDisk, Survival};
@@ -11,7 +10,6 @@ use super::commands::{Command, Flags};
 use crate::nemesis::FaultEnd;
 use crate::plan::{MS, SECOND};
 use crate::rng::Rng;
-use crate::space::Tenants;
 use crate::world::{Action, World};
 
 /// The state of the first site.
@@ -34,18 +32,22 @@ pub(super) struct Run<'a> {
     pub(super) rng: Rng,
     /// The right flags for the commands.
     pub(super) flags: Flags,
-    tenants: Option<Tenants>,
 }
 
 impl World {
-    /// Plays a plan of [`Plan::standbys`](crate::plan::Plan::standbys), until only the endpoints of the clients are left.
+    /// Plays a plan with standbys, until only the endpoints of the clients are left.
     pub(crate) fn live_with_two_sites(&mut self) {
         let rng = self.rng.fork();
         let flags = Flags { endpoints: self.second_site().collect(), without: Vec::new() };
-        let mut run = Run { world: self, rng, flags, tenants: None };
-        for part in
-            [Run::set_up, Run::leave_first_site, Run::look_back, Run::fail_back, Run::check_space]
-        {
+        let mut run = Run { world: self, rng, flags };
+        for part in [
+            Run::set_up,
+            Run::heal_beside_standbys,
+            Run::fill_standby,
+            Run::leave_first_site,
+            Run::look_back,
+            Run::fail_back,
+        ] {
             if run.world.observer.violations.is_empty() {
                 part(&mut run);
             }
@@ -61,15 +63,6 @@ impl Run<'_> {
     fn set_up(&mut self) {
         let world = &mut *self.world;
         world.second_site().for_each(|_| world.add_spare_site());
-        let joins = world.plan.heals && self.rng.chance(300_000);
-        world.sites.iter_mut().for_each(|site| site.host.joins = joins);
-        if !world.plan.has_users && self.rng.chance(500_000) {
-            world.two_sites.space = Some(apply::Settings {
-                auto_free_retention: Some(Duration::from_secs(1)),
-                prefix_quotas: self.tenants.insert(Tenants::new(self.rng.fork())).draw_rules(),
-                ..apply::Settings::default()
-            });
-        }
         self.end_faults();
         if self.flags.endpoints.len() > 1 && self.rng.chance(120_000) {
             self.world.sites[self.flags.endpoints[0]].host.max_learners = Some(1);
@@ -81,7 +74,10 @@ impl Run<'_> {
                 it.is_some_and(|it| it.applier.cluster().members().all(Member::is_published))
             })
         });
-        self.resume_faults();
+    }
+
+    /// Notes the data directories with which the standbys may return.
+    fn take_images(&mut self) {
         for &site in &self.flags.endpoints {
             let place = &mut self.world.sites[site];
             let image = place.disk.crashed_with(Survival::All, |_| 0);
@@ -98,16 +94,10 @@ impl Run<'_> {
                 world.put_through(site);
             }
         }
-        if let Some(tenants) = &mut self.tenants {
-            (0..3).for_each(|_| tenants.write(world));
-            let site = self.rng.below(world.sites.len() as u64) as usize;
-            let is_full = world.is_hostile && self.rng.chance(400_000);
-            self.set_disk_full(site, is_full);
-        }
         self.world.run_until(self.world.now + 100 * MS);
     }
 
-    fn any_endpoint(&mut self) -> usize {
+    pub(super) fn any_endpoint(&mut self) -> usize {
         *self.rng.pick(&self.flags.endpoints)
     }
 
@@ -135,11 +125,13 @@ impl Run<'_> {
     }
 
     /// Whether a founder may lose its disk. Without self-healing or other founders, it would found an empty cluster.
-    fn may_empty_founder(&self) -> bool {
-        self.world.plan.heals && self.world.plan.members > 1
+    fn may_empty_founder(&self, site: usize) -> bool {
+        self.world.heals(site) && self.world.plan.members > 1
     }
 
     fn leave_first_site(&mut self) {
+        self.resume_faults();
+        self.take_images();
         self.pause(SECOND);
         let last = self.world.sites.len() - 1;
         let has_spare = self.flags.endpoints.len() > 1;
@@ -152,7 +144,7 @@ impl Run<'_> {
                 let keeps_earlier = self.rng.chance(500_000);
                 self.lose_directory(site, keeps_earlier);
             }
-            4 if may_lose && self.may_empty_founder() => self.lose_directory(0, false),
+            4 if may_lose && self.may_empty_founder(0) => self.lose_directory(0, false),
             _ => {}
         }
         self.pause(SECOND);
@@ -290,7 +282,8 @@ impl Run<'_> {
     fn look_back(&mut self) {
         self.resume_faults();
         let victim = self.rng.below(self.world.sites.len() as u64) as usize;
-        let may_empty = self.may_empty_founder() || self.world.sites[victim].machine.says_existing;
+        let may_empty =
+            self.may_empty_founder(victim) || self.world.sites[victim].machine.says_existing;
         if may_empty && !self.flags.endpoints.contains(&victim) && self.rng.chance(400_000) {
             self.lose_directory(victim, false);
         }
@@ -339,7 +332,7 @@ impl Run<'_> {
 
     /// Sometimes adds the machines of the first site as standbys, and moves back to them.
     fn fail_back(&mut self) {
-        if !self.rng.chance(200_000) {
+        if !self.rng.chance(200_000) || self.world.plan.members > self.world.plan.learner_limit() {
             return;
         }
         self.flags =
@@ -355,21 +348,5 @@ impl Run<'_> {
         self.finish_move();
         self.world.record("failback");
         self.look_back();
-    }
-
-    /// Checks that the alarms end by themselves, and that the members have counted the keys of the tenants.
-    fn check_space(&mut self) {
-        let Some(tenants) = self.tenants.take() else { return };
-        self.insist("see the alarms end", |run| {
-            let mut processes = run.world.sites.iter().filter_map(|site| site.process.as_ref());
-            processes.all(|it| {
-                it.applier.alarms().is_empty()
-                    && it.reader.quotas().is_none_or(|it| !it.is_counting)
-            })
-        });
-        for site in self.world.running() {
-            tenants.check_ledger(self.world, site);
-        }
-        self.world.in_each_cluster(|world| world.faults.append(&mut world.observer.space_events));
     }
 }

@@ -175,7 +175,7 @@ impl World {
     /// Whether the transport refuses a message, because a successor has taken the place of its sender or its receiver.
     fn is_refused(&self, to: usize, message: &Message) -> bool {
         let receiver =
-            self.sites[to].process.as_ref().filter(|_| self.plan.heals || self.has_operator());
+            self.sites[to].process.as_ref().filter(|_| self.plan.heals() || self.has_operator());
         receiver
             .is_some_and(|it| it.id != message.to || it.applier.cluster().is_removed(message.from))
     }

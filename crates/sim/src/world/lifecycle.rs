@@ -1,5 +1,6 @@
 //! The start and the end of a member's process, with or without a power failure.
 
+use apply::LearnerSpace;
 use platform::Survival;
 use replica::boot;
 use replica::heal::Start;
@@ -82,6 +83,7 @@ impl World {
         place.applying = Applying::default();
         place.healer.task = None;
         place.host.role = None;
+        place.backup = None;
         place.scheduled = Default::default();
         place.life += 1;
         place.paused_until = 0;
@@ -123,10 +125,28 @@ impl World {
             return self.handle_death(site, &death);
         }
         let forces = self.take_force_flag(site);
-        if self.plan.heals {
+        if self.heals(site) {
             self.boot_healing(site, forces);
         } else {
             self.start_process(site, if forces { &Start::Forced } else { &Start::Ordinary });
+        }
+    }
+
+    /// The settings with which the process of a site starts.
+    pub(crate) fn settings_of(&self, site: usize) -> Settings {
+        let place = &self.sites[site];
+        let learner_space = if place.host.bound.is_some() {
+            LearnerSpace::FallsBehind
+        } else if self.heals(site) {
+            LearnerSpace::IgnoresQuota
+        } else {
+            LearnerSpace::RaisesAlarm
+        };
+        Settings {
+            max_learners: self.max_learners(site),
+            space: place.space.clone(),
+            learner_space,
+            ..self.plan.settings.clone()
         }
     }
 
@@ -136,9 +156,9 @@ impl World {
             true => self.read_flags(site, start),
             false => self.ask_for_ids(site, start).map(|()| false),
         };
+        let heals = self.heals(site);
         let keeps_ids = !self.has_operator();
-        let max_learners = self.max_learners(site);
-        let settings = Settings { max_learners, ..self.plan.settings.clone() };
+        let settings = self.settings_of(site);
         let place = &mut self.sites[site];
         place.life += 1;
         let life = place.life;
@@ -152,7 +172,7 @@ impl World {
             if keeps_ids {
                 process.expect_ids(&place.identity)?;
             }
-            if self.plan.heals {
+            if heals {
                 boot::check_pages(start, process.reader.backend()).map_err(Death::Disk)?;
             }
             Ok(process)
@@ -175,7 +195,10 @@ impl World {
                     process.findings.clear();
                 }
                 if let Some(settings) = &self.sites[site].space {
-                    process.tell_space(settings, false);
+                    process.tell_space(settings, self.sites[site].looks_full);
+                }
+                if process.applier.waits_for_disk() {
+                    process.guard_disk();
                 }
                 let mut out = Vec::new();
                 let result = process.begin(&mut out, &mut self.observer);
@@ -204,7 +227,7 @@ impl World {
                     let disk = place.disk.describe();
                     format!("m{site} can't start: {death:?}, with\n{disk}")
                 });
-                if place.is_corrupted && place.failed_boots > 1 && !self.plan.heals {
+                if place.is_corrupted && place.failed_boots > 1 && !self.plan.heals() {
                     self.give_up(site);
                     return is_damaged;
                 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use platform::MemDisk;
 
+use crate::backups::Backup;
 use crate::front_door::FrontDoor;
 use crate::healing::Healer;
 use crate::mistakes::Machine;
@@ -80,8 +81,14 @@ pub struct Site {
     pub machine: Machine,
     /// What it has besides those in runs with standbys.
     pub(crate) host: Host,
-    /// The settings about space with which its process starts, in the twins of `--space`.
+    /// The settings about space with which its process starts.
     pub(crate) space: Option<apply::Settings>,
+    /// Whether its disk shows no free space, but still takes writes.
+    pub(crate) looks_full: bool,
+    /// Whether its member stands for one of etcd, and so has none of our features.
+    pub(crate) runs_etcd: bool,
+    /// The backup that is being saved from its process.
+    pub(crate) backup: Option<Backup>,
     /// The site whose name and URL its process has copied. That URL does not lead here.
     pub copy_of: Option<usize>,
     /// Whether each stage is scheduled for its next turn.
@@ -124,6 +131,9 @@ impl Site {
             machine: Machine::default(),
             host: Host::default(),
             space: None,
+            looks_full: false,
+            runs_etcd: false,
+            backup: None,
             copy_of: None,
             scheduled: [false; STAGES.len()],
             outputs: VecDeque::new(),

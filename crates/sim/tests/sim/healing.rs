@@ -8,7 +8,7 @@ use sim::world::{Action, World};
 
 #[test]
 fn members_heal_in_the_same_way_each_time() {
-    let options = run::Options { heals: true, ..run::Options::default() };
+    let options = crate::options_with("self-heal");
     let reports = [1, 2, 3, 4, 1].map(|seed| run::run(seed, &options));
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);

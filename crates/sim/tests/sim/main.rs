@@ -1,8 +1,20 @@
 //! Short runs of each kind of simulation.
 
 mod crash;
+mod features;
 mod healing;
 mod mistakes;
 mod seeds;
 mod space;
 mod standby;
+
+use sim::features::Features;
+use sim::run::Options;
+
+/// The options for short runs with exactly these features.
+fn options_with(features: &str) -> Options {
+    Options {
+        features: Some(Features::parse(features).expect("a list of features")),
+        ..Options::default()
+    }
+}

@@ -11,7 +11,7 @@ use sim::run;
 
 /// Leaves out the rest at the end, which takes long without optimization.
 fn options() -> run::Options {
-    run::Options { has_rest: false, ..run::Options::default() }
+    run::Options { has_rest: false, is_long: true, ..crate::options_with("none") }
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn members_whose_small_batches_wait_agree() {
 fn trace_of(seed: u64) -> String {
     let sim = env!("CARGO_BIN_EXE_sim");
     let output = Command::new(sim)
-        .args(["--no-rest", "--seed", &seed.to_string()])
+        .args(["--no-rest", "--long", "--features", "none", "--seed", &seed.to_string()])
         .output()
         .expect("it runs");
     let text = String::from_utf8(output.stdout).expect("it writes text");

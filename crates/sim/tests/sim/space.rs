@@ -4,7 +4,7 @@ use sim::run;
 
 #[test]
 fn members_free_space_in_the_same_way_each_time() {
-    let options = run::Options { is_short_of_space: true, ..run::Options::default() };
+    let options = crate::options_with("auto-free,prefix-quotas");
     let reports = [1, 2, 3, 5, 6, 7, 9, 10, 1].map(|seed| run::run(seed, &options));
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
@@ -17,7 +17,7 @@ fn members_free_space_in_the_same_way_each_time() {
 
 #[test]
 fn auto_free_makes_no_story_on_small_volumes_worse() {
-    let options = run::Options { is_short_of_space: true, ..run::Options::default() };
+    let options = crate::options_with("auto-free");
     let reports = [4, 8, 12, 16, 4].map(|seed| run::run(seed, &options));
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);

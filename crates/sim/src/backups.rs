@@ -1,0 +1,126 @@
+//! Saves backups from any member during the faults, restores each on a spare disk, and checks what a member serves from it.
+
+use std::error::Error;
+use std::time::Duration;
+
+use apply::SnapshotView;
+
+use crate::healing::has_stray_row;
+use crate::mistakes::volume;
+use crate::plan::{MS, SECOND};
+use crate::process::{Identity, Process};
+use crate::world::{Action, World};
+
+/// What must happen at least once in many runs.
+pub(crate) const EVENTS: [&str; 3] = [RESTORED, OF_STANDBY, UNDER_QUOTAS];
+const RESTORED: &str = "backup restored";
+const OF_STANDBY: &str = "backup of a standby restored";
+const UNDER_QUOTAS: &str = "backup restored under prefix quotas";
+/// The token of the command that asks for the database.
+pub(crate) const TOKEN: u64 = 3;
+
+/// A backup that is being saved.
+#[derive(Debug)]
+pub(crate) struct Backup {
+    /// The member's revision at the request.
+    floor: i64,
+    /// Set during the download, while commits, defragmentations and snapshots go on.
+    view: Option<SnapshotView>,
+}
+
+impl World {
+    /// Completes the downloads, and begins another backup while there are faults.
+    pub(crate) fn backup_turn(&mut self) {
+        for site in self.running() {
+            let complete = self.sites[site].backup.take_if(|backup| backup.view.is_some());
+            if let Some(Backup { floor, view: Some(view) }) = complete {
+                self.focus_on(site);
+                if let Err(err) = self.check_backup(site, floor, &view) {
+                    self.observer.violation(format!("the backup of m{site} is unusable: {err}"));
+                }
+            }
+        }
+        let site = self.rng.below(self.sites.len() as u64) as usize;
+        let place = &mut self.sites[site];
+        if self.is_hostile
+            && place.serves()
+            && place.backup.is_none()
+            && let Some(process) = &mut place.process
+        {
+            place.backup = Some(Backup { floor: process.reader.current_revision(), view: None });
+            process.command(TOKEN, apply::Command::View);
+            self.schedule(site);
+        }
+        let pause = self.rng.between(100 * MS, 3 * SECOND);
+        self.after(pause, Action::Backup);
+    }
+
+    pub(crate) fn begin_download(&mut self, site: usize, view: SnapshotView) {
+        if let Some(backup) = &mut self.sites[site].backup {
+            backup.view = Some(view);
+        }
+    }
+
+    fn check_backup(
+        &mut self,
+        site: usize,
+        floor: i64,
+        view: &SnapshotView,
+    ) -> Result<(), Box<dyn Error>> {
+        let mut database = vec![0; view.tx.size() as usize];
+        let failures = self.sites[site].disk.failures();
+        let read = view.tx.image().read_at(0, &mut database);
+        if self.sites[site].disk.failures() != failures
+            || (read.is_err() && self.sites[site].healer.is_hit)
+        {
+            // The operator sees that the download has failed.
+            return Ok(());
+        }
+        read?;
+        let restored = self.restore_backup(site, &database)?;
+        if has_stray_row(&restored.reader) {
+            // No check of a single member can find this damage.
+            return Ok(());
+        }
+        let revision = restored.reader.current_revision();
+        if revision < floor || !self.observer.has_same_keys(&restored.reader) {
+            return Err(format!("it lacks keys of revision {revision} or {floor}").into());
+        }
+        if !self.keeps_held_version(&restored) {
+            return Err("it has left the held version".into());
+        }
+        self.count_fault(RESTORED);
+        if self.sites[site].host.bound.is_some() && !self.is_voter(site) {
+            self.count_fault(OF_STANDBY);
+        }
+        if restored.is_counting() {
+            return Err(
+                "its member would serve before it has counted the keys for its quotas".into()
+            );
+        }
+        if let Some(space) = &self.space
+            && space.tenants.compare_ledger(&restored)?
+        {
+            self.count_fault(UNDER_QUOTAS);
+        }
+        Ok(())
+    }
+
+    /// Starts a member on a restored database. It is not connected to the others.
+    fn restore_backup(&self, site: usize, database: &[u8]) -> Result<Process, Box<dyn Error>> {
+        let mut cluster = self.initial_cluster();
+        let name = "m0".to_owned();
+        let node_id = cluster.member_by_name(&name).expect("a founder").id;
+        cluster.set_ids(node_id, cluster.id());
+        let disk = volume::restore(database, &cluster, self.plan.settings.segment_bytes)?;
+        let metadata = wal::Metadata { node_id, cluster_id: cluster.id() };
+        let identity = Identity { name, metadata, founders: Vec::new() };
+        let process =
+            Process::boot(&disk, &identity, &self.settings_of(site), self.now, Duration::ZERO);
+        let process = process.map_err(|death| format!("{death:?}"))?;
+        match process.findings.first() {
+            Some(finding) => Err(format!("etcd could not use it: {finding}").into()),
+            None => Ok(process),
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Members with `--join`, which add themselves.
+
+use replica::heal::Join;
+
+use crate::features::Feature;
+use crate::plan::SECOND;
+use crate::world::{Action, World};
+
+/// The time after which a supervisor gives all members another `--join-incarnation`.
+const INCARNATION: u64 = 3 * SECOND;
+/// The most members that join in a run.
+const JOINERS_MAX: usize = 2;
+
+impl World {
+    /// Whether a site has `--join`. An operator who removes a member for good drops the flag.
+    pub(crate) fn joins(&self, site: usize) -> bool {
+        self.plan.features.has(Feature::Join)
+            && self.heals(site)
+            && !self.sites[site].healer.is_removed
+    }
+
+    pub(super) fn join_options(&self, site: usize) -> Option<Join> {
+        self.joins(site).then(|| Join {
+            incarnation: (self.now / INCARNATION).to_string(),
+            is_wanted: true,
+            seed: self.now,
+            token: None,
+        })
+    }
+
+    /// Starts a new member that nobody has added. Returns whether it did.
+    pub(crate) fn start_joiner(&mut self) -> bool {
+        let site = self.sites.len();
+        if site >= self.plan.members + JOINERS_MAX {
+            return false;
+        }
+        self.add_spare_site();
+        self.sites[site].is_gone = false;
+        self.after(0, Action::Boot(site));
+        self.count_fault("member joins");
+        true
+    }
+}
