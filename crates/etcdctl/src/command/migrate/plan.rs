@@ -49,6 +49,8 @@ const FLAGS: &[Flag] = &[
 
 /// The advice for a cluster that is not healthy.
 const STOP: &str = "Do not replace a member until these problems are solved.";
+/// A gauge that every member has since quorate 0.3.0. Its status has the same version as that of the second build of 0.2.0.
+const GAUGE_SINCE_0_3: &str = "etcd_server_scrub_reads_cache";
 /// The pause before the checks are repeated.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -245,6 +247,7 @@ async fn identify(node: &Node) -> Result<(Server, Option<Version>), String> {
     let server = match readings.is_quorate() {
         Some(true) => Server::Quorate {
             max_cluster_version: version_in(&readings, "etcd_server_max_cluster_version"),
+            is_old: readings.value(GAUGE_SINCE_0_3).is_none(),
         },
         Some(false) => Server::Etcd { release: node.status.version.clone() },
         None => return Err(unknown("they are not those of a member")),

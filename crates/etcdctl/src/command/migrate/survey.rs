@@ -61,6 +61,12 @@ impl Roster {
                 Ok(Self { cluster_id, members: list.members })
             }
             Err(error) if lacks_permission(&error) => Err(Exit::new(ERROR, explain(&error))),
+            Err(error) if error.is(EtcdError::NotSupportedForLearner) => Err(Exit::new(
+                BAD_CONNECTION,
+                format!(
+                    "no member with a vote answers at --endpoints, only a standby or a learner ({error}). Give the endpoints of the voters"
+                ),
+            )),
             Err(error) => Err(match client.member_list_serializable().await {
                 Ok(_) => Exit::new(
                     ERROR,

@@ -129,6 +129,9 @@ fn print_ending(session: &Session, takeover: &Takeover, ending: &Ending, round: 
         "The takeover is complete: cluster {cluster_id:x} serves from revision {new_revision} on."
     ));
     round.print_endpoints();
+    say(
+        "Name only these members in their --initial-cluster. One that loses its disk needs that once the first site is back.",
+    );
     let advise = |line: &str| say(&advice::complete(&session.input, line));
     for seat in &ending.left_out {
         advise(&format!(

@@ -183,7 +183,7 @@ fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String>
         // One member would hold the version, but only until it is replaced or removed.
         Goal::Move => {
             let problem = |step: &Step| {
-                let Server::Quorate { max_cluster_version } = step.server else { return None };
+                let Server::Quorate { max_cluster_version, .. } = step.server else { return None };
                 let name = &step.name;
                 let limit = max_cluster_version.unwrap_or(NEWEST);
                 match limit.cmp(&version) {

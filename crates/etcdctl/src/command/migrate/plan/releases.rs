@@ -9,8 +9,6 @@ use super::steps::{Goal, Server, Step};
 use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 
 const NAME: &str = "the releases are safe";
-/// The version that quorate reports since it encodes each request anew for the log.
-const SAFE_QUORATE: Version = Version::new(3, 7, 5);
 
 /// Judges the members that have answered, in a cluster that meets the conditions `met`. If a release is refused and not allowed,
 /// the check's remedy names one upgrade.
@@ -37,11 +35,11 @@ pub(super) fn check(steps: &[Step], goal: Goal, met: &[Condition], is_allowed: b
         let old_quorate = steps.iter().filter(|step| has_etcd && is_old_quorate(step));
         lines.extend(old_quorate.clone().map(|step| {
             format!(
-                "{}: quorate 0.1.0 and the first build of 0.2.0 copy clients' bytes into the log, where etcd can read them differently; upgrade it to the quorate of this etcdctl",
+                "{}: quorate 0.2.0 and earlier can write entries that etcd reads differently, or a database on which it panics; upgrade it to the quorate of this etcdctl",
                 step.name
             )
         }));
-        // Old quorate comes first, because any client can make it destroy data.
+        // Old quorate comes first, because it is safe beside no release of etcd.
         let order = |step: &&Step| (step.role, step.name.clone());
         let next = old_quorate.min_by_key(order);
         let next =
@@ -81,7 +79,7 @@ fn is_quorate(step: &Step) -> bool {
 }
 
 fn is_old_quorate(step: &Step) -> bool {
-    is_quorate(step) && version(step).is_none_or(|version| version < SAFE_QUORATE)
+    matches!(step.server, Server::Quorate { is_old: true, .. })
 }
 
 fn is_old_etcd(step: &Step, met: &[Condition]) -> bool {
@@ -112,13 +110,16 @@ mod tests {
 
     const BACK: Goal = Goal::Back(Version::new(3, 5, 36));
 
-    /// Judges the members a, b and c, of which a leads. A release that begins with `q` is one of quorate.
+    /// Judges the members a, b and c, of which a leads. A release that begins with `q` is one of quorate, and with `o` an old one.
     fn judge(releases: [&str; 3], goal: Goal, met: &[Condition], is_allowed: bool) -> Check {
         let member = |id, name: &str| Member { id, name: name.to_owned(), ..Member::default() };
         let members = [member(1, "a"), member(2, "b"), member(3, "c")];
         let servers = members.iter().zip(releases).map(|(member, release)| {
-            let (server, release) = match release.strip_prefix('q') {
-                Some(release) => (Server::Quorate { max_cluster_version: None }, release),
+            let (server, release) = match release.strip_prefix(['q', 'o']) {
+                Some(number) => {
+                    let is_old = release.starts_with('o');
+                    (Server::Quorate { max_cluster_version: None, is_old }, number)
+                }
                 None => (Server::Etcd { release: release.to_owned() }, release),
             };
             (member, server, Some(release.to_owned()))
@@ -136,9 +137,9 @@ mod tests {
             (["3.5.21", "3.5.21", "q3.7.5"], BACK, &["stop b ", "3.5.36"]),
             (["3.5.21", "3.5.21", "3.5.36"], BACK, &[]),
             (["3.5.36", "3.5.36", ""], Goal::Move, &["stop c "]),
-            (["3.5.36", "3.5.21", "q3.7.4"], Goal::Move, &["stop c ", "0.2.0"]),
-            (["q3.7.4", "q3.7.4", "q3.7.5"], Goal::Move, &[]),
-            (["q3.7.4", "q3.7.4", "q3.7.5"], BACK, &["stop b ", "0.2.0"]),
+            (["3.5.36", "3.5.21", "o3.7.4"], Goal::Move, &["stop c ", "0.2.0"]),
+            (["o3.7.4", "o3.7.4", "q3.7.5"], Goal::Move, &[]),
+            (["o3.7.5", "o3.7.5", "q3.7.5"], BACK, &["stop b ", "0.2.0"]),
             (["q3.7.5"; 3], BACK, &[]),
             (["3.8.1", "3.7.5", "q3.7.5"], Goal::Move, &["quorate that knows etcd 3.8."]),
             (["q3.7.5"; 3], old_target, &["3.5.36"]),

@@ -7,7 +7,7 @@ use cluster::Version;
 use cluster::releases::oldest_safe;
 use serde::{Serialize, Serializer};
 
-use crate::command::migrate::survey::label;
+use crate::command::migrate::survey::{OLDEST, label};
 
 /// The version that a cluster of quorate has unless it is held.
 pub(super) const NEWEST: Version = Version::STORAGE_MAX;
@@ -26,8 +26,14 @@ pub(super) enum Goal {
 /// What a member runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Server {
-    Etcd { release: String },
-    Quorate { max_cluster_version: Option<Version> },
+    Etcd {
+        release: String,
+    },
+    Quorate {
+        max_cluster_version: Option<Version>,
+        /// Whether it is 0.2.0 or earlier, which is not safe beside etcd.
+        is_old: bool,
+    },
     Unknown,
 }
 
@@ -67,7 +73,7 @@ pub(super) fn order(
         };
         let done = match (goal, &server) {
             (Goal::Move, Server::Quorate { .. }) | (Goal::Back(_), Server::Etcd { .. }) => true,
-            (Goal::Close, Server::Quorate { max_cluster_version }) => {
+            (Goal::Close, Server::Quorate { max_cluster_version, .. }) => {
                 max_cluster_version.is_none_or(|version| version >= NEWEST)
             }
             _ => false,
@@ -115,12 +121,37 @@ pub(super) fn advice(steps: &[Step], next: Option<&Step>, version: Version, goal
     {
         text += " Before you stop it, check its flags with `etcdctl doctor config`.";
     }
+    if let Goal::Back(release) = goal {
+        text += &about_learners(steps, release);
+    }
     if next.role != Role::Learner && steps.iter().filter(|it| it.role != Role::Learner).count() < 3
     {
         text += " With fewer than three voters, the cluster does not serve meanwhile.";
     }
     if goal == Goal::Close && version < NEWEST && steps.iter().filter(|it| !it.done).count() == 1 {
         text += &format!(" This step closes the way back to etcd {shown}.");
+    }
+    text
+}
+
+/// The sentences that a rollback to `release` needs if the cluster has learners.
+fn about_learners(steps: &[Step], release: Version) -> String {
+    let learners = || steps.iter().filter(|step| step.role == Role::Learner);
+    let count = learners().count();
+    let mut text = String::new();
+    // etcd 3.5 has no such flag, and checks its limit only when a learner is added.
+    if count > 1 && release.cluster() > OLDEST {
+        text += &format!(
+            " etcd starts in a cluster with {count} learners only with --max-learners={count} or more, so keep the value that the member has now."
+        );
+    }
+    let pending = learners().filter(|step| !step.done);
+    let names: Vec<&str> = pending.map(|step| step.name.as_str()).collect();
+    if !names.is_empty() {
+        text += &format!(
+            " etcd has no standbys: as its learners, {} will refuse writes, watches and linearizable reads, and cannot take over. First move their clients and any backup process to the voters, and leave out --standby.",
+            names.join(", ")
+        );
     }
     text
 }
@@ -139,8 +170,8 @@ impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Etcd { release } => write!(f, "etcd {release}"),
-            Self::Quorate { max_cluster_version: None } => f.write_str("quorate"),
-            Self::Quorate { max_cluster_version: Some(version) } => {
+            Self::Quorate { max_cluster_version: None, .. } => f.write_str("quorate"),
+            Self::Quorate { max_cluster_version: Some(version), .. } => {
                 write!(f, "quorate, holds {}", version.major_minor())
             }
             Self::Unknown => f.write_str("unknown"),
@@ -170,7 +201,7 @@ mod tests {
         let members = [member(1, "a"), member(2, "b"), member(3, "c"), member(4, "d")];
         let names = |goal| {
             let server = |member: &Member| match member.id {
-                3 => Server::Quorate { max_cluster_version: Some(old) },
+                3 => Server::Quorate { max_cluster_version: Some(old), is_old: false },
                 _ => Server::Etcd { release: "3.5.1".to_owned() },
             };
             let steps =
@@ -180,5 +211,29 @@ mod tests {
         assert_eq!(names(Goal::Move), "dba");
         assert_eq!(names(Goal::Close), "dbca");
         assert_eq!(names(Goal::Back(old)), "c");
+    }
+
+    #[test]
+    fn each_step_back_says_what_the_learners_need() {
+        // The members 0 and 1 are learners, if the cluster has them. Those below `done` run etcd.
+        let advise = |first: u64, done: u64, minor| {
+            let version = Version::new(3, minor, 0);
+            let member = |id| Member { id, is_learner: id < 2, ..Member::default() };
+            let members: Vec<Member> = (first..3).map(member).collect();
+            let server = |member: &Member| match member.id < done {
+                true => Server::Etcd { release: version.to_string() },
+                false => Server::Quorate { max_cluster_version: Some(version), is_old: false },
+            };
+            let goal = Goal::Back(version);
+            let steps =
+                order(members.iter().map(|it| (it, server(it), None)).collect(), None, goal);
+            let text = advice(&steps, steps.iter().find(|step| !step.done), version, goal);
+            ["--max-learners=", "--standby"].map(|flag| text.contains(flag))
+        };
+        assert_eq!(advise(0, 0, 6), [true, true]);
+        assert_eq!(advise(0, 2, 7), [true, false]);
+        assert_eq!(advise(0, 0, 5), [false, true]);
+        assert_eq!(advise(1, 0, 6), [false, true]);
+        assert_eq!(advise(2, 0, 6), [false, false]);
     }
 }
