@@ -117,3 +117,14 @@ fn an_invalid_limit_is_refused_before_anything_is_written() {
     assert!(refused(&end).contains("must be a version from 3.5 to 3.7"));
     assert!(!scratch.data().exists());
 }
+
+#[test]
+fn a_member_that_joins_during_a_downgrade_names_it() {
+    let cluster = Cluster::start("downgrade-join", 1, &[]);
+    wait_for_version(&cluster, "3.7.0");
+    downgrade_through(&cluster, 0, Enable);
+    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
+    let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+    let end = cluster.launch(1, 2, "existing").end();
+    assert!(end.log().contains("a downgrade is enabled"), "{}", end.log());
+}

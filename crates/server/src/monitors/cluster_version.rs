@@ -121,6 +121,8 @@ fn decide(cluster: &Cluster, versions: &[Version], highest: Version) -> Option<V
     let downgrade = cluster.downgrade();
     if downgrade.enabled {
         let target = Version::parse(&downgrade.target_version)?;
+        // This member counts with the version that it holds, as the others do.
+        let lowest = lowest.min(highest.max(current));
         let is_valid = current.is_safe_downgrade(target) && lowest.is_valid_downgrade(target);
         return is_valid.then_some(target);
     }
@@ -219,6 +221,19 @@ mod tests {
             let decided = decide(&cluster, &[v(7, 4)], v(6, 0));
             assert_eq!(decided.map(|version| version.minor), expected, "3.{current}");
             assert_eq!(may_change(&cluster, v(6, 0)), expected.is_some(), "3.{current}");
+        }
+    }
+
+    #[test]
+    fn a_downgrade_begins_at_a_version_that_only_the_leader_holds() {
+        let mut backend = backend();
+        let mut cluster = Cluster::from_members(1, []);
+        for (current, held) in [(6, 6), (6, 5), (7, 6), (7, 5)] {
+            let target = v(current - 1, 0);
+            cluster.set_version(v(current, 0), &mut backend);
+            let downgrade = Downgrade { target_version: target.to_string(), enabled: true };
+            cluster.set_downgrade(downgrade, &mut backend);
+            assert_eq!(decide(&cluster, &[VERSION], v(held, 0)), Some(target));
         }
     }
 

@@ -49,8 +49,6 @@ pub(crate) fn join(
         return Err(LaunchError::AlreadyBootstrapped(local));
     }
     if !block_on(is_compatible(&cluster, local, pages())).map_err(LaunchError::resources)? {
-        let advice = "compare `etcd --version` with `curl PEER-URL/version` of each running member. At least one must answer. Join with a release that supports the cluster's version, or upgrade the cluster first";
-        warn!(advice, "no running member reports a cluster version that this release supports");
         return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
     }
     if !accepts_learners(&existing, config.max_learners) {
@@ -152,11 +150,25 @@ async fn is_compatible(cluster: &Cluster, local: u64, pages: PageClient) -> bool
                 "maximum-cluster-version-supported" = range.end().to_string(),
                 "cluster version of remote member is not compatible; too {how}"
             );
+            log_incompatible(is_downgrading);
             return false;
         }
     }
     info!(members = versions.len(), "asked the members for the cluster's version");
+    if versions.is_empty() {
+        log_incompatible(is_downgrading);
+    }
     !versions.is_empty()
+}
+
+fn log_incompatible(is_downgrading: bool) {
+    if is_downgrading {
+        let advice = "a downgrade is enabled, so join with the release that is its target, or cancel the downgrade first";
+        warn!(advice, "the cluster takes no new member of this release during its downgrade");
+    } else {
+        let advice = "compare `etcd --version` with `curl PEER-URL/version` of each running member. At least one must answer. Join with a release that supports the cluster's version, or upgrade the cluster first";
+        warn!(advice, "no running member reports a cluster version that this release supports");
+    }
 }
 
 /// The cluster versions that this server may join. During a downgrade that is only the next minor version, which the
