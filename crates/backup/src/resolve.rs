@@ -86,14 +86,14 @@ pub async fn resolve<'a>(
 }
 
 fn latest(catalog: &Catalog) -> Result<(&Timeline, i64)> {
-    match catalog.timelines.last() {
-        Some(timeline) if !timeline.bases.is_empty() || !timeline.problems.is_empty() => {
-            Ok((timeline, timeline.end().revision))
-        }
-        _ => Err(Error::Refused(format!(
-            "the newest timeline has no base yet. Wait for the follower, or pass --timeline. {ADVICE}"
-        ))),
+    let timeline = catalog.timelines.last().expect("a catalog has a timeline");
+    if timeline.bases.is_empty() && timeline.problems.is_empty() {
+        return Err(Error::Refused(format!(
+            "timeline {} has no base yet. Wait for its follower, or choose another with --timeline. {ADVICE}",
+            timeline.id.number
+        )));
     }
+    Ok((timeline, timeline.end().revision))
 }
 
 /// A backup always ends before the present, so `now` cannot be refused for that.
@@ -250,5 +250,13 @@ mod tests {
         for (time, range) in [(46, "from 6 to 9"), (99, "from 6 to 9"), (126, "9 or later")] {
             assert!(at(time).is_err_and(|text| text.contains(range)), "{time}");
         }
+    }
+
+    #[test]
+    fn a_timeline_without_a_base_is_named() {
+        let id = crate::TimelineId { number: 3, cluster: 7 };
+        let catalog = Catalog { timelines: vec![Timeline { id, ..Timeline::default() }] };
+        let error = latest(&catalog).expect_err("no base").to_string();
+        assert!(error.contains("timeline 3 has no base"), "{error}");
     }
 }
