@@ -11,6 +11,8 @@ mod traces;
 #[cfg(test)]
 mod effect_tests;
 #[cfg(test)]
+mod released_tests;
+#[cfg(test)]
 mod tests;
 
 use platform::default_host;
