@@ -82,6 +82,38 @@ fn a_refusal_tells_another_user_nothing_about_the_keys() {
     assert_eq!(put("root", b"/a/2"), Err(no_space()));
 }
 
+/// Calls `send` on 32 connections at once.
+fn on_many_connections<T: Send>(server: &Server, send: impl Fn(Client) -> T + Sync) -> Vec<T> {
+    std::thread::scope(|scope| {
+        let clients: Vec<_> = (0..32).map(|_| server.client()).collect();
+        let calls: Vec<_> = clients.into_iter().map(|it| scope.spawn(|| send(it))).collect();
+        calls.into_iter().map(|call| call.join().expect("no panic")).collect()
+    })
+}
+
+#[test]
+fn concurrent_transactions_with_ignore_value_get_the_result_of_their_own_comparison() {
+    let scratch = Scratch::new("prefix-quotas-pinned");
+    let server =
+        Launch::new(&scratch.data()).flags(&["--prefix-quotas=/t/ written=1MB/24h"]).start();
+    server.client().put(b"/t/1", b"v").expect("a put");
+    let copy = pb::PutRequest { key: "/t/1".into(), ignore_value: true, ..Default::default() };
+    let txn = pb::TxnRequest {
+        compare: vec![pb::Compare {
+            key: "/t/1".into(),
+            result: pb::compare::CompareResult::Less.into(),
+            target_union: Some(pb::compare::TargetUnion::Version(11)),
+            ..Default::default()
+        }],
+        success: vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(copy)) }],
+        failure: Vec::new(),
+    };
+    let send = |client: Client| client.call::<pb::TxnResponse>("KV/Txn", &txn).expect("a result");
+    let responses = on_many_connections(&server, send);
+    assert_eq!(responses.iter().filter(|response| response.succeeded).count(), 10);
+    assert!(responses.iter().all(|it| it.responses.len() == usize::from(it.succeeded)));
+}
+
 #[test]
 fn values_that_many_connections_store_again_count_also_after_a_restart() {
     let scratch = Scratch::new("prefix-quotas-written");
@@ -91,11 +123,7 @@ fn values_that_many_connections_store_again_count_also_after_a_restart() {
     server.client().put(b"/t/a/1", &vec![0; 500_000]).expect("a put");
     let copy = pb::PutRequest { key: "/t/a/1".into(), ignore_value: true, ..Default::default() };
     let send = |client: Client| client.call::<pb::PutResponse>("KV/Put", &copy).err();
-    let failures: Vec<_> = std::thread::scope(|scope| {
-        let clients: Vec<_> = (0..32).map(|_| server.client()).collect();
-        let calls: Vec<_> = clients.into_iter().map(|it| scope.spawn(move || send(it))).collect();
-        calls.into_iter().filter_map(|call| call.join().expect("no panic")).collect()
-    });
+    let failures: Vec<_> = on_many_connections(&server, send).into_iter().flatten().collect();
     // The fourth takes the total from 2 MB beyond the margin.
     assert_eq!(failures.len(), 32 - 4);
     assert!(failures.iter().all(|failure| *failure == no_space()), "{failures:?}");

@@ -49,7 +49,7 @@ const MEANINGS: &[(&str, &[&str])] = &[
 
 /// Prefixes that look a little like mistakes, and are not.
 const PREFIXES: &str = "user: app:user: /app:user: app:/a/ s3://b/ /a:b/ /ip/::1 env=prod/ /env=prod/* tenant=* \
-    /keys=1/ /YQ== {user}:a /a[0]/ /a$b/ /a%20b/ /a// /a/_ /a/. /a-* ./a/ _/ @a/ prefix/ keys \
+    /keys=1/ /YQ== {user}:a /a[0]/ /a$b/ /a%20b/ /a/_ /a/. /a-* ./a/ _/ @a/ prefix/ keys \
     :app /a/:8080/ /a/:b:c/ /a/%2F/ /a/%C3%A9/";
 
 /// Causes, and the texts that are refused for them.
@@ -204,6 +204,7 @@ const WARNINGS: &[(&str, &[&str])] = &[
         "only a space there",
         &["/a/: keys=1", "/a: keys=1", "a; keys=1", "/a/= keys=1", "/a/-> keys=1"],
     ),
+    ("another slash", &["/a// keys=1", "/a//b/* keys=1"]),
     ("a pattern", &["/a/.* keys=1", "/a/% keys=1", "/a/# keys=1", "/a/... keys=1"]),
 ];
 

@@ -184,12 +184,13 @@ async fn pinned_puts_whose_value_has_grown_are_judged_again() {
     let (member, client) = Member::start_with_client().await;
     member.machine.set_prefix_quota("t/ written=100kB/24h");
     let large = pb::PutRequest { value: vec![0; 30_000].into(), ..put_of("t/1".to_owned()) };
-    for (number, call) in copy_behind(&member, &client, &large).await.into_iter().enumerate() {
-        assert_eq!(call.answer().await.error(), if number < 3 { "0 " } else { FULL }, "{number}");
+    for (version, call) in (2..).zip(copy_behind(&member, &client, &large).await) {
+        let before = call.answer().await.ok::<pb::PutResponse>().prev_kv.expect("the key exists");
+        assert_eq!((before.version, before.value.len()), (version, 30_000));
     }
     settle(&member).await;
-    // All twenty were proposed without waiting, and three of them a second time.
-    assert_eq!(member.machine.asked().0, 2 + 20 + 3);
+    // All twenty were proposed without waiting, had no effect, and were proposed again.
+    assert_eq!(member.machine.asked().0, 2 + 20 + 20);
 }
 
 #[tokio::test]

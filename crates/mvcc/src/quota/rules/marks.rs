@@ -22,8 +22,8 @@ pub(super) fn in_prefix(word: &str) -> Option<Mark> {
     if known_bug!("space-rule-marks") {
         return None;
     }
-    let checks: [fn(&str) -> Option<Mark>; 6] =
-        [in_word, label, joined_limit, placeholder, at_start, at_end];
+    let checks: [fn(&str) -> Option<Mark>; 7] =
+        [in_word, label, joined_limit, placeholder, at_start, at_end, empty_name];
     checks.into_iter().find_map(|check| check(word))
 }
 
@@ -144,4 +144,12 @@ fn at_end(word: &str) -> Option<Mark> {
         '.' if tail.len() > 1 => Some((c, pattern)),
         _ => None,
     })
+}
+
+/// Finds `/a//`. URLs like `s3://b/` pass.
+fn empty_name(word: &str) -> Option<Mark> {
+    let why =
+        "follows another slash, as if a variable between them were empty; write the missing name";
+    let is_found = word.match_indices("//").any(|(at, _)| !word[..at].ends_with(':'));
+    is_found.then_some(('/', why))
 }
