@@ -49,6 +49,9 @@ pub enum Error {
     /// The operation cannot succeed as it was requested. The text says what to do instead.
     #[error("{0}")]
     Refused(String),
+    /// The cluster has refused a write with `database space exceeded`. The text says what to do.
+    #[error("{0}")]
+    NoSpace(String),
     /// The cluster does not continue the timeline.
     #[error(transparent)]
     Discontinuity(#[from] Discontinuity),

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
-use client::Config;
+use client::{Client, Config};
 use tracing::{info, warn};
 
 use crate::progress::Progress;
@@ -179,18 +179,28 @@ impl<'a> PrefixRestore<'a> {
             progress.advance(usize::from(difference.action != Action::Skip));
             report(difference).map_err(unprintable)
         };
-        match Writer::new(&self.cluster, done).write_all(remaining()).await {
-            Ok(()) => Ok(counts),
-            Err(error) => Err(Error::Refused(format!(
-                "the restore stopped after {} of {total} keys ({} put, {} changed, {} deleted): {error}.\n\
-                 To keep the same point, pass {}",
-                counts.writes(),
-                counts.put,
-                counts.changed,
-                counts.deleted,
-                self.point
-            ))),
-        }
+        let Err(error) = Writer::new(&self.cluster, done).write_all(remaining()).await else {
+            return Ok(counts);
+        };
+        let text = format!(
+            "the restore stopped after {} of {total} keys ({} put, {} changed, {} deleted): {error}.\n\
+             To keep the same point, pass {}",
+            counts.writes(),
+            counts.put,
+            counts.changed,
+            counts.deleted,
+            self.point
+        );
+        Err(match error {
+            Error::NoSpace(_) => Error::NoSpace(text),
+            _ => Error::Refused(text),
+        })
+    }
+
+    /// The connection to the cluster.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.cluster.client
     }
 }
 

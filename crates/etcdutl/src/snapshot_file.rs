@@ -8,12 +8,65 @@ use platform::{Disk, File, Open, OsDisk, OsFile};
 
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
-use crate::progress;
+use crate::{log, progress};
 
 const HASH_BYTES: u64 = 32;
 /// The length of each database is a multiple of this, so the remainder shows whether a hash follows.
 const SECTOR_BYTES: u64 = 512;
 const CHUNK_BYTES: usize = 1 << 20;
+const SKIP_ADVICE: &str = "All rows can be read, but only the hash shows whether they have changed. If the file comes from a \
+    data directory, or there is no better backup, restore it with --skip-hash-check.";
+
+/// What the end of a database file says about its contents.
+#[derive(Debug)]
+pub(crate) enum Trailer {
+    /// The file is in a data directory. If it began as a snapshot, the member's writes have outdated its hash.
+    Irrelevant,
+    Missing,
+    Matches,
+    /// With a description of the mismatch.
+    Wrong(String),
+}
+
+impl Trailer {
+    pub(crate) fn of(path: &Path) -> Result<Self> {
+        if path.ends_with(database::db_path(Path::new(""))) {
+            return Ok(Self::Irrelevant);
+        }
+        let source = Source::open(path)?;
+        if source.has_hash {
+            return Ok(source.hash_mismatch()?.map_or(Self::Matches, Self::Wrong));
+        }
+        Ok(match source.database_bytes % SECTOR_BYTES {
+            0 => Self::Missing,
+            bytes => Self::Wrong(format!(
+                "it has {bytes} bytes instead of {HASH_BYTES}, so the file was truncated or extended"
+            )),
+        })
+    }
+}
+
+/// Fails if a file whose pages are sound ends with a wrong hash.
+///
+/// DIFF(etcd): etcd's tools check the hash only in a restore.
+pub(crate) fn check_hash(path: &Path) -> Result<Trailer> {
+    match Trailer::of(path)? {
+        Trailer::Wrong(why) => {
+            let message = format!("the hash at the end of {} is wrong: {why}", path.display());
+            Err(Failure::new(message).with_advice(SKIP_ADVICE))
+        }
+        trailer => Ok(trailer),
+    }
+}
+
+/// Like [`check_hash`], for commands that must also work on damaged files.
+pub(crate) fn warn_of_wrong_hash(path: &Path) {
+    if matches!(Trailer::of(path), Ok(Trailer::Wrong(_))) {
+        let message =
+            "the hash at the end of the snapshot is wrong, so its contents may have changed";
+        log::warn(message, &[("path", path.to_string_lossy().into())]);
+    }
+}
 
 /// A backup that has passed all checks.
 #[derive(Debug)]
@@ -42,11 +95,10 @@ impl<'a> Backup<'a> {
         let mismatch = if skip_hash_check { None } else { source.hash_mismatch()? };
         match (mismatch, database::open_for_reading(path, timeout)) {
             (None, database) => Ok(Self { source, database: database? }),
-            (Some(mismatch), Err(damage)) => Err(Failure::new(mismatch).with_advice(&damage.message)),
-            (Some(mismatch), Ok(_)) => Err(Failure::new(mismatch).with_advice(
-                "All rows can be read, but only the hash shows whether they have changed. If the file comes from a \
-                 data directory, or there is no better backup, restore it with --skip-hash-check.",
-            )),
+            (Some(mismatch), Err(damage)) => {
+                Err(Failure::new(mismatch).with_advice(&damage.message))
+            }
+            (Some(mismatch), Ok(_)) => Err(Failure::new(mismatch).with_advice(SKIP_ADVICE)),
         }
     }
 

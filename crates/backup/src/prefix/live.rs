@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 
+use api::etcdserverpb::AlarmType;
 use api::mvccpb::KeyValue;
 use client::{Client, Code, EtcdError, RECEIVE_BYTES_MAX, ResponseHeader};
 use prost::Message;
@@ -69,6 +70,12 @@ impl Cluster {
         }
     }
 
+    /// Whether the alarm NOSPACE is raised; `None` if the cluster does not tell.
+    pub(super) async fn has_nospace(&self) -> Option<bool> {
+        let alarms = self.client.alarm_list().await.ok()?.alarms;
+        Some(alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Nospace))
+    }
+
     pub(super) async fn has_lease(&self, id: i64) -> Result<bool> {
         if !self.is_origin {
             return Ok(false);
@@ -100,10 +107,6 @@ pub(super) fn explain(error: client::Error) -> Error {
             "Pass a --user that may read and write the prefix, and all keys that share a lease with it"
                 .to_owned()
         }
-        client::Error::Etcd(EtcdError::NoSpace) => format!(
-            "The last transaction may have been applied. Compact and defragment the cluster or raise its quota, \
-             and run `etcdctl alarm disarm`. {PREVIEW_AGAIN}"
-        ),
         client::Error::Etcd(EtcdError::LeaseNotFound) => {
             format!("A lease has ended in the meantime. {PREVIEW_AGAIN}")
         }

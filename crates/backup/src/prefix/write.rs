@@ -2,6 +2,9 @@
 //!
 //! A transaction that has been applied fails its own comparisons. So after a lost answer it is simply sent again, and
 //! the keys then show whether the first attempt or another client has changed them.
+//!
+//! Keys are written in their order, until the quota of a prefix refuses some. From then on the changes that need room come last,
+//! because the others may free it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -35,6 +38,10 @@ pub(super) struct Writer<'a, F> {
     operations_max: usize,
     bytes_max: usize,
     attempts: u32,
+    /// Whether a transaction was refused for lack of space.
+    lacks_room: bool,
+    /// The changes that need room, since then.
+    postponed: Vec<Difference>,
 }
 
 impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
@@ -46,6 +53,8 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
             operations_max: OPERATIONS_MAX,
             bytes_max: BYTES_MAX,
             attempts: 0,
+            lacks_room: false,
+            postponed: Vec::new(),
         }
     }
 
@@ -54,12 +63,28 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
             if difference.action == Action::Skip {
                 (self.done)(&difference)?;
             } else if state == State::Planned {
-                self.queue.push_back(detached(difference));
+                self.enqueue(detached(difference));
             }
             while self.fitting() < self.queue.len() {
                 self.write_next().await?;
             }
         }
+        self.flush().await?;
+        // A full prefix takes no new keys, but lets existing ones grow within its margin.
+        self.postponed.sort_by_key(|difference| difference.live.is_some());
+        self.queue = std::mem::take(&mut self.postponed).into();
+        self.flush().await
+    }
+
+    fn enqueue(&mut self, difference: Difference) {
+        if self.lacks_room && needs_room(&difference) {
+            self.postponed.push(difference);
+        } else {
+            self.queue.push_back(difference);
+        }
+    }
+
+    async fn flush(&mut self) -> Result {
         while !self.queue.is_empty() {
             self.write_next().await?;
         }
@@ -103,6 +128,8 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
             }
             self.bytes_max = self.queue.iter().take(count).map(size).sum::<usize>() / 2;
             info!(bytes = self.bytes_max, "the server needs smaller transactions");
+        } else if error.is(EtcdError::NoSpace) {
+            self.handle_no_space(&error).await?;
         } else if !is_transient(&error) {
             return Err(explain(error));
         } else {
@@ -110,6 +137,28 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
             self.pause(&error.to_string()).await?;
         }
         Ok(())
+    }
+
+    /// Postpones the changes that need room, or fails if that cannot help.
+    async fn handle_no_space(&mut self, error: &client::Error) -> Result {
+        let has_alarm = self.cluster.has_nospace().await;
+        if !self.lacks_room && has_alarm != Some(true) {
+            self.lacks_room = true;
+            std::mem::take(&mut self.queue).into_iter().for_each(|it| self.enqueue(it));
+            return Ok(());
+        }
+        let advice = match has_alarm {
+            Some(true) => {
+                "The alarm NOSPACE is raised, and the last transaction may have been applied. Make room as in docs/tasks/nospace.md, and run `etcdctl alarm disarm`"
+            }
+            Some(false) => {
+                "No alarm is raised, which points to the quota of a prefix. Raise that as in docs/tasks/quotas.md, or wait if its written= is used up"
+            }
+            None => {
+                "The database, a disk or the quota of a prefix is full, and the last transaction may have been applied. See docs/tasks/nospace.md"
+            }
+        };
+        Err(Error::NoSpace(format!("{error}. {advice}. {PREVIEW_AGAIN}")))
     }
 
     async fn send(&self, count: usize) -> client::Result<TxnResponse> {
@@ -174,6 +223,12 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         tokio::time::sleep(FIRST_PAUSE * (1 << (self.attempts - 1))).await;
         Ok(())
     }
+}
+
+/// Whether a change creates a key, or enlarges its value.
+fn needs_room(Difference { live, wanted, .. }: &Difference) -> bool {
+    let Some(wanted) = wanted else { return false };
+    live.as_ref().is_none_or(|live| wanted.value.len() > live.value.len())
 }
 
 /// Whether a failure may be over at the next attempt.

@@ -4,13 +4,13 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use client::mirror::Syncer;
-use client::{Client, Delete, Event, EventType, Put};
+use client::{Client, Delete, EtcdError, Event, EventType, Put};
 use cobra::{Flag, Kind};
 
 use crate::exit::{ERROR, Exit};
-use crate::output;
 use crate::session::Session;
 use crate::table::text;
+use crate::{output, printable};
 
 const TELL_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -52,6 +52,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         prefix,
         new_prefix,
         ops_max: usize::try_from(input.uint("max-txn-ops")).unwrap_or(usize::MAX).max(1),
+        timeout: session.timeout(),
         total: Cell::new(0),
     };
     let begin = (input.int("rev") - 1).max(0);
@@ -69,6 +70,8 @@ struct Mirror {
     prefix: Vec<u8>,
     new_prefix: Vec<u8>,
     ops_max: usize,
+    /// The timeout for asking the destination why it is full.
+    timeout: Duration,
     /// Number of keys written or deleted so far.
     total: Cell<u64>,
 }
@@ -81,7 +84,10 @@ impl Mirror {
             let mut base = syncer.sync_base().await?;
             while let Some(part) = base.next().await? {
                 for kv in part.kvs {
-                    self.destination.put(self.rename(&kv.key), kv.value).await?;
+                    if let Err(error) = self.destination.put(self.rename(&kv.key), kv.value).await {
+                        let missing = format!("the keys from {} on", gotext::quote(&kv.key));
+                        return Err(self.explain(error, &missing, "without --rev").await);
+                    }
                     self.count(1);
                 }
             }
@@ -107,11 +113,35 @@ impl Mirror {
                         EventType::Delete => txn.then(Delete::new(key)),
                     };
                 }
-                txn.await?;
+                if let Err(error) = txn.await {
+                    let first = revision(&events[0]);
+                    let missing = format!("the changes from revision {first} on");
+                    return Err(self
+                        .explain(error, &missing, &format!("with --rev={first}"))
+                        .await);
+                }
                 self.count(events.len() as u64);
             }
         }
         Ok(())
+    }
+
+    /// Turns the error of a write into the command's failure. If the destination is full, it says why, and how to continue.
+    ///
+    /// DIFF(etcd): etcd's tool prints only the first line.
+    async fn explain(&self, error: client::Error, missing: &str, flags: &str) -> Exit {
+        if !error.is(EtcdError::NoSpace) {
+            return error.into();
+        }
+        let mut lines = vec![
+            error.to_string(),
+            format!(
+                "The mirror is incomplete: it may lack {missing}. Make room in the destination, and run the command again {flags}."
+            ),
+        ];
+        let causes = doctor::no_space_causes(&self.destination.with_timeout(self.timeout)).await;
+        lines.extend(causes.iter().map(|cause| format!("Cause: {}", printable::escape(cause))));
+        Exit::new(ERROR, lines.join("\n"))
     }
 
     fn rename(&self, key: &[u8]) -> Vec<u8> {

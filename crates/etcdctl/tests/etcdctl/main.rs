@@ -4,6 +4,7 @@ mod commands;
 mod completion;
 mod discovery;
 mod lost_leases;
+mod mirror;
 mod mock;
 mod self_heal;
 mod settings;

@@ -16,10 +16,13 @@ use super::{Out, db_path};
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::rows::{self, Direction};
-use crate::{damage, progress};
+use crate::{damage, progress, snapshot_file};
 
 fn open(input: &Input) -> Result<bolt::ReadTx> {
-    database::open_unchecked(&db_path(input), LockTimeout::of(input))
+    let path = db_path(input);
+    let file = database::open_unchecked(&path, LockTimeout::of(input))?;
+    snapshot_file::warn_of_wrong_hash(&path);
+    Ok(file)
 }
 
 pub(crate) fn list_bucket(input: &Input, out: Out<'_>) -> Result {

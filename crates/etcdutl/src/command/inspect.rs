@@ -11,7 +11,7 @@ use super::file_argument;
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::printer::{Column, Format};
-use crate::progress;
+use crate::{progress, snapshot_file};
 
 pub(crate) fn status(input: &Input) -> Result {
     let path = file_argument(input, "snapshot status")?;
@@ -28,7 +28,7 @@ pub(crate) fn status(input: &Input) -> Result {
         Column::new(["total size", "totalSize", "Size"], size).shown_as(gotext::size(size)),
         Column::new(["version", "version", "Version"], version.unwrap_or_default()),
     ]);
-    Ok(())
+    snapshot_file::check_hash(path).map(drop)
 }
 
 /// The revision of the last row, and the number of keys that are not deleted.
@@ -60,7 +60,9 @@ fn last_revision_and_keys(file: &bolt::ReadTx) -> Result<(i64, usize)> {
 /// DIFF(etcd): etcd's tool writes to the file, after which the SHA-256 of a backup is wrong.
 pub(crate) fn hash_kv(input: &Input) -> Result {
     let format = Format::of(input)?;
-    let file = database::open_for_reading(file_argument(input, "hashkv")?, LockTimeout::of(input))?;
+    let path = file_argument(input, "hashkv")?;
+    let file = database::open_for_reading(path, LockTimeout::of(input))?;
+    snapshot_file::warn_of_wrong_hash(path);
     let (found, _) = progress::step("hashing the history of the keys", || {
         mvcc::Store::read_only(Reader::of_file(file))?.hash_kv(input.int("rev"))
     })?;

@@ -10,8 +10,9 @@ mod unapplied;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use api::etcdserverpb::AlarmType;
 use backend::Reader;
-use cluster::{Cluster, InitialCluster, Member, Names, Version};
+use cluster::{Alarms, Cluster, InitialCluster, Member, Names, Version};
 use cobra::Input;
 use platform::OsDisk;
 use replica::founding;
@@ -74,6 +75,7 @@ impl Restore {
         if bump > 0 {
             bump_revision(&mut database, bump)?;
         }
+        warn_of_nospace(&database);
         founding::prepare_database(&cluster, &mut database.backend)?;
         database.commit()?;
         // The state before belongs to another cluster, and does not fit the new log.
@@ -121,6 +123,14 @@ pub(super) fn refuse_newer_release(database: &Reader) -> Result {
             "The backup comes from a newer release. Restore it with the etcdutl of that release.",
         )),
         _ => Ok(()),
+    }
+}
+
+fn warn_of_nospace(database: &Database) {
+    let alarms = Alarms::restore(&database.backend);
+    if alarms.is_ok_and(|alarms| alarms.is_raised(AlarmType::Nospace.into())) {
+        let message = "the backup contains the alarm NOSPACE, so the new cluster refuses puts until it is disarmed; see docs/tasks/nospace.md";
+        log::warn(message, &[]);
     }
 }
 

@@ -18,6 +18,7 @@ use platform::OsDisk;
 use super::{Out, db_path};
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
+use crate::snapshot_file::{self, Trailer};
 use crate::{damage, progress, salvage};
 
 const MISSING: &str = "Name the folder that holds `member`, or a database file. If the database is gone, see \"Repair\" in docs/tasks/checksums.md.";
@@ -53,6 +54,12 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         progress::step("checking the shape of the pages", || bolt::misshapen_pages(&file))?;
     misshapen.iter().try_for_each(|page| writeln!(out, "{page}."))?;
     contents.judge(input)?;
+    if matches!(snapshot_file::check_hash(&path)?, Trailer::Missing) {
+        writeln!(
+            out,
+            "The file does not end with a snapshot's hash, so a restore needs --skip-hash-check."
+        )?;
+    }
     if !misshapen.is_empty() {
         let message =
             format!("{} has pages on which etcd can panic when it compacts", path.display());

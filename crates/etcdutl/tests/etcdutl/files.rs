@@ -16,7 +16,7 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use api::etcdserverpb::{DowngradeVersionTestRequest, InternalRaftRequest};
+use api::etcdserverpb::{AlarmType, DowngradeVersionTestRequest, InternalRaftRequest};
 use backend::{Backend, Bucket, Committer};
 use cluster::Version;
 use platform::OsDisk;
@@ -224,6 +224,46 @@ fn a_changed_value_is_restored_only_on_request() {
     let text = folder.refuses("snapshot restore backup.db --data-dir new", "expected sha256");
     assert!(text.contains("All rows can be read"), "{text}");
     folder.succeeds("snapshot restore backup.db --data-dir new --skip-hash-check");
+}
+
+#[test]
+fn commands_that_read_a_snapshot_report_a_wrong_hash() {
+    let folder = Folder::new("wrong-hash");
+    let sound = folder.read("backup.db");
+    let flipped = |at: usize| {
+        let mut bytes = sound.clone();
+        bytes[at] ^= 1;
+        bytes
+    };
+    let last = sound.len() - 1;
+    for bytes in [
+        flipped(position(&sound, b"vvvv")),
+        flipped(last),
+        sound[..last].to_vec(),
+        [&sound[..], b"\n"].concat(),
+    ] {
+        folder.write("bad.db", &bytes);
+        for command in ["verify bad.db", "snapshot status bad.db"] {
+            folder.refuses(command, "the hash at the end of bad.db is wrong");
+        }
+        for command in ["hashkv bad.db", "bbolt check bad.db", "dump-db list-bucket bad.db"] {
+            assert!(folder.succeeds(command).contains("snapshot is wrong"), "{command}");
+        }
+    }
+    assert!(folder.succeeds("bbolt compact bad.db -o copy.db").contains("snapshot is wrong"));
+    folder.write("bare.db", &sound[..sound.len() - 32]);
+    assert!(folder.succeeds("verify bare.db").contains("needs --skip-hash-check"));
+    folder.write(DB, &[folder.read(DB), vec![0; 32]].concat());
+    folder.succeeds("verify data");
+}
+
+#[test]
+fn a_restore_warns_of_the_alarm_nospace_in_its_backup() {
+    let folder = Folder::new("restored-alarm");
+    folder.change(DB, |backend| {
+        cluster::Alarms::default().activate(7, AlarmType::Nospace.into(), backend);
+    });
+    assert!(folder.succeeds(COMMANDS[2]).contains("contains the alarm NOSPACE"));
 }
 
 #[test]

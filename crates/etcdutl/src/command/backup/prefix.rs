@@ -31,7 +31,8 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let restore = session.wait(PrefixRestore::prepare(&session.store, &target, &options))?;
     let report = |difference: &Difference| write_difference(&session, out, difference);
     let (compared, counts) = if input.bool("apply") {
-        (None, session.wait(restore.apply(previewed, report))?)
+        let applied = session.runtime.block_on(restore.apply(previewed, report));
+        (None, applied.map_err(|error| explain(&session, &restore, &error))?)
     } else {
         let (revision, counts) = session.wait(restore.preview(report))?;
         (Some(revision), counts)
@@ -44,6 +45,18 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         );
     }
     write_summary(&session, out, (target.timeline.id.number, target.revision), compared, counts)
+}
+
+/// Adds what is full, and on which member, to an error for lack of space.
+fn explain(session: &Session<'_>, restore: &PrefixRestore<'_>, error: &backup::Error) -> Failure {
+    let mut failure = Failure::from(error);
+    if matches!(error, backup::Error::NoSpace(_)) {
+        for cause in session.runtime.block_on(doctor::no_space_causes(restore.client())) {
+            failure =
+                failure.with_advice(&format!("Cause: {}", cause.replace(char::is_control, " ")));
+        }
+    }
+    failure
 }
 
 /// An unset variable in a script must not select every key.

@@ -6,8 +6,8 @@ use bolt::Scope;
 use cobra::Input;
 
 use crate::command::Out;
-use crate::damage;
 use crate::failure::{Failure, Result};
+use crate::{damage, snapshot_file};
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let file = super::open(input)?;
@@ -21,6 +21,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     };
     let damages = damage::find(&file, scope);
     if damages.is_empty() {
+        snapshot_file::warn_of_wrong_hash(super::source(input)?);
         return Ok(writeln!(out, "OK")?);
     }
     for damage in &damages {

@@ -10,7 +10,7 @@ use platform::OsDisk;
 use super::output_file::OutputFile;
 use crate::command::{Out, limit_flag};
 use crate::failure::{Failure, Result};
-use crate::{damage, database, log, progress, salvage};
+use crate::{damage, database, log, progress, salvage, snapshot_file};
 
 /// bbolt's tool fills the pages of the copy completely.
 const FILL_PERCENT: f64 = 1.0;
@@ -22,6 +22,8 @@ const LOSES_ROWS: &str = "A copy would not have all rows. `etcdutl bbolt surgery
 /// DIFF(etcd): bbolt's tool adds a list of free pages to the copy, and reserves space at its end.
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let source = super::open(input)?;
+    // The copy has no hash, so nothing would reveal the mismatch later.
+    snapshot_file::warn_of_wrong_hash(super::source(input)?);
     let output = OutputFile::create(input)?;
     if let Some(damage) = damage::find(&source, Scope::Buckets).first() {
         let file = super::open_raw(input)?;
@@ -76,6 +78,7 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
     // The copy takes the place of a member's database, and that member is rarely the user who runs this.
     let source = super::source(input)?;
     let kept = fs::metadata(source).and_then(|old| platform::keep_owner(&output.partial, &old));
+    snapshot_file::warn_of_wrong_hash(source);
     database::warn_of_lost_owner(kept, "the copy");
     output.publish_durably()?;
     let verdict = if salvage.is_lossless() {

@@ -9,6 +9,7 @@ use std::thread;
 use client::Put;
 use client::auth::{KeyRange, PermissionType};
 use serde_json::Value;
+use server::settings::ExtraSettings;
 
 use super::support::Setup;
 
@@ -94,6 +95,43 @@ fn a_change_after_the_preview_stops_the_restore_before_it_writes() {
     setup.call(async |client| client.compact(revision.revision, true).await);
     setup.refuses(&apply, "Make a new preview");
     assert_eq!(live(&setup, "app/"), ["app/a=bad", "app/b=newer", "app/d=newer"]);
+}
+
+fn restart_with_rule(setup: &mut Setup, rule: &str) {
+    setup.extra = ExtraSettings::default().with_prefix_quotas(vec![rule.to_owned()]);
+    setup.serve("data");
+}
+
+#[test]
+fn a_full_prefix_is_restored_if_the_keys_of_the_point_fit() {
+    for rule in ["app/ keys=300", "app/ bytes=6kB"] {
+        let mut setup = deleted_keys();
+        setup.call(async |client| {
+            for number in 0..300 {
+                client.put(format!("app/junk-{number}"), "0123456789").await?;
+            }
+            Ok(())
+        });
+        restart_with_rule(&mut setup, rule);
+        let text = setup.succeeds(&previewed(&setup, RESTORE));
+        assert!(text.contains("300 put, 0 changed, 300 deleted"), "{text}");
+        assert_eq!(live(&setup, "app/").len(), 300);
+    }
+}
+
+#[test]
+fn a_restore_that_does_not_fit_names_the_quota_and_can_be_finished() {
+    let mut setup = deleted_keys();
+    let apply = format!("{RESTORE} --apply");
+    restart_with_rule(&mut setup, "app/ keys=100");
+    setup.refuses(&apply, "stopped after 128 of 300 keys");
+    setup.refuses(&apply, "points to the quota of a prefix");
+    restart_with_rule(&mut setup, "app/ keys=300");
+    assert!(setup.succeeds(&apply).contains("172 put"));
+
+    setup.call(async |client| client.delete("app/000").await);
+    setup.serve_with("data", |config| server::Config { quota_backend_bytes: 1, ..config });
+    setup.refuses(&apply, "The alarm NOSPACE is raised");
 }
 
 /// Tells the test that the marked request has come, and takes its decision. It is used once.

@@ -5,10 +5,12 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use client::{Client, Config};
-use server::{Member, Url};
+use server::settings::ExtraSettings;
+use server::{LaunchOptions, Member, MemberNotice, Url};
 use testkit::process::{Signal, signal};
 use testkit::{Host, KillOnDrop, PATIENCE, Scratch, Wait, eventually, must};
 use tokio::runtime::{Builder, Runtime};
@@ -36,6 +38,8 @@ pub(crate) struct Setup {
     pub(crate) store: &'static str,
     /// The whole environment of each command.
     pub(crate) variables: Vec<(&'static str, String)>,
+    /// The further settings for the next start of the member.
+    pub(crate) extra: ExtraSettings,
     member: Option<Member>,
     /// The loopback address of the member. Its other ports are free for the test.
     pub(crate) host: Host,
@@ -51,6 +55,7 @@ impl Setup {
             endpoint: host.address(12479),
             store: "store",
             variables: Vec::new(),
+            extra: ExtraSettings::default(),
             member: None,
             host,
             _scratch: scratch,
@@ -81,7 +86,14 @@ impl Setup {
             front_door_threads: 1,
             ..server::Config::default()
         };
-        self.member = Some(Member::start(&change(config)).expect("a member"));
+        let options = LaunchOptions::default().with_extra_settings(self.extra.clone());
+        let (sender, notices) = mpsc::channel();
+        let notify = move |notice| {
+            let _ = sender.send(notice);
+        };
+        self.member =
+            Some(Member::try_launch(&change(config), notify, &options).expect("a member"));
+        assert!(matches!(notices.recv_timeout(PATIENCE), Ok(MemberNotice::Ready)));
     }
 
     pub(crate) fn stop(&mut self) {
