@@ -185,6 +185,7 @@ fn one_full_disk_stops_writes_only_while_the_quorum_needs_it() {
 
     cluster.stop(2);
     eventually("the alarm", || (client.put(b"k", b"v") == Err(no_space())).then_some(()));
+    cluster.server_mut(1).wait_for_text("database space exceeded: the disk of n0 is full");
     eventually("a deletion", || client.delete(b"k").ok());
     cluster.restart(2);
     cluster.put(1, "again");

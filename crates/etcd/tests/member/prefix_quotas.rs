@@ -25,10 +25,11 @@ fn a_tenant_is_refused_without_an_alarm_also_after_a_restart() {
     }
     server.wait_for_text("a prefix has reached its quota");
     server.terminate();
-    let server = launch.start();
+    let mut server = launch.start();
     wait_for_count(&server);
     let client = server.client();
     assert_eq!(client.put(b"/t/a/3", b"v"), Err(no_space()));
+    server.wait_for_text("database space exceeded: a prefix is at its quota");
     let only = |request| vec![pb::RequestOp { request: Some(request) }];
     let put = Request::RequestPut(pb::PutRequest { key: "/t/a/3".into(), ..Default::default() });
     let nested = Request::RequestTxn(pb::TxnRequest { failure: only(put), ..Default::default() });

@@ -2,6 +2,7 @@
 
 mod moving;
 mod serving;
+mod sickness;
 mod takeover;
 
 use std::ops::Range;
