@@ -34,12 +34,17 @@ fn run_with_two(test: impl AsyncFnOnce(&Setup, &Setup) -> Result + Send + 'stati
 /// Starts a proxy, and returns its client once it reaches both members.
 async fn proxy_of_both(first: &Setup, second: &Setup) -> Result<Client> {
     let (_, client) = proxy(&format!("{},{}", first.member, second.member), &[]).await?;
+    reach_both(&client, first, second).await?;
+    Ok(client)
+}
+
+/// Waits until the client's proxy has sent a read to each member.
+async fn reach_both(client: &Client, first: &Setup, second: &Setup) -> Result {
     eventually(async || {
         client.get("k").await?;
         Ok(started(first, "Range").await? > 0 && started(second, "Range").await? > 0)
     })
-    .await?;
-    Ok(client)
+    .await
 }
 
 /// Adds a voter that never starts, and waits until the member has stepped down.
@@ -151,6 +156,40 @@ fn a_member_without_a_leader_does_not_admit_a_watcher_that_the_others_refuse() {
             let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;
             assert!(created.canceled, "{created:?}");
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_frozen_endpoint_delays_no_watcher_while_a_majority_answers() {
+    run_with_two(async |healthy, frozen| {
+        let other = Link::new(&healthy.member, true).await?;
+        let link = Link::new(&frozen.member, true).await?;
+        let endpoints = format!("{},{},{}", healthy.member, other.address, link.address);
+        let (_, client) = proxy(&endpoints, &[]).await?;
+        reach_both(&client, healthy, frozen).await?;
+        let before = started(frozen, "Range").await?;
+        link.hold();
+        // If each watcher waited two seconds for the frozen endpoint, the test would count as hanging.
+        for revision in 3..100 {
+            healthy.direct.put("k", "v").await?;
+            let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;
+            assert_eq!(created.header.unwrap_or_default().revision, revision);
+        }
+        eventually(async || Ok(started(frozen, "Range").await? > before)).await
+    });
+}
+
+#[test]
+fn a_watcher_starts_although_half_of_the_endpoints_are_frozen() {
+    run_with_two(async |healthy, frozen| {
+        let link = Link::new(&frozen.member, true).await?;
+        let (_, client) = proxy(&format!("{},{}", healthy.member, link.address), &[]).await?;
+        reach_both(&client, healthy, frozen).await?;
+        link.hold();
+        healthy.direct.put("k", "v").await?;
+        let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;
+        assert_eq!(created.header.unwrap_or_default().revision, 3);
         Ok(())
     });
 }
