@@ -153,12 +153,7 @@ impl Member {
 
     fn is_sound(&self) -> bool {
         self.file.as_ref().is_some_and(|file| {
-            let index = file.get(Bucket::Meta.name(), backend::CONSISTENT_INDEX_KEY);
-            let index = index
-                .ok()
-                .flatten()
-                .and_then(|row| row.try_into().ok())
-                .map_or(0, u64::from_be_bytes);
+            let index = backend::ConsistentIndex::of_file(file).unwrap_or_default().index;
             let has_snapshot = || {
                 let name = wal::snap::db_name(self.snapshot_index);
                 database::snap_dir(&self.data_dir).join(name).exists()

@@ -4,24 +4,17 @@
 //! is of this history: its last write in the log, or a later row in the damaged database.
 
 use std::ops::ControlFlow;
-use std::time::Duration;
 
-use api::key_value::KeyValueRef;
-use apply::{Applier, Input, Options, Output};
+use apply::Options;
 use backend::{Bucket, Committer, Reader};
 use cluster::Cluster;
 use mvcc::Rev;
 use platform::OsDisk;
-use raft::Entry;
+use replica::boot::{SEARCHED_ENTRIES, apply_entries, has_last_write};
 
 use super::Member;
 use crate::database::Database;
 use crate::failure::{Failure, Result};
-
-/// How many entries before the base are searched for its last write.
-const SEARCHED_ENTRIES: u64 = 1000;
-/// How many entries are applied between two commits at most.
-const BATCH_ENTRIES: usize = 1000;
 
 /// Brings the base to the last entry that the log knows to be committed. The result keeps it locked.
 pub(super) fn catch_up(base: Database, member: &Member) -> Result<Committer<OsDisk>> {
@@ -42,25 +35,15 @@ pub(super) fn catch_up(base: Database, member: &Member) -> Result<Committer<OsDi
     })?;
     let (earlier, later) =
         log.entries.split_at(log.entries.partition_point(|it| it.index <= at.index));
-    let is_linked = has_last_write(&backend.reader(), earlier)?;
     let base_revision = mvcc::stored_revision(&backend.reader())?;
+    let is_linked = base_revision <= 1 || has_last_write(&backend.reader(), earlier);
 
     committer.seal(&mut backend, |_| ())?;
     let mut cluster = Cluster::restore(&backend)?;
     cluster.set_ids(member.ids.node_id, member.ids.cluster_id);
-    let conf_state = cluster.conf_state();
-    let now = Duration::ZERO;
     let options = Options { member_id: member.ids.node_id, ..Options::default() };
-    let (mut applier, _hub) =
-        Applier::restore(backend, options, cluster, conf_state, at.index, now)?;
     let committed = later.partition_point(|entry| entry.index <= log.hard_state.commit);
-    for entries in later[..committed].chunks(BATCH_ENTRIES) {
-        let mut output = Output::default();
-        applier.handle(Input::Entries(entries.to_vec()), now, &mut output);
-        while let Some(batch) = output.commit.take().or_else(|| applier.close()) {
-            applier.handle(Input::Committed(committer.commit(batch)?), now, &mut output);
-        }
-    }
+    let applier = apply_entries(backend, &mut committer, cluster, options, &later[..committed])?;
     let newest_common = compare(member, &applier.backend().reader())?;
     if !is_linked && newest_common <= base_revision {
         return Err(Failure::new(
@@ -68,19 +51,6 @@ pub(super) fn catch_up(base: Database, member: &Member) -> Result<Committer<OsDi
         ));
     }
     Ok(committer)
-}
-
-/// Whether the base has no write, or its last one is among these entries.
-fn has_last_write(base: &Reader, entries: &[Entry]) -> Result<bool> {
-    let file = base.snapshot();
-    let Some(mut cursor) = file.cursor(Bucket::Key.name())? else { return Ok(true) };
-    let Some(row) = cursor.last()? else { return Ok(true) };
-    let row = KeyValueRef::decode(row.value)?;
-    let has = |entry: &Entry, part: &[u8]| {
-        part.is_empty() || entry.data.windows(part.len()).any(|it| it == part)
-    };
-    Ok(!row.key.is_empty()
-        && entries.iter().rev().any(|entry| has(entry, row.key) && has(entry, row.value)))
 }
 
 /// Compares the rows that the member can still read with the rebuilt ones. Returns the newest revision that both have.
