@@ -24,7 +24,9 @@ fn a_refused_change_names_the_voter_that_is_missing() {
     assert!(refused.is_err());
     let id = added.member.expect("the new member").id;
     let fields = format!(r#""{id:x}","remote-member-name":"","reason":"it has never started"#);
-    cluster.server_mut(0).wait_for_text(&fields);
+    cluster.server_mut(0).wait_for_text("rejecting member add request");
+    let log = cluster.take(0).kill().log();
+    assert!(log.contains(&fields), "{log}");
 }
 
 #[test]

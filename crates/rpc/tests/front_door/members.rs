@@ -163,6 +163,18 @@ async fn only_a_learner_is_added_while_one_of_three_voters_is_down() {
 }
 
 #[tokio::test]
+async fn the_urls_of_a_change_that_waits_for_a_read_count_against_the_memory_limit() {
+    let member = Member::with_limits(Limits { proposal_bytes_max: 40_000, ..Limits::default() });
+    member.add(&voter(1, "n1"), None);
+    member.add(&learner(2, "n2"), None);
+    let client = Client::connect(member.address).await;
+    let many = add(&client, &["http://a:1"; 2000], true).await.error();
+    assert!(many.contains("too many requests"), "{many}");
+    let one = add(&client, &["http://a:1"], true).await.error();
+    assert!(one.contains("too many learner"), "{one}");
+}
+
+#[tokio::test]
 async fn the_last_member_stays() {
     let (_member, client) = cluster_of(1).await;
     assert_eq!(remove(&client, 1).await.error(), NOT_STARTED);
