@@ -106,7 +106,7 @@ fn concurrent_transactions_with_ignore_value_get_the_result_of_their_own_compari
             target_union: Some(pb::compare::TargetUnion::Version(11)),
             ..Default::default()
         }],
-        success: vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(copy)) }],
+        success: vec![pb::RequestOp { request: Some(Request::RequestPut(copy)) }],
         failure: Vec::new(),
     };
     let send = |client: Client| client.call::<pb::TxnResponse>("KV/Txn", &txn).expect("a result");
