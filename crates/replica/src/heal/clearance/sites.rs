@@ -41,18 +41,26 @@ impl<D: Disk> Clearance<D> {
         round
     }
 
+    /// The answers by URL, without the one that an empty founder gives to itself.
+    fn answers_of_others<'a>(
+        &self,
+        round: &'a Round,
+    ) -> impl Iterator<Item = (&'a String, &'a Answer)> {
+        round.answers.iter().filter(|(url, _)| !self.applicant.peer_urls.contains(url))
+    }
+
     /// Whether strangers answer, and the named members have had their time and do not.
     pub(super) fn has_only_strangers(&self, round: &Round) -> bool {
         round.elapsed >= self.applicant.patience
-            && !round.answers.is_empty()
-            && round.answers.keys().all(|url| self.stranger_urls.contains(url))
+            && self.answers_of_others(round).next().is_some()
+            && self.answers_of_others(round).all(|(url, _)| self.stranger_urls.contains(url))
     }
 
     /// Whether the strangers take the place of the members in the flags, as after a move, a takeover, a restore on other machines, or
     /// the replacement of all founders.
     fn follows_strangers(&self, round: &Round) -> bool {
         let shows_it = |answer| self.list_in(answer).is_some_and(|it| self.has_outlived_flags(it));
-        self.has_only_strangers(round) && round.answers.values().all(shows_it)
+        self.has_only_strangers(round) && self.answers_of_others(round).all(|(_, it)| shows_it(it))
     }
 
     /// Whether this member has run in `cluster`, and all others that its flags name have left it. Flags that were corrected after a

@@ -61,6 +61,9 @@ fn outcome(
         let elapsed = Duration::from_secs(second);
         let cluster_version = Some(cluster::Version::new(3, 7, 0));
         let mut round = Round { elapsed, cluster_version, ..Round::default() };
+        if clearance.is_empty_founder() {
+            round.answers.insert(url(local), Answer::Empty);
+        }
         let asked = clearance.urls();
         for &(ids, list) in sides {
             for &id in ids {
