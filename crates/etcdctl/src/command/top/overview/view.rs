@@ -110,13 +110,13 @@ fn trouble_of(picture: &Picture, look: &Look) -> Vec<String> {
         // Only the member that has the alarm knows its cause.
         if alarm == "NOSPACE" && status.header.is_some_and(|header| header.member_id == id) {
             let cause = doctor::alarm_cause(&member, Some(status), look.metrics.as_ref());
-            return Some(format!("{text}: {cause}"));
+            return Some(vec![text, cause]);
         }
-        Some(text)
+        Some(vec![text])
     };
-    let readable = |error: &str| as_alarm(error).unwrap_or_else(|| error.to_owned());
+    let readable = |error: &str| as_alarm(error).unwrap_or_else(|| vec![error.to_owned()]);
     match &look.status {
-        Ok(status) => status.errors.iter().map(|error| readable(error.trim())).collect(),
+        Ok(status) => status.errors.iter().flat_map(|error| readable(error.trim())).collect(),
         Err(why) => vec![why.clone()],
     }
 }

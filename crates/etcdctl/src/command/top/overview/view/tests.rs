@@ -61,7 +61,8 @@ fn picture() -> Picture {
 fn members_are_shown_in_tables() {
     let expected = "\
 leader one, term 4, 2 of 3 members answer, interval 2s
-b:1: alarm NOSPACE on member 2: the database of 2 now has 25 MB of 100 MB, but its alarm is not disarmed
+b:1: alarm NOSPACE on member 2
+b:1: the database of 2 now has 25 MB of 100 MB, but its alarm is not disarmed
 c:1: context deadline exceeded
 
 MEMBER  ENDPOINT  VERSION  ROLE      TERM  INDEX  BEHIND  DB SIZE  IN USE  QUOTA
