@@ -11,16 +11,6 @@ pub fn arguments() -> Vec<Vec<u8>> {
     std::env::args_os().map(OsString::into_encoded_bytes).collect()
 }
 
-/// The text as one word for a shell.
-#[must_use]
-pub fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/:.,_-".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
-}
-
 /// The system's string for these bytes.
 #[must_use]
 pub fn os_str(bytes: &[u8]) -> Cow<'_, OsStr> {

@@ -41,7 +41,7 @@ const REFUSALS_OVER_AFTER: Duration = Duration::from_secs(60);
 const LEARNER_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 const DISPUTED: &str = "the hashes differ, and none has a majority. Start all voters. If that does not decide it, find the \
-                        damaged members with `etcdctl endpoint hashkv --cluster --rev` and a backup. Remove each with \
+                        damaged members with `etcdctl endpoint hashkv --cluster --rev REVISION` and a backup. Remove each with \
                         `etcdctl member remove` while it still runs, and then add it again with an empty data directory";
 const HASH_CHANGED: &str = "revisions that an audit has confirmed have another hash now";
 const DRY_RUN: &str =

@@ -1,4 +1,5 @@
 //! Why a member is not repaired or replaced. Each text says what the operator can do.
+//! The server fills in the placeholders that stand for this member's own values.
 
 use cluster::{ProposalError, Version, learner_limit};
 
@@ -38,8 +39,8 @@ pub enum Obstacle {
     /// No member has the rows of a damaged page, and no quorum can confirm a copy.
     #[error(
         "this member's database is damaged, no member that answers can mend it, and the others have no quorum without it. Start \
-         the other members. If they are damaged, too, stop this one and run `etcdutl backup repair`; without a backup, \
-         `etcdutl verify` says what is lost and how to go on"
+         the other members. If they are damaged, too, stop this one and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`; without a backup, \
+         `etcdutl verify DATA-DIR [--wal-dir=WAL-DIR]` says what is lost and how to go on"
     )]
     NoSource,
     /// No copy of a database has been confirmed.
@@ -71,7 +72,7 @@ pub enum Obstacle {
     #[error(
         "the quorum needs this member, so it keeps running. Start or repair the other voters; it gets their data as soon as they \
          have a quorum with sound data. Save a backup from a sound member meanwhile. If all members are damaged, move no data \
-         away: stop one of them, and run `etcdutl backup repair`"
+         away: stop one of them, and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`"
     )]
     Needed,
     /// The cluster takes no further learner.
@@ -102,7 +103,7 @@ pub enum Obstacle {
     #[error(
         "a takeover has left the cluster that this member has reached, so it does not go back there. Empty its data directory, \
          and correct --initial-cluster so that it names only members of the new cluster; if it was left out, add it there \
-         with `etcdctl member add`. If the takeover was a drill, stop the new cluster, remove its members from the old one, and \
+         with `etcdctl member add --peer-urls=URL -- NAME`. If the takeover was a drill, stop the new cluster, remove its members from the old one, and \
          add them again"
     )]
     TakenOver,
@@ -135,7 +136,7 @@ pub enum Obstacle {
     /// Nothing proves that the others have all that the member holds.
     #[error(
         "this member cannot prove that the other members have all of its data, so it keeps that data. If they are damaged, \
-         too, move nothing away: stop this member, and run `etcdutl backup repair`. If they are sound and have the right data, \
+         too, move nothing away: stop this member, and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`. If they are sound and have the right data, \
          stop this member, move its data directory away, and start it again"
     )]
     Unproven,
@@ -182,7 +183,7 @@ impl LearnerLimit {
 pub enum Refusal {
     /// It is not a member.
     #[error(
-        "the cluster has no member with these peer URLs: it was removed, or never added. To add it, run `etcdctl member add`, \
+        "the cluster has no member with these peer URLs: it was removed, or never added. To add it, run `etcdctl member add --peer-urls=URL -- NAME`, \
          and start it with an empty data directory and --initial-cluster-state=existing. With --join, an empty member that \
          --initial-cluster names adds itself"
     )]
@@ -196,13 +197,13 @@ pub enum Refusal {
     /// Its URLs are [barred](cluster::Cluster::is_barred).
     #[error(
         "a move or a takeover has removed this member for good, so it does not add itself. To bring it back, run \
-         `etcdctl member add`, and start it with an empty data directory and the flags that are printed"
+         `etcdctl member add --peer-urls=URL -- NAME`, and start it with an empty data directory and the flags that are printed"
     )]
     Barred,
     /// It would join under the name of a member with these other URLs.
     #[error(
         "the cluster already has a member of this name, at {0:?}. Correct --name or --initial-advertise-peer-urls, or give \
-         that member its new URLs with `etcdctl member update`"
+         that member its new URLs with `etcdctl member update ITS-ID --peer-urls=URL`"
     )]
     NameTaken(Vec<String>),
     /// It would join the cluster at this URL, whose founders do not show its token.
@@ -225,7 +226,7 @@ pub enum Refusal {
     /// There is no member to get the data from.
     #[error(
         "this member has lost data, and knows no other member. Name the others in --initial-cluster, repair it with \
-         `etcdutl backup repair`, or restore a backup with `etcdutl snapshot restore`"
+         `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`, or restore a backup with `etcdutl snapshot restore`"
     )]
     Alone,
 }

@@ -92,6 +92,7 @@ pub(crate) fn start(
         incarnation: shared.extra.join().then(|| shared.extra.join_incarnation()),
         is_refused: false,
         has_journal_failed: false,
+        placeholders: config.placeholders(),
         clock: shared.clock,
         started: Instant::now(),
         reminded: Instant::now(),
@@ -131,6 +132,7 @@ struct MonitorThread {
     has_journal_failed: bool,
     clock: OsClock,
     started: Instant,
+    placeholders: shell::Placeholders,
     /// When the alarm was last logged.
     reminded: Instant,
     notices: Notices,
@@ -260,6 +262,7 @@ impl MonitorThread {
         if let Some(alarm) = &new.alarm
             && (old.alarm != new.alarm || self.reminded.elapsed() > REMINDER_INTERVAL)
         {
+            let alarm = self.placeholders.fill(alarm);
             error!(alarm, "self-heal: this member needs an operator");
             self.reminded = Instant::now();
         }

@@ -48,7 +48,7 @@ pub(crate) fn join(
     if joins_only_once && has_run && !wal::exists(&OsDisk, &config.wal_dir())? {
         return Err(LaunchError::AlreadyBootstrapped(local));
     }
-    if !block_on(is_compatible(&cluster, local, pages())).map_err(LaunchError::resources)? {
+    if !block_on(is_compatible(config, &cluster, local, pages())).map_err(LaunchError::resources)? {
         return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
     }
     if !accepts_learners(&existing, config.max_learners) {
@@ -135,7 +135,7 @@ fn log_failure(url: &str, error: &PageError) {
 
 /// Whether at least one other member reports a cluster version, and this server can serve all versions that are
 /// reported.
-async fn is_compatible(cluster: &Cluster, local: u64, pages: PageClient) -> bool {
+async fn is_compatible(config: &Config, cluster: &Cluster, local: u64, pages: PageClient) -> bool {
     let others: Vec<&Member> = cluster.members().filter(|member| member.id != local).collect();
     let (versions, is_downgrading) =
         tokio::join!(cluster_versions(&others, &pages), is_downgrading(&others, &pages));
@@ -150,23 +150,24 @@ async fn is_compatible(cluster: &Cluster, local: u64, pages: PageClient) -> bool
                 "maximum-cluster-version-supported" = range.end().to_string(),
                 "cluster version of remote member is not compatible; too {how}"
             );
-            log_incompatible(is_downgrading);
+            log_incompatible(config, is_downgrading);
             return false;
         }
     }
     info!(members = versions.len(), "asked the members for the cluster's version");
     if versions.is_empty() {
-        log_incompatible(is_downgrading);
+        log_incompatible(config, is_downgrading);
     }
     !versions.is_empty()
 }
 
-fn log_incompatible(is_downgrading: bool) {
+fn log_incompatible(config: &Config, is_downgrading: bool) {
     if is_downgrading {
         let advice = "a downgrade is enabled, so join with the release that is its target, or cancel the downgrade first";
         warn!(advice, "the cluster takes no new member of this release during its downgrade");
     } else {
         let advice = "compare `etcd --version` with `curl PEER-URL/version` of each running member. At least one must answer. Join with a release that supports the cluster's version, or upgrade the cluster first";
+        let advice = config.placeholders().fill(advice);
         warn!(advice, "no running member reports a cluster version that this release supports");
     }
 }

@@ -260,7 +260,10 @@ impl ApplyStage {
             warn!(
                 "learner-id" = cluster::hex(id),
                 "max-learners" = self.applier.cluster().max_learners(),
-                advice = "nothing is wrong unless the other members list this learner. In that case give this member their --max-learners, remove it with `etcdctl member remove`, and add it again with an empty data directory",
+                advice = format!(
+                    "nothing is wrong unless the other members list this learner. In that case give this member their --max-learners, remove it with `etcdctl member remove {:x}`, and add it again with an empty data directory",
+                    self.applier.cluster().local_id()
+                ),
                 "skipped the committed addition of a learner, because this member allows no further learner"
             );
         }

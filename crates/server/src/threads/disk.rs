@@ -292,7 +292,11 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
 /// Ends the process, and says what to do if the disk is full.
 fn fail(what: &str, err: &wal::Error) -> ! {
     if err.is_disk_full() {
-        fatal(what, &format!("{err}; {DISK_FULL}"));
+        let mut known = shell::Placeholders::default();
+        if let wal::Error::Io { path, .. } = err {
+            known = known.with("PATH", shell::path(path.parent().unwrap_or(path)));
+        }
+        fatal(what, &format!("{err}; {}", known.fill(DISK_FULL)));
     }
     fatal(what, err)
 }

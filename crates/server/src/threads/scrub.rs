@@ -20,8 +20,8 @@ use crate::shared::spawn::{join, start_thread};
 
 /// How many damaged pages a step logs. A damaged disk can have millions.
 const LOGGED_MAX: usize = 10;
-const ADVICE: &str = "run `etcdctl defrag` on this member first, which succeeds while the system's cache still has a good copy. \
-    Otherwise replace the member, or stop it and run `etcdutl backup repair`. Do not just restart it: it will not start";
+const ADVICE: &str = "run `ETCDCTL_COMMAND_TIMEOUT=10m ETCDCTL_ENDPOINTS=CLIENT-URL etcdctl defrag` first, which succeeds while the system's cache still has a good copy. \
+    Otherwise replace the member, or stop it and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`. Do not just restart it: it will not start";
 const HEALING_ADVICE: &str =
     "check this member's disk. Self-healing repairs the page, or raises an alarm";
 const CACHE_ADVICE: &str = "damage on the disk can stay hidden until the machine restarts. Keep the data directory on Linux, on a \
@@ -52,6 +52,7 @@ pub(crate) fn start(
         has_read_cache: false,
         logged_reasons: Vec::new(),
         healing: shared.self_heal.clone().filter(|record| !record.is_dry_run),
+        advice: shared.config.placeholders().fill(ADVICE),
         clock: shared.clock,
         metrics: ScrubMetrics::new(&shared.metrics),
     };
@@ -76,6 +77,8 @@ struct ScrubThread {
     logged_reasons: Vec<Discriminant<CachedRead>>,
     /// Set with `--self-heal`.
     healing: Option<Arc<HealRecord>>,
+    /// What to do about damage without self-healing.
+    advice: String,
     clock: OsClock,
     metrics: ScrubMetrics,
 }
@@ -91,7 +94,7 @@ impl ScrubThread {
         let passes = scrubber.passes();
         let damaged = scrubber.damaged_pages();
         let file = store.backend().snapshot();
-        let advice = if healing.is_some() { HEALING_ADVICE } else { ADVICE };
+        let advice = if healing.is_some() { HEALING_ADVICE } else { &self.advice };
         let mut found = 0;
         let mut mended = 0;
         let report = |hole: &bolt::Hole| {

@@ -12,7 +12,7 @@ use replica::invariants::{Directory, Finding, check_directory};
 use crate::command::path_flag;
 use crate::database;
 
-const OTHER_REPAIRS: &str = "If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair`.\n\
+const OTHER_REPAIRS: &str = "If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`.\n\
     If the other members are sound, you can replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
     Otherwise restore a backup, with `etcdutl snapshot restore`.";
 const IDENTITY: &str = "Unless you only want to read the keys, add the member's --name, --initial-cluster and --initial-advertise-peer-urls to the restore.";
@@ -23,8 +23,9 @@ const AFTERWARDS: &str =
 /// The advice for a damaged database.
 pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String {
     let is_lossless = salvage.is_lossless();
+    let other_repairs = other_repairs(input, db);
     if !is_lossless && !salvage.has_rows() {
-        return format!("No row of this file can be kept.\n{OTHER_REPAIRS}");
+        return format!("No row of this file can be kept.\n{other_repairs}");
     }
     let data_dir = data_dir(db);
     let beside = data_dir.map_or(db.to_owned(), |data_dir| data_dir.join("db"));
@@ -34,7 +35,7 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
     let mut lines = match is_lossless {
         true => vec!["These commands repair it, and lose no row:".to_owned()],
         false => vec![
-            OTHER_REPAIRS.to_owned(),
+            other_repairs,
             "If this is the only copy, these commands keep the most. They lose what the lines above name:".to_owned(),
         ],
     };
@@ -71,6 +72,16 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
     }
     lines.extend((!is_lossless).then(|| AFTERWARDS.to_owned()));
     lines.join("\n")
+}
+
+fn other_repairs(input: &Input, db: &Path) -> String {
+    let wal_dir = path_flag(input, "wal-dir").map(|it| format!("--wal-dir={}", shell::path(it)));
+    let mut known =
+        shell::Placeholders::default().with("[--wal-dir=WAL-DIR]", wal_dir.unwrap_or_default());
+    if let Some(data_dir) = data_dir(db) {
+        known = known.with("DATA-DIR", shell::path(data_dir));
+    }
+    known.fill(OTHER_REPAIRS)
 }
 
 /// The advice for a database with misshapen pages.
