@@ -68,18 +68,35 @@ pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&
     all.into_iter().filter(|name| counts.get(name).is_none_or(|count| *count == 0)).collect()
 }
 
+/// How often runs may meet a limit or need an excuse.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ceiling {
+    pub(crate) name: &'static str,
+    /// The count of the runs that could meet it; `None` for all runs.
+    pub(crate) among: Option<&'static str>,
+    pub(crate) per_thousand: u64,
+}
+
+fn ceilings() -> impl Iterator<Item = Ceiling> {
+    let of_mistakes = mistakes::ceilings().map(|(name, per_thousand)| Ceiling {
+        name,
+        among: None,
+        per_thousand,
+    });
+    of_mistakes.chain(healing::CEILINGS)
+}
+
 /// Whether this counts a known limit of self-healing.
 #[must_use]
 pub fn is_healing_limit(name: &str) -> bool {
-    healing::CEILINGS.iter().any(|(limit, _)| *limit == name)
+    healing::CEILINGS.iter().any(|ceiling| ceiling.name == name)
 }
 
 /// The limits and excuses that so many runs have needed more often than their ceilings allow, each with what was allowed.
 #[must_use]
 pub fn too_frequent(counts: &BTreeMap<&'static str, u64>, runs: u64) -> Vec<(&'static str, u64)> {
-    let ceilings = mistakes::ceilings().chain(healing::CEILINGS);
-    let runs = counts.get(healing::RUN_WITH_LOSSES).copied().unwrap_or(runs);
-    let allowed = ceilings.map(|(name, per_thousand)| {
+    let allowed = ceilings().map(|Ceiling { name, among, per_thousand }| {
+        let runs = among.and_then(|among| counts.get(among)).unwrap_or(&runs);
         let expected = per_thousand * runs / 1000;
         // Few runs can be unlucky.
         (name, expected + 3 * expected.isqrt() + 2)
@@ -93,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_limit_that_is_met_too_often_is_reported() {
-        for (name, per_thousand) in mistakes::ceilings().chain(healing::CEILINGS) {
+        for Ceiling { name, per_thousand, .. } in ceilings() {
             let found = |count| too_frequent(&[(name, count)].into(), 100_000);
             assert!(found(100 * per_thousand).is_empty());
             assert_eq!(found(200 * per_thousand).first().map(|it| it.0), Some(name));

@@ -5,6 +5,7 @@ mod checks;
 mod damage;
 mod inquiry;
 mod join;
+mod limits;
 mod plan;
 mod repair;
 
@@ -21,9 +22,9 @@ use replica::heal::{
 };
 use replica::{ConfProposal, Event, Promoter};
 
-pub(crate) use self::checks::{CEILINGS, RUN_WITH_LOSSES};
 pub(crate) use self::damage::has_stray_row;
 use self::inquiry::Round;
+pub(crate) use self::limits::CEILINGS;
 use crate::plan::MS;
 use crate::process::{Death, Process};
 use crate::world::{Action, Site, World};

@@ -138,7 +138,7 @@ impl World {
             space.make_mistake(self);
             self.focus_on_any();
             space.tenants.write(self);
-        } else {
+        } else if space.usual.quota.is_some() {
             self.in_each_cluster(|world| {
                 if world.has_space_alarm() {
                     Tenants::delete_all(world);

@@ -7,6 +7,7 @@ use raft::{ConfChangeType, Message, SnapshotStatus};
 use replica::Event;
 use replica::heal::{Loss, Obstacle, Refusal, Verdict};
 
+use super::limits::UNPROVEN;
 use super::{corrupt_alarms, has_stray_row};
 use crate::plan::SECOND;
 use crate::world::{Action, Site, World};
@@ -15,14 +16,6 @@ use crate::world::{Action, Site, World};
 const HEAL_WITHIN: u64 = 120 * SECOND;
 /// How long a tie of hashes lasts before an operator acts.
 const TIE_MAX: u64 = 20 * SECOND;
-
-const UNCONTRADICTED: &str = "known limit: no voter could contradict a wrong snapshot";
-const TIE: &str = "known limit: a tie of hashes needs an operator";
-const UNPROVEN: &str = "known limit: beside etcd, a wrong hash needs an operator";
-/// Counts the runs in which members lose data at random.
-pub(crate) const RUN_WITH_LOSSES: &str = "run with losses of data";
-/// How many of a thousand such runs may meet each known limit.
-pub(crate) const CEILINGS: [(&str, u64); 3] = [(UNPROVEN, 20), (UNCONTRADICTED, 2), (TIE, 8)];
 
 impl World {
     /// Notes that the member of a site has lost its log, so that it must never be heard of again.
@@ -68,7 +61,7 @@ impl World {
     pub(super) fn release_snapshot(&mut self, site: usize, message: Message) {
         let Some((monitor, process)) = self.sites[site].monitor() else { return };
         if has_stray_row(&process.reader) && monitor.verdict() == Some(Verdict::Unknown) {
-            self.faults.insert(UNCONTRADICTED, 1);
+            self.faults.insert(self.snapshot_limit(), 1);
             let status = SnapshotStatus::Failure;
             return self.send_event(site, Event::SnapshotSent { to: message.to, status });
         }
@@ -121,7 +114,7 @@ impl World {
 
     /// Goes on until all founders are sound, every member but the standbys votes, and no alarm is left.
     pub(crate) fn await_healing(&mut self) {
-        self.count_fault(RUN_WITH_LOSSES);
+        self.count_run_with_losses();
         let begin = self.now;
         self.step_until(begin + HEAL_WITHIN, "heal", |world| {
             world.is_healed() || (world.now > begin + TIE_MAX && world.known_limit().is_some())
@@ -171,7 +164,7 @@ impl World {
         if self.has_etcd() && self.sites.iter().any(is_unproven) {
             return Some(UNPROVEN);
         }
-        self.is_tied().then_some(TIE)
+        self.is_tied().then_some(self.tie_limit())
     }
 
     /// Does what the log advises: empties the damaged members.

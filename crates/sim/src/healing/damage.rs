@@ -99,8 +99,8 @@ impl World {
         self.mend_disk(site);
         let disk = self.sites[site].disk.clone();
         let kind = if !self.has_room_for_successor(site) {
-            // Beside etcd, silent damage may need a replacement, too.
-            self.rng.between(4, if self.has_etcd() { 6 } else { 9 })
+            // Only damaged pages never need a replacement.
+            self.rng.between(4, 6)
         } else {
             self.rng.below(if is_again { 3 } else { 10 })
         };

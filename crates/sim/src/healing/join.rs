@@ -28,7 +28,7 @@ impl World {
         })
     }
 
-    /// Starts a new member that nobody has added. Returns whether it did.
+    /// Starts a new member without `member add`. Returns whether it did.
     pub(crate) fn start_joiner(&mut self) -> bool {
         let site = self.sites.len();
         if site >= self.plan.members + JOINERS_MAX {
