@@ -5,11 +5,13 @@
 //! module has the rules for what it reads.
 
 mod docs;
+mod fences;
 mod layers;
 mod linux;
 mod manifest;
 mod manual;
 mod released;
+mod remedies;
 mod rules;
 mod source;
 mod targets;
@@ -64,7 +66,7 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
         .map(|text| (text, Source::new(&text.content)))
         .collect();
     let mut findings = Vec::new();
-    check_rust(&rust, &mut findings);
+    check_rust(&texts, &rust, &mut findings);
     check_manifests(&texts, &mut findings);
     released::check(&texts, &mut findings);
     targets::check(&texts, &rust, &mut findings);
@@ -86,18 +88,22 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
     Ok(findings)
 }
 
-fn check_rust(rust: &[(&Text, Source)], findings: &mut Vec<Finding>) {
+fn check_rust(texts: &[Text], rust: &[(&Text, Source)], findings: &mut Vec<Finding>) {
     let test_paths: HashSet<PathBuf> =
         rust.iter().flat_map(|(text, source)| source.test_paths(Path::new(&text.path))).collect();
-    for (text, source) in rust {
+    let mut product = Vec::new();
+    for file @ (text, source) in rust {
         let path = Path::new(&text.path);
         let in_product = path.components().any(|part| part.as_os_str() == "src");
         let is_test = !in_product || path.ancestors().any(|path| test_paths.contains(path));
         rules::check_rust(&text.path, crate_of(&text.path), is_test, source, findings);
         if !is_test {
             linux::check(&text.path, &text.content, source, findings);
+            product.push(file);
         }
     }
+    fences::check(texts, &product, findings);
+    remedies::check(texts, &product, findings);
 }
 
 /// The name of the crate's folder to which a file belongs.

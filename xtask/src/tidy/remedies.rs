@@ -1,0 +1,102 @@
+//! Each command in the product's messages has a test that runs it, or a reason why none does.
+
+use std::collections::BTreeMap;
+
+use super::source::Source;
+use super::{Finding, Text};
+
+/// The list of the files with such commands. Its head describes the format.
+const LIST: &str = "conformance/cases/remedies.txt";
+const DOCTOR_CALLS: [&str; 3] = ["command(", "command_at(", "command_without("];
+const TOOLS: [&str; 2] = ["etcdctl ", "etcdutl "];
+
+/// Compares the list with the files of the product.
+pub(super) fn check(texts: &[Text], product: &[&(&Text, Source)], findings: &mut Vec<Finding>) {
+    let find = |path: &str| texts.iter().find(|text| text.path == path);
+    let mut counts = BTreeMap::new();
+    for (text, source) in product {
+        if let Some(path) = text.path.strip_prefix("crates/")
+            && !path.starts_with("sim/")
+        {
+            counts.insert(path, count_commands(text, source));
+        }
+    }
+    let lines = find(LIST).map_or("", |text| &text.content).lines();
+    for (number, line) in (1..).zip(lines).filter(|(_, line)| !line.starts_with('#')) {
+        let mut complain = |what: String| findings.push(Finding::new(LIST, number, what));
+        let (row, reason) = line.split_once(" # ").unwrap_or((line, ""));
+        let words: Vec<&str> = row.split_whitespace().collect();
+        let [path, listed, tests @ ..] = &words[..] else { continue };
+        let count = counts.remove(path).unwrap_or_default();
+        if listed.parse() != Ok(count) {
+            complain(format!(
+                "{path} has {count} commands now: test each new one or give a reason, and correct the number"
+            ));
+        }
+        if tests.is_empty() && reason.is_empty() {
+            complain(format!("{path} needs a test or a reason"));
+        }
+        for test in tests {
+            if find(test).is_none()
+                && find(&format!("conformance/cases/remedies/{test}.sh")).is_none()
+            {
+                complain(format!("there is no test {test}"));
+            }
+        }
+    }
+    for (path, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+        let what =
+            format!("a message names a command: add `{path} {count}` with a test or a reason");
+        findings.push(Finding::new(LIST, 1, what));
+    }
+}
+
+/// Counts the calls of our tools in literals, other commands with arguments between backticks, and the commands that the doctor builds.
+fn count_commands(text: &Text, source: &Source) -> usize {
+    let content = text.content.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let in_literals = |part: &'static str| {
+        content
+            .match_indices(part)
+            .map(|(at, _)| at)
+            .filter(|at| source.prose.as_bytes()[*at] == b' ')
+    };
+    let is_other_command = |at: &usize| {
+        let rest = &content[at + 1..];
+        let program = rest.split(' ').next().unwrap_or_default();
+        rest.starts_with(|c: char| c.is_ascii_lowercase())
+            && program.chars().all(|c| c.is_ascii_lowercase() || c == '-')
+            && !TOOLS.iter().any(|tool| rest.starts_with(tool))
+    };
+    let mut count = TOOLS.into_iter().flat_map(in_literals).count();
+    count += in_literals("`").filter(is_other_command).count();
+    if text.path.starts_with("crates/doctor/") {
+        count +=
+            DOCTOR_CALLS.iter().map(|call| source.production.matches(call).count()).sum::<usize>();
+    }
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LIST, Source, Text, check};
+
+    #[test]
+    fn a_command_needs_a_test_or_a_reason() {
+        let content =
+            "// `etcdctl get`\nconst A: &str = \"run `etcdctl defrag` or `df -h` for `key`\";";
+        let file = Text { path: "crates/a.rs".to_owned(), content: content.to_owned() };
+        for (row, expected) in [
+            ("a.rs 2 # It needs systemd.", None),
+            ("", Some("add `a.rs 2`")),
+            ("a.rs 1 # It needs systemd.", Some("has 2 commands now")),
+            ("a.rs 2", Some("needs a test or a reason")),
+            ("a.rs 2 gone", Some("there is no test gone")),
+        ] {
+            let list = Text { path: LIST.to_owned(), content: row.to_owned() };
+            let mut findings = Vec::new();
+            check(&[list], &[&(&file, Source::new(content))], &mut findings);
+            assert_eq!(findings.len(), usize::from(expected.is_some()), "{row}");
+            assert!(expected.is_none_or(|text| findings[0].what.contains(text)), "{findings:?}");
+        }
+    }
+}
