@@ -111,6 +111,12 @@ groups:
         annotations:
           summary: "The data of member {{ $labels.server_id }} of {{ or $labels.service $labels.job }} differs from that of the others. Replace the member."
 
+      - alert: EtcdLearnerDataDiffers
+        expr: max by (job, namespace, service, server_id) (etcd_server_learner_data_differs) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The data of the standby or learner {{ $labels.server_id }} of {{ or $labels.service $labels.job }} differs from the leader's. If the voters agree, replace it before it gets a vote."
+
       - alert: EtcdDamagedPages
         expr: etcd_server_scrub_damaged_pages > 0
         labels: {severity: critical}

@@ -120,6 +120,17 @@ tests:
           - {labels: '{alertname="EtcdCorrupt"}', value: 1}
       - {expr: *firing, eval_time: 4m, exp_samples: []}
 
+  - name: a standby has other data, and is removed
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_learner_data_differs{job="etcd", instance="m1", server_id="4"}', values: 1 1 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="EtcdLearnerDataDiffers"}', value: 1}
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+
   - name: a database nears its quota
     interval: 1m
     input_series:

@@ -12,8 +12,8 @@ use crate::{Result, read};
 const RULES: &str = "contrib/monitoring/alerts.yml";
 const RULE_TESTS: &str = "tests/manual/alerts_test.yml";
 const API: &str = "http://127.0.0.1:9090/api/v1";
-/// The manual's cluster has no standby. `crates/etcd/tests/member/standby/serving.rs` finds the rules' metrics of this kind in one that has.
-const OF_STANDBYS: &str = "etcd_server_standby_";
+/// The manual's cluster has no standby. `crates/etcd/tests/member/standby/` finds the rules' metrics of this kind in one that has.
+const OF_STANDBYS: [&str; 2] = ["etcd_server_standby_", "etcd_server_learner_data_differs"];
 /// What Grafana would put in the place of the dashboard's variables.
 const VARIABLES: [(&str, &str); 3] =
     [("$job", "etcd"), ("$backup", "etcd-backup"), ("$__rate_interval", "1h")];
@@ -75,7 +75,7 @@ pub(crate) fn check_queries(machines: &Machines) -> Result {
 
     let mut queries = BTreeSet::from_iter(panels.lines().map(str::to_owned));
     for selector in selectors(&rules).union(&selectors(&panels)) {
-        if !selector.starts_with(OF_STANDBYS) {
+        if !OF_STANDBYS.iter().any(|prefix| selector.starts_with(prefix)) {
             queries.insert(format!("count_over_time({selector}[1h])"));
         }
     }
