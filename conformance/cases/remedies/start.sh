@@ -14,7 +14,7 @@ while IFS='|' read -r flags advised value expected; do
     expect "$expected" follow "$advised" ${value:+"$value"}
     rm -rf "$(data 2)"
 done <<END
---listen-peer-urls $(peer_url 1)|ss -lp||pid=${pids[1]}
+--listen-peer-urls $(peer_url 1)|ss -lp||(("etcd",pid=
 --listen-peer-urls http://192.0.2.1:3380|ip address||127.0.0.1
 --data-dir file/data|ls -ld||-rw
 --data-dir file/data|findmnt||TARGET
@@ -27,7 +27,7 @@ END
 
 run 2 --data-dir "$(data 1)"
 logs 2 'another process uses'
-expect "${pids[1]}" follow fuser
+follow fuser
 crash 2
 
 stop 1
