@@ -59,7 +59,7 @@ pub(crate) fn check_hash(path: &Path) -> Result<Trailer> {
     }
 }
 
-/// Like [`check_hash`], for commands that must also work on damaged files.
+/// Like [`check_hash`], for commands that must keep etcd's exit code, or work on damaged files.
 pub(crate) fn warn_of_wrong_hash(path: &Path) {
     if matches!(Trailer::of(path), Ok(Trailer::Wrong(_))) {
         let message =

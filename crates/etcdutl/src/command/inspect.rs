@@ -17,6 +17,7 @@ pub(crate) fn status(input: &Input) -> Result {
     let path = file_argument(input, "snapshot status")?;
     let format = Format::of(input)?;
     let file = database::open_for_reading(path, LockTimeout::of(input))?;
+    snapshot_file::warn_of_wrong_hash(path);
     let hash = progress::step("hashing the database", || backend::hash(&file, |_, _| false))?;
     let (revision, keys) = progress::step("counting the keys", || last_revision_and_keys(&file))?;
     let size = file.size();
@@ -28,7 +29,7 @@ pub(crate) fn status(input: &Input) -> Result {
         Column::new(["total size", "totalSize", "Size"], size).shown_as(gotext::size(size)),
         Column::new(["version", "version", "Version"], version.unwrap_or_default()),
     ]);
-    snapshot_file::check_hash(path).map(drop)
+    Ok(())
 }
 
 /// The revision of the last row, and the number of keys that are not deleted.

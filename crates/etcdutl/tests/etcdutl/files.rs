@@ -243,10 +243,13 @@ fn commands_that_read_a_snapshot_report_a_wrong_hash() {
         [&sound[..], b"\n"].concat(),
     ] {
         folder.write("bad.db", &bytes);
-        for command in ["verify bad.db", "snapshot status bad.db"] {
-            folder.refuses(command, "the hash at the end of bad.db is wrong");
-        }
-        for command in ["hashkv bad.db", "bbolt check bad.db", "dump-db list-bucket bad.db"] {
+        folder.refuses("verify bad.db", "the hash at the end of bad.db is wrong");
+        for command in [
+            "snapshot status bad.db",
+            "hashkv bad.db",
+            "bbolt check bad.db",
+            "dump-db list-bucket bad.db",
+        ] {
             assert!(folder.succeeds(command).contains("snapshot is wrong"), "{command}");
         }
     }

@@ -1,4 +1,4 @@
-//! The commands `bbolt compact` and `bbolt surgery salvage FILE --output FILE.salvaged`, which copy the rows of a file to a new one.
+//! The commands `bbolt compact` and `bbolt surgery salvage`, which copy the rows of a file to a new one.
 
 use std::fs;
 
