@@ -49,6 +49,10 @@ pub(crate) struct Endpoint {
     pub(crate) knows_successor: bool,
 }
 
+/// The metrics of a standby's lag, and of its `--standby-max-staleness`.
+pub(crate) const LAG_SECONDS: &str = "etcd_server_standby_lag_seconds";
+pub(crate) const LAG_BOUND: &str = "etcd_server_standby_max_staleness_seconds";
+
 /// Whether the member with these metrics has learned that another cluster has taken over from its own.
 pub(crate) fn knows_successor(metrics: &Readings) -> bool {
     metrics.number("etcd_server_standby_successor_known") == Some(1)
@@ -133,7 +137,7 @@ impl Look {
 pub(crate) enum Hashes {
     /// Why none was asked for.
     Skipped(String),
-    /// The answer of each voter, by its id.
+    /// The answer of each voter and each current standby, by its id.
     Asked(Vec<(u64, Result<Hash, Failure>)>),
 }
 

@@ -1,11 +1,11 @@
-//! Asks the voters for the hashes of their keys at one revision. etcd's learners do not answer this.
+//! Asks the voters and the standbys for the hashes of their keys at one revision. Other learners do not answer this.
 
 use std::time::Duration;
 
 use client::{Client, EtcdError};
 use cluster::hashes::{Hash, NEWEST, hashed_revision};
 
-use crate::facts::{Failure, Hashes, Member, Observation};
+use crate::facts::{Failure, Hashes, LAG_BOUND, LAG_SECONDS, Member, Observation, knows_successor};
 use crate::text::size;
 use crate::{Check, Options};
 
@@ -16,13 +16,16 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
     if options.skip.contains(&Check::Hashes) {
         return Hashes::Skipped("left out".to_owned());
     }
-    let voters = members.iter().filter(|member| !member.entry.is_learner);
-    let mut voters: Vec<(u64, &Observation)> =
-        voters.filter_map(|it| Some((it.entry.id, it.observation.as_ref().ok()?))).collect();
-    if voters.len() < 2 {
+    let observed = members.iter().filter_map(|it| Some((&it.entry, it.observation.as_ref().ok()?)));
+    let reached = observed.clone().map(|(_, seen)| seen.first.revision()).max().unwrap_or(0);
+    let mut asked: Vec<(u64, &Observation)> = observed
+        .filter(|(entry, seen)| !entry.is_learner || is_current_standby(seen, reached))
+        .map(|(entry, seen)| (entry.id, seen))
+        .collect();
+    if asked.len() < 2 {
         return Hashes::Skipped("there are no two voters to compare".to_owned());
     }
-    let largest = voters.iter().map(|(_, seen)| seen.last.status.db_size_in_use).max();
+    let largest = asked.iter().map(|(_, seen)| seen.last.status.db_size_in_use).max();
     let limit = i64::try_from(options.hash_bytes_max).unwrap_or(i64::MAX);
     if let Some(bytes) = largest.filter(|bytes| *bytes > limit) {
         return Hashes::Skipped(format!(
@@ -31,28 +34,37 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
             size(limit)
         ));
     }
-    voters.sort_by_key(|(id, seen)| seen.last.status.leader == *id);
+    asked.sort_by_key(|(id, seen)| seen.last.status.leader == *id);
     let client = client.with_timeout(options.timeout.max(TIMEOUT_MIN));
     // The revision of a member without a leader may be long compacted.
-    let current = voters.iter().filter(|(_, seen)| seen.last.status.leader != 0);
+    let current = asked.iter().filter(|(_, seen)| seen.last.status.leader != 0);
     let common = current.map(|(_, seen)| seen.last.revision()).min().unwrap_or(NEWEST);
-    let mut answers = ask_in_turn(&client, &voters, common).await;
+    let mut answers = ask_in_turn(&client, &asked, common).await;
     // A status does not name the compact revision, so only a refusal shows that it was asked for.
     if answers.iter().any(|answer| answer.as_ref().is_err_and(|it| it.is(EtcdError::Compacted))) {
-        answers = ask_in_turn(&client, &voters, NEWEST).await;
+        answers = ask_in_turn(&client, &asked, NEWEST).await;
     }
-    let ids = voters.iter().map(|(id, _)| *id);
+    let ids = asked.iter().map(|(id, _)| *id);
     Hashes::Asked(ids.zip(answers.into_iter().map(|it| it.map_err(Failure::from))).collect())
+}
+
+/// Whether a learner answers from its own data, and has `revision`. One that lags must not hold back the comparison of the voters.
+fn is_current_standby(seen: &Observation, revision: i64) -> bool {
+    let Ok(metrics) = &seen.last.metrics else { return false };
+    let Some(lag) = metrics.value(LAG_SECONDS) else { return false };
+    Some(lag) <= metrics.value(LAG_BOUND)
+        && !knows_successor(metrics)
+        && seen.last.revision() >= revision
 }
 
 /// Asks one member after the other, so that a majority is never busy.
 async fn ask_in_turn(
     client: &Client,
-    voters: &[(u64, &Observation)],
+    asked: &[(u64, &Observation)],
     revision: i64,
 ) -> Vec<client::Result<Hash>> {
     let mut answers = Vec::new();
-    for (_, seen) in voters {
+    for (_, seen) in asked {
         answers.push(client.hash_kv(&seen.url, revision).await.map(|answer| Hash {
             value: answer.hash,
             // A store that was never compacted reports -1 or 0.

@@ -4,12 +4,10 @@ use cluster::standby::Shortage;
 
 use super::{Cluster, Seen, Sheet};
 use crate::Severity::{Critical, Info, Warning};
-use crate::facts::{Member, knows_successor};
+use crate::facts::{LAG_BOUND, LAG_SECONDS, Member, knows_successor};
 use crate::text::span;
 
-const SECONDS: &str = "etcd_server_standby_lag_seconds";
 const REVISIONS: &str = "etcd_server_standby_lag_revisions";
-const BOUND: &str = "etcd_server_standby_max_staleness_seconds";
 
 /// The first advice wherever two clusters are found, since the one that was examined may be the outdated one.
 pub(super) const AFTER_TAKEOVER: &str = "# After a takeover, the former standbys have the live data. Change nothing before you have asked them with etcdctl standby status; see docs/tasks/standby.md.";
@@ -60,11 +58,11 @@ pub(super) fn is_standby(member: &Member) -> Option<bool> {
         return Some(false);
     }
     let metrics = member.observation.as_ref().ok()?.last.metrics.as_ref().ok()?;
-    Some(metrics.number(SECONDS).is_some())
+    Some(metrics.number(LAG_SECONDS).is_some())
 }
 
 pub(super) fn lag(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
-    let seconds = value(seen, SECONDS);
+    let seconds = value(seen, LAG_SECONDS);
     let time = seconds.map_or("an unknown time".to_owned(), |it| {
         format!("up to {}", span((it as i64).saturating_add(1)))
     });
@@ -77,7 +75,7 @@ pub(super) fn lag(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
         let title = format!("the standby {} has no space", seen.name());
         sheet.find(Warning, title, [shortage.to_string()], [&advice, &status]);
     }
-    if seconds.is_some() && seconds <= value(seen, BOUND) {
+    if seconds.is_some() && seconds <= value(seen, LAG_BOUND) {
         let evidence = ["it is within --standby-max-staleness"];
         return sheet.find(Info, summary, evidence, ["# To follow it:", &status]);
     }

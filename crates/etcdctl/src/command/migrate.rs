@@ -2,10 +2,10 @@
 //!
 //! Both begin with a [`survey`] of the members, and compare their [`hashes`].
 
-mod hashes;
+pub(super) mod hashes;
 mod plan;
 mod shadow;
-mod survey;
+pub(super) mod survey;
 
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 
 mod compactions;
 mod hashes;
+mod learners;
 mod revisions;
 mod start;
 #[cfg(test)]
@@ -13,9 +14,11 @@ use std::time::Duration;
 
 use cluster::hex;
 use gotext::std_duration;
+use metrics::Metrics;
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
+use self::learners::DifferingLearners;
 pub(crate) use self::start::check_at_start;
 use crate::Config;
 use crate::peers::requests::PeerRequests;
@@ -39,8 +42,13 @@ impl Intervals {
     }
 }
 
-/// Compares the members at intervals while this one leads. Runs as long as the runtime.
-pub(crate) async fn run(requests: Arc<PeerRequests>, intervals: Intervals) {
+/// Compares the members at intervals while this one leads. Runs as long as the runtime, if any check is on.
+pub(crate) async fn run(requests: Arc<PeerRequests>, intervals: Intervals, metrics: Arc<Metrics>) {
+    if intervals.revisions.is_none() && intervals.compactions.is_none() {
+        return;
+    }
+    let learners = DifferingLearners::new(Arc::clone(&requests.state));
+    metrics.show(vec![Box::new(learners.clone())]);
     let mut checked = 0;
     let mut revisions = intervals.revisions.map(ticks);
     let mut compactions = intervals.compactions.map(ticks);
@@ -53,14 +61,14 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, intervals: Intervals) {
         tokio::select! {
             () = tick(&mut revisions) => {
                 if requests.state.is_leader()
-                    && let Err(error) = revisions::check(&requests).await
+                    && let Err(error) = revisions::check(&requests, &learners).await
                 {
                     warn!(error, "failed to check hash KV");
                 }
             }
             () = tick(&mut compactions) => {
                 if requests.state.is_leader() {
-                    compactions::check(&requests, &mut checked).await;
+                    compactions::check(&requests, &learners, &mut checked).await;
                 }
             }
         }

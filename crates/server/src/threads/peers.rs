@@ -69,7 +69,8 @@ pub(crate) fn start<D: Disk>(
     transport.handle().spawn(peer_releases::run(Arc::clone(&requests), metrics));
     let check_time = shared.config.downgrade_check_time;
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
-    transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals));
+    let metrics = Arc::clone(&shared.metrics);
+    transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals, metrics));
     let redundancy =
         redundancy::run(Arc::clone(&requests), Arc::downgrade(&transport), shared.extra.standby());
     let disks = shared.defrag_state.subscribe();

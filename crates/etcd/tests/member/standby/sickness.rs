@@ -67,18 +67,57 @@ fn a_standby_waits_on_a_full_disk_and_then_catches_up() {
     assert_eq!(alarms(&cluster, 0), []);
 }
 
-#[test]
-fn a_standby_with_other_data_raises_no_alarm_and_stops_no_start() {
-    let mut cluster = sites("standby-differs", 1, 1, &[]);
+/// A voter and its standbys, of which the last has other values.
+fn with_altered_standby(name: &str, standbys: usize) -> Cluster {
+    let mut cluster = sites(name, 1, standbys, &[]);
     cluster.agree();
-    cluster.take(1).terminate();
-    alter(&cluster.data(1));
-    cluster.insert(1, standby(&cluster, 1).start());
+    cluster.take(standbys).terminate();
+    alter(&cluster.data(standbys));
+    cluster.insert(standbys, standby(&cluster, standbys).start());
+    cluster
+}
+
+#[test]
+fn a_move_is_refused_until_the_standby_with_other_data_is_removed() {
+    let cluster = with_altered_standby("standby-differs-move", 2);
+    let assert_no_move = || {
+        let refusal = run(&cluster, 1..3, "standby move --yes").expect_err("a refusal");
+        for part in ["the data of n2 differs", "etcdctl doctor", "has changed nothing"] {
+            assert_says(&refusal, part);
+        }
+        assert_eq!(voters(&cluster, 0), ["n0"]);
+    };
+    assert_no_move();
+    eventually("the finding", || {
+        run(&cluster, 0..1, "doctor").err().filter(|text| text.contains("the data of n2 differs"))
+    });
+    cluster.put(0, "second");
+    let compact = format!("compaction {}", header(&cluster, 0).revision);
+    run(&cluster, 0..1, &compact).expect("a compaction");
+    assert_no_move();
+
+    run(&cluster, 0..1, &format!("member remove {:x}", cluster.id(2))).expect("a removal");
+    cluster.put(1, "third");
+    run(&cluster, 1..2, "standby move --yes").expect("a move");
+    assert_eq!(voters(&cluster, 1), ["n1"]);
+}
+
+#[test]
+fn a_standby_with_other_data_stops_no_start_and_raises_the_alarm_only_as_a_voter() {
+    let mut cluster = with_altered_standby("standby-differs", 1);
+    let id = cluster.id(1);
     cluster.take(0).terminate();
     let checks = ["--corrupt-check-time=200ms", "--feature-gates=InitialCorruptCheck=true"];
     let mut voter = cluster.launch(0, 1, "new").flags(&checks).start();
     voter.wait_for_text("a learner has other data");
     voter.wait_for_text("finished peer corruption check");
     cluster.insert(0, voter);
+    let series = format!(r#"etcd_server_learner_data_differs{{server_id="{id:x}"}}"#);
+    let is_shown = || cluster.server(0).metrics().contains_key(&series);
+    eventually("the metric", || is_shown().then_some(()));
     assert_eq!(alarms(&cluster, 0), []);
+
+    eventually("the promotion", || run(&cluster, 0..1, &format!("member promote {id:x}")).ok());
+    eventually("the alarm", || alarms(&cluster, 0).pop());
+    assert!(!is_shown());
 }

@@ -16,7 +16,7 @@ pub(super) const HASH_TIMEOUT: Duration = Duration::from_secs(120);
 const ATTEMPTS_MAX: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum HashError {
+pub(crate) enum HashError {
     Compacted,
     /// The member does not have the revision yet.
     Future,
@@ -24,7 +24,7 @@ pub(super) enum HashError {
 }
 
 /// A member, or the shadow.
-pub(super) trait Replica {
+pub(crate) trait Replica {
     fn name(&self) -> String;
 
     async fn applied_index(&self) -> Result<u64, String>;
@@ -35,7 +35,7 @@ pub(super) trait Replica {
 
 /// The result for one member. The texts are sentences that name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Equal,
     Differs(String),
     /// A compaction came between the two hashes.
@@ -43,15 +43,15 @@ pub(super) enum Verdict {
     Unknown(String),
 }
 
-pub(super) struct Comparison {
+pub(crate) struct Comparison {
     pub(super) revision: i64,
     /// In the order of the members.
-    pub(super) verdicts: Vec<Verdict>,
+    pub(crate) verdicts: Vec<Verdict>,
 }
 
 /// Compares `others` with `reference`, at its current revision. They hash one after the other, so that a quorum is never
 /// busy with it. Each has `patience` to reach the revision.
-pub(super) async fn compare(
+pub(crate) async fn compare(
     reference: &impl Replica,
     others: &[&impl Replica],
     patience: Duration,
@@ -90,6 +90,9 @@ async fn judge(
             Err(error) => return Verdict::Unknown(no_hash(other, &error)),
         }
     };
+    // A store that was never compacted reports -1 or 0.
+    let [found, expected] = [found, expected]
+        .map(|hash| Hash { compact_revision: hash.compact_revision.max(0), ..hash });
     if found == expected {
         Verdict::Equal
     } else if !found.is_comparable(expected) {
@@ -132,7 +135,7 @@ fn no_hash(replica: &impl Replica, error: &HashError) -> String {
 
 impl Verdict {
     /// Why `name` is not known to be equal; `None` if it is.
-    pub(super) fn complaint(&self, name: &str) -> Option<String> {
+    pub(crate) fn complaint(&self, name: &str) -> Option<String> {
         match self {
             Self::Equal => None,
             Self::Differs(text) | Self::Unknown(text) => Some(text.clone()),

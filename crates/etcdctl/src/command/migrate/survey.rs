@@ -30,14 +30,15 @@ pub(super) struct Roster {
 }
 
 /// A member that has answered.
-pub(super) struct Node {
+pub(crate) struct Node {
     pub(super) member: Member,
     /// Its status when it was reached.
     pub(super) status: StatusResponse,
     /// Connected to this member alone, unless it is a learner. A learner of etcd does not let users log in.
-    pub(super) client: Client,
+    pub(crate) client: Client,
     endpoint: String,
     metrics_url: String,
+    hash_timeout: Duration,
 }
 
 /// Connects to the configured endpoints.
@@ -95,6 +96,24 @@ impl MetricsUrls {
 }
 
 impl Node {
+    /// A member that has answered with `status` at `endpoint`.
+    pub(crate) fn new(
+        session: &Session,
+        member: Member,
+        status: StatusResponse,
+        client: Client,
+        endpoint: &str,
+    ) -> Self {
+        Self {
+            member,
+            status,
+            client,
+            endpoint: endpoint.to_owned(),
+            metrics_url: endpoint.to_owned(),
+            hash_timeout: HASH_TIMEOUT.max(session.timeout()),
+        }
+    }
+
     /// Connects to the first client URL at which this very member answers. The error is a sentence about the member.
     pub(super) async fn reach(
         session: &Session,
@@ -122,14 +141,8 @@ impl Node {
                     if status.header.unwrap_or_default().member_id == member.id =>
                 {
                     let metrics_url = metrics_urls.0.get(&member.name).unwrap_or(endpoint).clone();
-                    let endpoint = endpoint.clone();
-                    return Ok(Self {
-                        member: member.clone(),
-                        status,
-                        client,
-                        endpoint,
-                        metrics_url,
-                    });
+                    let node = Self::new(session, member.clone(), status, client, endpoint);
+                    return Ok(Self { metrics_url, ..node });
                 }
                 Ok(_) => {
                     why = format!(
@@ -201,7 +214,7 @@ impl Replica for Node {
     }
 
     async fn hash(&self, revision: i64) -> Result<Hash, HashError> {
-        let patient = self.client.with_timeout(HASH_TIMEOUT);
+        let patient = self.client.with_timeout(self.hash_timeout);
         let answer = tokio::select! {
             answer = patient.hash_kv(&self.endpoint, revision) => answer,
             why = self.wait_until_unreachable() => return Err(HashError::Failed(why)),

@@ -11,6 +11,8 @@ use futures_util::future::join_all;
 
 use super::site::{Round, Site};
 use super::{Progress, WAIT, WITHOUT, YES, names, say, unchanged};
+use crate::command::migrate::hashes::{self, Verdict};
+use crate::command::migrate::survey::Node;
 use crate::exit::Exit;
 use crate::member_pages::Answer;
 use crate::session::{Action, CLIENT_LOG, Session};
@@ -26,12 +28,15 @@ pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
 const ALLOW_FEWER: Flag = Flag::switch("allow-fewer", "move although fewer than three voters stay");
 
 const LONG: &str = "Promotes the standbys in --endpoints, hands the leadership to one of them, and removes all other voters.\n\n\
+                    It first compares the KV hash of each standby with a voter's, and refuses if they differ.\n\
                     Each step waits until all standbys and a majority of the voters are current, and list the same members.\n\
                     If the command is interrupted, the cluster goes on working; run it again with the same endpoints.\n";
 
+const IF_DATA_DIFFERS: &str = "Run `etcdctl doctor --max-hash-bytes=0` to see which member is wrong, and replace that member before you move; see 'If a standby has other data' in docs/tasks/standby.md";
+
 /// A member that has just completed a linearizable read.
 struct Current {
-    client: Client,
+    node: Node,
     leader: u64,
     listing: Listing,
 }
@@ -45,6 +50,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let mut plan = plan.map_err(unchanged)?;
     let mut progress = Progress::new(site.session);
     let mut is_confirmed = plan.leaving.is_empty();
+    let mut unchecked = plan.staying.clone();
     loop {
         let survey = round.survey();
         let current = site.session.wait(find_current(&site, &round, plan.participants(&survey)));
@@ -59,9 +65,19 @@ fn run(session: &mut Session) -> Result<(), Exit> {
                 progress.confirm(site.session)?;
                 is_confirmed = true;
             }
+            Ok(Some(_)) if !unchecked.is_empty() => {
+                let voter = reference(&plan, &view);
+                unchecked.retain(|seat| seat.id != voter);
+                compare_data(site.session, &current, voter, &mut unchecked, &mut progress)?;
+            }
             Ok(Some(step)) => {
                 progress.has_acted = true;
-                match site.session.wait(take(&step, &site, &round, &current[&view.leader].client)) {
+                match site.session.wait(take(
+                    &step,
+                    &site,
+                    &round,
+                    &current[&view.leader].node.client,
+                )) {
                     Ok(done) => progress.on_step(&done),
                     Err(reason) => progress.wait(&reason)?,
                 }
@@ -73,6 +89,43 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         round = site.ask_all(&round);
     }
     print_ending(&plan, &round, progress.has_acted);
+    Ok(())
+}
+
+/// The voter whose data the others must have: one that leaves, if any answers. A follower comes first, because etcd applies no writes
+/// while it computes a hash.
+fn reference(plan: &Move, view: &View) -> u64 {
+    let current = view.current.iter().map(|listing| listing.id);
+    let leaving = current.filter(|id| plan.leaving.iter().any(|seat| seat.id == *id));
+    leaving.min_by_key(|id| *id == view.leader).unwrap_or(view.leader)
+}
+
+/// Removes the members that have the hash of `voter` from `unchecked`, and fails if one differs. Each has a comparison of its own, so
+/// that only two hashes must fit between two compactions.
+fn compare_data(
+    session: &Session,
+    current: &BTreeMap<u64, Current>,
+    voter: u64,
+    unchecked: &mut Vec<Seat>,
+    progress: &mut Progress,
+) -> Result<(), Exit> {
+    while let Some(seat) = unchecked.first() {
+        let others = [&current[&seat.id].node];
+        let comparison = hashes::compare(&current[&voter].node, &others, session.timeout());
+        let verdict = match session.wait(comparison) {
+            Ok(mut comparison) => comparison.verdicts.remove(0),
+            Err(why) => Verdict::Unknown(why),
+        };
+        if let Verdict::Differs(how) = verdict {
+            let why = format!("the data of {seat} differs from a voter's: {how}");
+            return Err(progress.failure(format!("{why}. {IF_DATA_DIFFERS}")));
+        }
+        if let Some(reason) = verdict.complaint(&seat.to_string()) {
+            return progress.wait(&reason);
+        }
+        progress.on_step(&format!("Checked the hash of {seat}"));
+        unchecked.remove(0);
+    }
     Ok(())
 }
 
@@ -154,7 +207,7 @@ async fn examine_all(site: &Site<'_>, round: &Round, seats: &[Seat]) -> BTreeMap
         let mut urls: Vec<String> = given.into_iter().chain(site.client.urls_of(&member)).collect();
         urls.dedup();
         for url in urls {
-            if let Some(current) = examine_at(site.session, seat.id, &url).await {
+            if let Some(current) = examine_at(site.session, seat, &url).await {
                 return Some((seat.id, current));
             }
         }
@@ -163,7 +216,9 @@ async fn examine_all(site: &Site<'_>, round: &Round, seats: &[Seat]) -> BTreeMap
     join_all(seats.iter().map(examine)).await.into_iter().flatten().collect()
 }
 
-async fn examine_at(session: &Session, id: u64, url: &str) -> Option<Current> {
+async fn examine_at(session: &Session, seat: &Seat, url: &str) -> Option<Current> {
+    let id = seat.id;
+    let member = Member { id, name: seat.name.clone(), ..Member::default() };
     let client = session.entry_of(url).ok()?.client(CLIENT_LOG).await.ok()?;
     let client = client.with_timeout(session.timeout());
     let read = client.get("health").await.ok()?;
@@ -181,5 +236,7 @@ async fn examine_at(session: &Session, id: u64, url: &str) -> Option<Current> {
         ..Seat::default()
     };
     let listing = Listing { id, cluster_id, members: list.members.into_iter().map(seat).collect() };
-    is_same.then_some(Current { client, leader: status.leader, listing })
+    let leader = status.leader;
+    let node = Node::new(session, member, status, client, url);
+    is_same.then_some(Current { node, leader, listing })
 }

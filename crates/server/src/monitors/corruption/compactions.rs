@@ -7,12 +7,17 @@ use mvcc::KvHash;
 use replica::to_hash;
 use tracing::{error, info, warn};
 
-use super::hashes::{Peer, fetch_all, hash_in};
+use super::hashes::{Answers, Peer, fetch_all, hash_in};
+use super::learners::DifferingLearners;
 use crate::peers::requests::PeerRequests;
 
 /// Compares the hashes that the last compactions computed, the newest first, until a comparison has a result. `checked`
 /// is the revision up to which all members were found to be equal.
-pub(super) async fn check(requests: &PeerRequests, checked: &mut i64) {
+pub(super) async fn check(
+    requests: &PeerRequests,
+    learners: &DifferingLearners,
+    checked: &mut i64,
+) {
     let local_id = requests.state.member_id;
     info!(
         "local-member-id" = hex(local_id),
@@ -24,14 +29,17 @@ pub(super) async fn check(requests: &PeerRequests, checked: &mut i64) {
     hashes.sort_unstable_by_key(|hash| std::cmp::Reverse(hash.revision));
     let mut count = hashes.len();
     for (number, local) in (1..).zip(hashes) {
-        let peers =
+        let Answers { peers, differing_learners } =
             fetch_all(&requests.state.cluster(), local, requests.timeout, &requests.tls).await;
+        learners.add(&differing_learners);
         if peers.is_empty() {
             continue;
         }
         let verdict = judge(local_id, local, &peers);
         match &verdict {
             Verdict::Unknown => continue,
+            // The comparison is repeated, so that it raises the alarm if such a learner is promoted.
+            Verdict::Equal if !differing_learners.is_empty() => {}
             Verdict::Equal => *checked = local.revision,
             Verdict::Differ(ids) => ids.iter().for_each(|id| requests.raise_corrupt_alarm(*id)),
         }

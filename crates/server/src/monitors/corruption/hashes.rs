@@ -20,19 +20,28 @@ pub(super) struct Peer {
     pub(super) answer: Result<HashKv, HashRefusal>,
 }
 
+/// What the other members have answered.
+#[derive(Debug, Default)]
+pub(super) struct Answers {
+    /// The members that [count](counts).
+    pub(super) peers: Vec<Peer>,
+    /// The ids of those that do not count, and have other data.
+    pub(super) differing_learners: Vec<u64>,
+}
+
 /// The hash in a member's answer.
 pub(super) fn hash_in(answer: &HashKv) -> Hash {
     let HashKv { hash: value, compact_revision, hash_revision: revision, .. } = *answer;
     Hash { value, compact_revision, revision }
 }
 
-/// Asks all other members for their hash at the revision of `local`, except those without URLs. Returns those that [count](counts).
+/// Asks all other members for their hash at the revision of `local`, except those without URLs.
 pub(super) async fn fetch_all(
     cluster: &Cluster,
     local: KvHash,
     timeout: Duration,
     tls: &Tls,
-) -> Vec<Peer> {
+) -> Answers {
     let revision = local.revision;
     let local_id = cluster.local_id();
     let cluster_id = cluster.id();
@@ -58,22 +67,26 @@ pub(super) async fn fetch_all(
                     "failed hash kv request"
                 );
             }
-if counts(&member, &pages).await { return Some(Peer { id, urls, answer }); }
-if answer.is_ok_and(|remote| hash_in(&remote).contradicts(to_hash(local))) {
-                error!(
-                    "remote-peer-id" = hex(id),
-                    "remote-peer-name" = member.name,
-                    revision,
-                    advice = "if the voters agree with each other, replace that learner before it gets a vote; see docs/tasks/corrupt.md",
-                    "a learner has other data than this member; no alarm is raised for it"
-                );
-}
-None
+            (Peer { id, urls, answer }, counts(&member, &pages).await)
         });
     }
-    let mut peers: Vec<Peer> = asking.join_all().await.into_iter().flatten().collect();
-    peers.sort_unstable_by_key(|peer| peer.id);
-    peers
+    let mut answers = Answers::default();
+    for (peer, is_counted) in asking.join_all().await {
+        if is_counted {
+            answers.peers.push(peer);
+        } else if peer.answer.is_ok_and(|remote| hash_in(&remote).contradicts(to_hash(local))) {
+            error!(
+                "remote-peer-id" = hex(peer.id),
+                "remote-peer-name" = cluster.member(peer.id).map(|member| member.name.as_str()),
+                revision,
+                advice = "if the voters agree with each other, replace that learner before it gets a vote; see docs/tasks/corrupt.md",
+                "a learner has other data than this member; no alarm is raised for it"
+            );
+            answers.differing_learners.push(peer.id);
+        }
+    }
+    answers.peers.sort_unstable_by_key(|peer| peer.id);
+    answers
 }
 
 /// Whether a member's hash can raise CORRUPT or stop a start. Of the learners, only those that are known to be ordinary count.

@@ -5,13 +5,19 @@ use mvcc::KvHash;
 use replica::to_hash;
 use tracing::{info, warn};
 
-use super::hashes::{Peer, fetch_all, hash_in};
+use super::hashes::{Answers, Peer, fetch_all, hash_in};
+use super::learners::DifferingLearners;
 use crate::peers::requests::PeerRequests;
 
 /// Compares the hashes of all revisions.
-pub(super) async fn check(requests: &PeerRequests) -> Result<(), String> {
+pub(super) async fn check(
+    requests: &PeerRequests,
+    learners: &DifferingLearners,
+) -> Result<(), String> {
     let (before, _) = requests.hash_kv(0).await?;
-    let peers = fetch_all(&requests.state.cluster(), before, requests.timeout, &requests.tls).await;
+    let Answers { peers, differing_learners } =
+        fetch_all(&requests.state.cluster(), before, requests.timeout, &requests.tls).await;
+    learners.add(&differing_learners);
     requests.linearizable_read().await.map_err(|err| err.to_string())?;
     let (after, current) = requests.hash_kv(0).await?;
     let answered = peers.iter().filter(|peer| peer.answer.is_ok()).count();

@@ -37,7 +37,7 @@ pub(crate) fn check_at_start(
         .hash_kv(0)
         .map_err(|err| failed(&format!("{local_id} failed to fetch hash ({err})")))?;
     let peers = block_on(fetch_all(cluster, local, timeout, tls));
-    let peers = peers.map_err(|err| failed(&err))?;
+    let peers = peers.map_err(|err| failed(&err))?.peers;
     if peers.iter().filter(|peer| differs(&local_id, local, peer)).count() > 0 {
         return Err(failed(&format!("{local_id} found data inconsistency with peers")));
     }
