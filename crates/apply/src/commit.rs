@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use backend::Bucket;
+use backend::ConsistentIndex;
 use bytes::Bytes;
 use mvcc::CompactionProgress;
 use raft::{ConfState, Message, Snapshot, SnapshotMetadata};
@@ -321,18 +321,13 @@ impl Commits {
 /// # Panics
 /// If the file is damaged.
 fn snapshot_metadata(view: &SnapshotView) -> SnapshotMetadata {
-    let row = |key: &[u8]| match view.tx.get(Bucket::Meta.name(), key) {
-        Ok(row) => row.unwrap_or_default(),
+    let ConsistentIndex { index, term } = match ConsistentIndex::of_file(&view.tx) {
+        Ok(applied) => applied,
         Err(err) => panic!("reading the database for a snapshot: {err}"),
     };
-    let number = |key| row(key).first_chunk().copied().map_or(0, u64::from_be_bytes);
     let conf_state = match cluster::conf_state_of(&view.tx) {
         Ok(conf_state) => conf_state,
         Err(err) => panic!("reading the members for a snapshot: {err}"),
     };
-    SnapshotMetadata {
-        conf_state,
-        index: number(backend::CONSISTENT_INDEX_KEY),
-        term: number(backend::TERM_KEY),
-    }
+    SnapshotMetadata { conf_state, index, term }
 }

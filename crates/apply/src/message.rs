@@ -56,7 +56,7 @@ pub enum Command {
     KeysOfLease(i64),
     /// Lists all leases for this user. Answered by [`Answer::Leases`].
     LeaseLeases(auth::Identity),
-    /// Gets a committed view of the whole backend with everything applied so far, for Hash, HashKV
+    /// Gets a committed view of the whole backend with everything applied so far, as for Hash
     /// and Snapshot. Answered by [`Answer::View`] or [`Answer::DiskFull`].
     View,
     /// Rewrites the backend file without free pages. Answered by [`Answer::Defragmented`].

@@ -24,7 +24,7 @@ pub use gate::{Denial, Gate, Need, Passage};
 pub use lag::Lag;
 pub use lookout::{Lookout, LookoutLimits, Question, Sighting};
 pub use refusal::Refusal;
-pub use report::{KnownSuccessor, Listing, Report, Seat};
+pub use report::{KnownSuccessor, Listing, Report, ReportPage, Seat};
 pub use shortage::Shortage;
 pub use survey::{Heard, Survey};
 

@@ -26,7 +26,7 @@ pub use self::admission::{Sharing, UPDATES_MIN, Verdict, puts};
 pub use self::claims::{Claim, Doubts, Place};
 pub use self::ledger::CHILDREN_MAX;
 use self::ledger::Ledger;
-pub use self::pins::Pins;
+pub use self::pins::PinnedValue;
 use self::rules::Scope;
 pub use self::rules::{Limits, Rules, RulesError};
 pub use self::written::PERIOD_STEPS;
@@ -66,6 +66,8 @@ pub(crate) struct Upkeep {
     is_configured: bool,
     /// The new rules whose stored keys are not all counted.
     counts: VecDeque<(Scope, LiveKeys)>,
+    /// Whether those counts finish that of a restored store, and so give no new margin.
+    is_restoring: bool,
     /// The shortest period of `written=`.
     period: Option<Duration>,
     /// When the written bytes were last dated.
@@ -144,8 +146,7 @@ impl Reader {
         self.shared.index.read().get(key, i64::MAX).map(|found| found.modified)
     }
 
-    /// Counts the current rows of a restored store, in the order of the file. Nothing tells whether a full prefix has used its
-    /// margin, so it gets no new one.
+    /// Counts the current rows of a restored store, in the order of the file.
     fn count_restored(&self) -> Result<(), backend::Error> {
         self.shared.quotas.change(|ledger| {
             self.backend.scan_at_start(Bucket::Key, &Rev::first_of(1).to_key(), |name, row| {
@@ -158,7 +159,6 @@ impl Reader {
                 }
                 ControlFlow::Continue(())
             })?;
-            ledger.base_margins_on_limits();
             ledger.is_counting = false;
             Ok(())
         })
@@ -179,6 +179,7 @@ impl Store {
         let quotas = &self.reader.shared.quotas;
         let upkeep = &mut self.quota_upkeep;
         upkeep.counts.retain(|(scope, _)| rules.get(scope).is_some());
+        upkeep.is_restoring &= !upkeep.counts.is_empty();
         quotas.change(|ledger| {
             for (scope, _) in rules.iter().filter(|(scope, _)| ledger.rules.get(scope).is_none()) {
                 upkeep.counts.push_back((scope.clone(), LiveKeys::below(&scope.prefix)));
@@ -186,9 +187,14 @@ impl Store {
             ledger.set_rules(rules);
             ledger.is_counting = !upkeep.counts.is_empty();
         });
-        // After a read error, the count in steps takes over and retries.
-        if !upkeep.is_configured && !rules.is_empty() && self.reader.count_restored().is_ok() {
-            upkeep.counts.clear();
+        if !upkeep.is_configured && !rules.is_empty() {
+            match self.reader.count_restored() {
+                Ok(()) => upkeep.counts.clear(),
+                // The count in steps takes over and retries.
+                Err(_) => upkeep.is_restoring = true,
+            }
+            // Nothing tells whether a full prefix has used its margin, so it gets no new one.
+            quotas.change(Ledger::base_margins_on_limits);
         }
         upkeep.is_configured = true;
         quotas.has_rules.store(!rules.is_empty(), Ordering::Relaxed);
@@ -239,6 +245,9 @@ impl Store {
         let result = keys.step(&self.reader, |rev, row| {
             quotas.change(|ledger| ledger.count_stored(row.key, size(row.key, row.value), rev));
         });
+        if upkeep.is_restoring {
+            quotas.change(Ledger::base_margins_on_limits);
+        }
         if keys.is_done() {
             upkeep.counts.pop_front();
             quotas.change(|ledger| ledger.is_counting = !upkeep.counts.is_empty());

@@ -61,6 +61,7 @@ pub use status::{LastAudit, Repairs, Replacement, Status};
 pub use successor::is_replaced;
 pub use witness::{PeerHash, Testimony, Witness};
 
-// These paths are released.
+// Healing shares these with other features, and they are not released. Of this module, `server` exposes only `Status`, `LastAudit`,
+// `Replacement`, `Verdict` and `Repairs`, whose paths must stay.
 pub use crate::boot::{Files, Start, check_all_pages as check_pages};
 pub use crate::to_hash;

@@ -41,7 +41,7 @@ pub(crate) struct CallInfo {
     pub(crate) requires_leader: bool,
     /// Whether the call's connection had room only for a small response. A range is then put off if it proves large.
     pub(crate) is_congested: bool,
-    /// Whether its puts with `ignore_value` may get [`mvcc::quota::Pins`].
+    /// Whether a put with `ignore_value` may get a [`mvcc::quota::PinnedValue`].
     pub(crate) may_be_pinned: bool,
     /// The credentials with which the call is made.
     pub(crate) credentials: CredentialsId,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Contact, Lag, Shortage};
+use cluster::standby::{Contact, Lag};
 use platform::{Clock, OsClock, OsDisk, uptime};
 use replica::TimeLimits;
 use replica::standby::StandbyFiles;
@@ -74,7 +74,6 @@ pub(crate) struct Role {
     takeover: Option<Plan>,
     /// See [`Contact::Busy`].
     is_busy: AtomicBool,
-    shortage: parking_lot::Mutex<Option<Shortage>>,
     /// Whether the disk has had no room for a snapshot since the member was last current.
     pub(crate) lacks_room_for_snapshot: AtomicBool,
     /// Held while a request to `/standby` uses the disk.
@@ -130,7 +129,6 @@ impl Tasks {
             cluster_id,
             takeover,
             is_busy,
-            shortage: parking_lot::Mutex::default(),
             lacks_room_for_snapshot: AtomicBool::new(false),
             disk_turn,
             limits,

@@ -30,6 +30,9 @@ pub enum Concern {
         "{0} votes, and is not among --endpoints, as in a move that is unfinished. If it is in the other site, run `etcdctl standby move` again, with all standbys. If it is in this site, add it to --endpoints, or remove it if it is lost"
     )]
     UnfinishedMove(String),
+    /// A standby could not take writes as a voter.
+    #[error("{0} has no space: {1}. {advice}", advice = .1.advice())]
+    NoSpace(String, Shortage),
     /// A move would be refused for this reason.
     #[error(transparent)]
     Obstacle(Refusal),
@@ -53,6 +56,18 @@ impl Survey {
             concerns.extend(concern.filter(|concern| !concerns.contains(concern)));
         }
         concerns
+    }
+
+    /// Checks that the given members have space, as each step of a move requires.
+    ///
+    /// # Errors
+    /// If one of them has a [`Shortage`].
+    pub fn check_space(&self) -> Result<(), Concern> {
+        self.reports.iter().find_map(|report| self.about_space(report)).map_or(Ok(()), Err)
+    }
+
+    fn about_space(&self, own: &Report) -> Option<Concern> {
+        self.shortages.get(&own.id).map(|shortage| Concern::NoSpace(own.name(), *shortage))
     }
 
     fn about_takeover(&self, own: &Report) -> Option<Concern> {
@@ -87,13 +102,10 @@ impl Survey {
             return Some(Concern::Obstacle(Refusal::Superseded(own.name(), successor.cluster_id)));
         }
         // A full disk explains why the member is not current, and a reached quota does not.
-        if !own.has_quorum && own.shortage != Some(Shortage::Disk) {
+        if !own.has_quorum && self.shortages.get(&own.id) != Some(&Shortage::Disk) {
             return Some(Concern::NotCurrent(own.name()));
         }
-        if let Some(shortage) = own.shortage {
-            return Some(Concern::Obstacle(Refusal::NoSpace(own.name(), shortage)));
-        }
-        self.about_lists(own).or_else(|| self.about_move(own))
+        self.about_space(own).or_else(|| self.about_lists(own)).or_else(|| self.about_move(own))
     }
 
     /// Compares the list of a member with those of the voters, and of the given members that are current.

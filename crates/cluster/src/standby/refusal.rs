@@ -2,8 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Shortage;
-
 /// Why a move or a takeover does not go on. The texts in the variants are the names of members, unless they say otherwise.
 ///
 /// Members send those of [`Plan::accept`](super::takeover::Plan::accept) to `etcdctl` of any release, so these keep their form.
@@ -70,9 +68,6 @@ pub enum Refusal {
         "the data of {0} is damaged. Replace that member, or restore a backup with `etcdutl snapshot restore`"
     )]
     Damaged(String),
-    /// A standby could not take writes as a voter.
-    #[error("{0} has no space: {1}. {advice}", advice = .1.advice())]
-    NoSpace(String, Shortage),
     /// An alarm is raised, which would outlast the removal of its member.
     #[error("the cluster has an alarm. Follow the advice of `etcdctl doctor` first")]
     Alarm,

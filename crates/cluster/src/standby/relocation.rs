@@ -174,9 +174,6 @@ fn check_cluster(survey: &Survey, cluster_id: u64) -> Result<(), Refusal> {
         if let Some(successor) = &report.successor {
             return Err(Refusal::Superseded(report.name(), successor.cluster_id));
         }
-        if let Some(shortage) = report.shortage {
-            return Err(Refusal::NoSpace(report.name(), shortage));
-        }
         if report.is_damaged {
             return Err(Refusal::Damaged(report.name()));
         }

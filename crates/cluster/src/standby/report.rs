@@ -11,6 +11,17 @@ use super::takeover::Plan;
 use super::{Announcement, Refusal, Shortage};
 use crate::{Cluster, Contact, Member, hex, hex_id, is_majority};
 
+/// The page `/standby`. It has the fields that [`Report`] cannot gain, because that is part of the released API of `server`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportPage {
+    /// The member's state.
+    #[serde(flatten)]
+    pub report: Report,
+    /// The space that it lacks as a learner.
+    #[serde(default)]
+    pub shortage: Option<Shortage>,
+}
+
 /// The state of a member with `--standby`, as its page shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
@@ -50,9 +61,6 @@ pub struct Report {
     /// The last move that was announced to it. Earlier releases take no announcements, and have `None`.
     #[serde(default)]
     pub announcement: Option<Announcement>,
-    /// The space that it lacks as a learner.
-    #[serde(default)]
-    pub shortage: Option<Shortage>,
 }
 
 impl Report {

@@ -3,12 +3,12 @@
 //! The standbys may list different members, because one is behind or has skipped a learner. So a survey judges all lists together.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use known_bugs::known_bug;
 
 use super::succession::succeeds;
-use super::{Contact, Refusal, Report, Seat, is_majority};
+use super::{Contact, Refusal, Report, Seat, Shortage, is_majority};
 
 /// What the command has found. It gathers a new one before each step.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +19,8 @@ pub struct Survey {
     pub gaps: usize,
     /// The answers at [`Survey::urls_to_ask`].
     pub heard: Vec<Heard>,
+    /// The space that the given members lack, by their ids.
+    pub shortages: BTreeMap<u64, Shortage>,
 }
 
 /// An answer that the command itself has got at a client URL.

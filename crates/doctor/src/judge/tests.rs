@@ -470,7 +470,7 @@ fn a_disk_is_slow_by_the_share_of_its_slow_syncs() {
 
 #[test]
 fn dropped_log_lines_are_a_warning_only_while_they_grow() {
-    for (before, severity) in [(7, Severity::Info), (6, Severity::Warning)] {
+    for (before, severity) in [(7, Info), (6, Warning)] {
         let facts = changed(|it| {
             it.first.metrics = page(&format!("etcd_log_dropped_lines_total {before}\n"));
             it.last.metrics = page("etcd_log_dropped_lines_total 7\n");

@@ -93,29 +93,6 @@ fn on_many_connections<T: Send>(server: &Server, send: impl Fn(Client) -> T + Sy
 }
 
 #[test]
-fn concurrent_transactions_with_ignore_value_get_the_result_of_their_own_comparison() {
-    let scratch = Scratch::new("prefix-quotas-pinned");
-    let server =
-        Launch::new(&scratch.data()).flags(&["--prefix-quotas=/t/ written=1MB/24h"]).start();
-    server.client().put(b"/t/1", b"v").expect("a put");
-    let copy = pb::PutRequest { key: "/t/1".into(), ignore_value: true, ..Default::default() };
-    let txn = pb::TxnRequest {
-        compare: vec![pb::Compare {
-            key: "/t/1".into(),
-            result: pb::compare::CompareResult::Less.into(),
-            target_union: Some(pb::compare::TargetUnion::Version(11)),
-            ..Default::default()
-        }],
-        success: vec![pb::RequestOp { request: Some(Request::RequestPut(copy)) }],
-        failure: Vec::new(),
-    };
-    let send = |client: Client| client.call::<pb::TxnResponse>("KV/Txn", &txn).expect("a result");
-    let responses = on_many_connections(&server, send);
-    assert_eq!(responses.iter().filter(|response| response.succeeded).count(), 10);
-    assert!(responses.iter().all(|it| it.responses.len() == usize::from(it.succeeded)));
-}
-
-#[test]
 fn values_that_many_connections_store_again_count_also_after_a_restart() {
     let scratch = Scratch::new("prefix-quotas-written");
     let flags = ["--prefix-quotas=/t/* written=2MB/24h"];

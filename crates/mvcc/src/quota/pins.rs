@@ -1,10 +1,10 @@
 //! Lets many puts with `ignore_value` be under way at once.
 //!
 //! Such a put normally claims the largest possible value, because a put through another member can enlarge the value first. That
-//! leaves room for only a few in each round trip. A *pinned* request runs in a transaction which compares the values with those
-//! that this member has now. It stores either exactly those or nothing, so it claims only their size.
-
-use std::collections::BTreeMap;
+//! leaves room for only a few in each round trip. A *pinned* put runs in a transaction which compares the value with the one
+//! that this member has now. It stores either exactly that or nothing, so it claims only its size.
+//!
+//! A client's transaction is never pinned, because etcd's releases disagree about nested transactions.
 
 use api::etcdserverpb as pb;
 use api::request::PutRequestRef;
@@ -15,33 +15,25 @@ use pb::request_op::Request;
 use crate::Reader;
 use crate::view::decode;
 
-/// The most bytes of stored keys and values that one request pins. The caller reads them, and they go into the WAL.
-const PINNED_BYTES_MAX: u64 = 64 << 10;
+/// The largest size of a pinned key with its value. The caller reads them, and they go into the WAL.
+const PINNED_BYTES_MAX: u32 = 64 << 10;
 
-/// The current values of the keys that a request stores again; `None` for a key that does not exist.
+/// The current value of the key that a put stores again; `None` if the key does not exist.
 #[derive(Debug)]
-pub struct Pins(BTreeMap<Bytes, Option<Bytes>>);
+pub struct PinnedValue(Option<Bytes>);
 
 impl Reader {
-    /// Pins the puts with `ignore_value` that compete with other writes for `written=`. Returns `None` if there are none, or if
-    /// their values are too large or cannot be read.
+    /// Pins the value of a key. Returns `None` if no other write competes for `written=`, or if the value is too large or cannot be read.
     #[must_use]
-    pub fn pin_values(&self, puts: &[PutRequestRef<'_>]) -> Option<Pins> {
-        let mut values = BTreeMap::new();
-        let mut bytes = 0;
-        for put in puts.iter().filter(|put| put.ignore_value) {
-            let Some(size) = self.contended_size(put.key) else { continue };
-            bytes += u64::from(size);
-            if bytes > PINNED_BYTES_MAX {
-                return None;
-            }
-            let value = match self.get(put.key).ok()? {
-                Some(row) => Some(row.slice_ref(decode(&row).ok()?.value)),
-                None => None,
-            };
-            values.insert(Bytes::copy_from_slice(put.key), value);
+    pub fn pin_value(&self, key: &[u8]) -> Option<PinnedValue> {
+        if self.contended_size(key)? > PINNED_BYTES_MAX {
+            return None;
         }
-        (!values.is_empty()).then_some(Pins(values))
+        let value = match self.get(key).ok()? {
+            Some(row) => Some(row.slice_ref(decode(&row).ok()?.value)),
+            None => None,
+        };
+        Some(PinnedValue(value))
     }
 
     /// The stored size of a key, if its prefix has `written=` and writes that are under way or wait.
@@ -56,30 +48,19 @@ impl Reader {
     }
 }
 
-impl Pins {
-    /// The put as [`Reader::admit`] must judge it: with its value, if that is pinned.
+impl PinnedValue {
+    /// The put as [`Reader::admit`] must judge it: with this value.
     #[must_use]
     pub fn resolve<'a>(&'a self, put: PutRequestRef<'a>) -> PutRequestRef<'a> {
-        match self.0.get(put.key) {
-            Some(value) if put.ignore_value => PutRequestRef {
-                value: value.as_deref().unwrap_or_default(),
-                ignore_value: false,
-                ..put
-            },
-            _ => put,
-        }
+        PutRequestRef { value: self.0.as_deref().unwrap_or_default(), ignore_value: false, ..put }
     }
 
-    /// The transaction that runs `request` if no pinned value has changed, and otherwise does nothing.
+    /// The transaction that runs `put` if the value has not changed, and otherwise does nothing.
     #[must_use]
-    pub fn wrap(&self, request: Request) -> pb::TxnRequest {
+    pub fn wrap(&self, put: pb::PutRequest) -> pb::TxnRequest {
         pb::TxnRequest {
-            compare: self
-                .0
-                .iter()
-                .map(|(key, value)| unchanged(key.clone(), value.clone()))
-                .collect(),
-            success: vec![pb::RequestOp { request: Some(request) }],
+            compare: vec![unchanged(put.key.clone(), self.0.clone())],
+            success: vec![pb::RequestOp { request: Some(Request::RequestPut(put)) }],
             failure: Vec::new(),
         }
     }

@@ -4,12 +4,13 @@ mod admission;
 mod tenants;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
 use api::range::{prefix_end, show_prefix};
 use mvcc::Census;
 use mvcc::quota::{CHILDREN_MAX, PERIOD_STEPS, Rules, RulesError};
-use platform::MemDisk;
+use platform::{Disk as _, File as _, MemDisk, Open};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::{prop_assert_eq, proptest};
 
@@ -100,6 +101,27 @@ fn a_quota_below_what_is_stored_leaves_the_margin_and_can_be_lifted() {
         assert_eq!(admits(&member, ["a/1", "a/new"]), [true, creates], "{text}");
         assert_eq!(member.store.reader().has_full_prefix(), !creates, "{text}");
     }
+}
+
+#[test]
+fn a_read_error_in_the_first_count_gives_a_full_prefix_no_new_room() {
+    let mut member = with_rules("");
+    (0..20).for_each(|number| put(&mut member, &format!("a/{number}"), 1000));
+    member.commit();
+    let mut member = member.restart();
+    let file = member.disk.open(Path::new("db"), Open::ReadWrite).expect("the file");
+    let mut sound = vec![0; usize::try_from(member.backend.size()).expect("a small file")];
+    file.read_exact_at(&mut sound, 0).expect("a read");
+    file.write_all_at(&vec![0; sound.len()], 0).expect("a write");
+    member.store.set_quotas(&rules("a/ bytes=1000"), START);
+    assert!(member.store.reader().quotas().expect("quotas").is_counting);
+    file.write_all_at(&sound, 0).expect("a write");
+    set_rules(&mut member, "a/ bytes=1000");
+    assert_eq!(admits(&member, ["a/1", "a/new"]), [false, false]);
+    // A rule that is added later gets its margin.
+    put(&mut member, "b/1", 1500);
+    set_rules(&mut member, "a/ bytes=1000\nb/ bytes=1000");
+    assert_eq!(admits(&member, ["a/1", "b/1"]), [false, true]);
 }
 
 #[test]

@@ -70,7 +70,10 @@ impl<D: Disk> Files<D> {
         Ok(Journal::decode(&bytes).unwrap_or(Journal { stage: Stage::Sound, ..Journal::default() }))
     }
 
-    /// Makes the stored journal stop claiming a known origin. This overwrites one byte, so it is atomic and needs no free space.
+    /// Makes the stored journal stop claiming a known origin. This overwrites one byte, so it is atomic.
+    ///
+    /// It needs free space only on a copy-on-write file system, such as Btrfs or ZFS. If it fails, the member must not run on: its WAL may
+    /// still have room for entries of another history, and the old note would then let a later start give its data up.
     pub(super) fn revoke_known_origin(&self) -> io::Result<()> {
         let bytes = self.read(&self.journal_path())?.unwrap_or_default();
         let Some(offset) = Journal::find_known_origin(&bytes) else { return Ok(()) };

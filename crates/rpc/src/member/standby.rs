@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::{Code, Status};
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, Denial, Lag, Refusal, Report};
+use cluster::standby::{Announcement, Denial, Lag, Refusal, Report, Shortage};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -28,6 +28,7 @@ pub enum StandbyCall {
 #[derive(Debug)]
 pub struct Standby {
     lag: Mutex<Lag>,
+    shortage: Mutex<Option<Shortage>>,
     /// The machine's uptime when the member was launched.
     launched: Duration,
     has_started: AtomicBool,
@@ -44,6 +45,7 @@ impl Standby {
         let password_permit = Semaphore::new(1).into();
         let standby = Self {
             lag: Mutex::new(lag),
+            shortage: Mutex::default(),
             launched: platform::uptime(),
             has_started: AtomicBool::new(false),
             calls,
@@ -55,6 +57,11 @@ impl Standby {
     /// Locks the lag.
     pub fn lag(&self) -> MutexGuard<'_, Lag> {
         self.lag.lock()
+    }
+
+    /// Locks the note of the space that the member lacks.
+    pub fn shortage(&self) -> MutexGuard<'_, Option<Shortage>> {
+        self.shortage.lock()
     }
 
     /// The present time for the methods of [`Lag`].

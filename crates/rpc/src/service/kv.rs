@@ -175,7 +175,7 @@ pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     let mut attachment = Attachment::None;
     if reactor.link.reader.has_quotas() {
         check_put(&put)?;
-        let judged = pinned::judge(reactor, call, OpRef::Put(request), std::slice::from_ref(&put))?;
+        let judged = pinned::judge(reactor, call, request, put)?;
         match judged.verdict {
             Verdict::Go(claim) => attachment = judged.attachment.with(claim),
             Verdict::Wait(place) => return quota::hold(reactor, call, request, place),

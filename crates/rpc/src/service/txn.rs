@@ -36,13 +36,9 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     refuse_learner(reactor)?;
     let checked = check(&txn, max_ops);
     let mut claim = None;
-    let mut attachment = Attachment::None;
     if reactor.link.reader.has_quotas() && !apply::is_read_only(&txn) {
         checked.clone()?;
-        let puts = mvcc::quota::puts(&txn);
-        let judged = kv::pinned::judge(reactor, call, OpRef::Txn(request), &puts)?;
-        attachment = judged.attachment;
-        match judged.verdict {
+        match quota::judge(reactor, call, &mvcc::quota::puts(&txn))? {
             Verdict::Go(claimed) => claim = claimed,
             Verdict::Wait(place) => return quota::hold(reactor, call, request, place),
         }
@@ -53,12 +49,14 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     checked?;
     reactor.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
-        if has_range(&txn) {
-            attachment = reactor
+        let attachment = if has_range(&txn) {
+            reactor
                 .pending
                 .proposals
-                .range_attachment(call, || apply::is_short(&reactor.link.reader, &txn));
-        }
+                .range_attachment(call, || apply::is_short(&reactor.link.reader, &txn))
+        } else {
+            Attachment::None
+        };
         let attachment = attachment.with(claim);
         if needs_precautions(reactor, call, &txn) {
             return ask::prepare(reactor, call, OpRef::Txn(request), attachment);
@@ -187,7 +185,7 @@ fn respond(
 }
 
 /// Whether a condition or an operation is about a range of keys, at any depth.
-pub(super) fn has_range(txn: &pb::TxnRequest) -> bool {
+fn has_range(txn: &pb::TxnRequest) -> bool {
     txn.compare.iter().any(|compare| !compare.range_end.is_empty())
         || txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
             Some(Request::RequestRange(range)) => !range.range_end.is_empty(),

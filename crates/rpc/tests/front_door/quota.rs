@@ -194,6 +194,26 @@ async fn pinned_puts_whose_value_has_grown_are_judged_again() {
 }
 
 #[tokio::test]
+async fn a_transaction_is_never_pinned() {
+    let (member, client) = Member::start_with_client().await;
+    member.machine.set_prefix_quota("t/ written=100MB/24h");
+    member.machine.pause();
+    let first = begin(&client, PUT, frame(&put_of("t/1".to_owned()))).await;
+    assert_eq!(count_keys(&client).await, 0);
+    let copy = pb::PutRequest { ignore_value: true, ..put_of("t/1".to_owned()) };
+    let request = Some(pb::request_op::Request::RequestPut(copy));
+    let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+    let second = begin(&client, TXN, frame(&txn)).await;
+    assert_eq!(count_keys(&client).await, 0);
+    member.machine.resume();
+    assert_eq!(first.answer().await.code, 0);
+    assert!(second.answer().await.ok::<pb::TxnResponse>().succeeded);
+    settle(&member).await;
+    // The key has changed, so a pinned request would have been proposed twice.
+    assert_eq!(member.machine.asked().0, 2);
+}
+
+#[tokio::test]
 async fn a_write_that_has_timed_out_keeps_its_room() {
     let (member, client) = Member::start_with_client().await;
     member.machine.set_prefix_quota("t/* keys=1");

@@ -100,7 +100,6 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
         listings: listings.into_iter().flatten().collect(),
         successor: lookout.known_successor(),
         disk_fault,
-        shortage: *role.shortage.lock(),
         announcement: Some(lookout.announcement().clone()),
     }
 }

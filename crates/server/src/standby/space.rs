@@ -39,7 +39,7 @@ pub(super) async fn watch(
         } else {
             None
         };
-        let before = std::mem::replace(&mut *role.shortage.lock(), found);
+        let before = std::mem::replace(&mut *role.standby.shortage(), found);
         for shortage in Shortage::ALL {
             gauges.with_label_values(&[shortage.label()]).set(i64::from(found == Some(shortage)));
         }
@@ -53,6 +53,6 @@ pub(super) async fn watch(
         }
         sleep(CHECK_INTERVAL).await;
     }
-    *role.shortage.lock() = None;
+    *role.standby.shortage() = None;
     gauges.reset();
 }

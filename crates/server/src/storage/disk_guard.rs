@@ -37,6 +37,8 @@ struct Inner {
     is_on: AtomicBool,
     is_log_short: AtomicBool,
     recorded: AtomicU64,
+    /// Whether auto-free was on when the member last watched its disks.
+    has_auto_free: AtomicBool,
 }
 
 impl DiskGuard {
@@ -48,6 +50,7 @@ impl DiskGuard {
             is_on: AtomicBool::new(false),
             is_log_short: AtomicBool::new(false),
             recorded: AtomicU64::new(0),
+            has_auto_free: AtomicBool::new(false),
         }))
     }
 
@@ -55,6 +58,8 @@ impl DiskGuard {
     /// waits beyond the request timeout then, since no alarm would follow.
     pub(crate) fn configure(&self, applier: &Applier) {
         if applier.watches_disks() {
+            let has_auto_free = applier.settings().auto_free_retention.is_some();
+            self.0.has_auto_free.store(has_auto_free, Ordering::Relaxed);
             self.0.is_on.store(true, Ordering::Relaxed);
         } else if self.is_on() {
             self.0.is_log_short.store(false, Ordering::Relaxed);
@@ -110,19 +115,20 @@ impl Layer for DiskGuard {
         let waited = PAUSE * failures;
         let recourse = self.0.reserve.lock().handle_full(now, path, call, waited, recorded);
         let folder = path.parent().unwrap_or(path).display();
+        let prefix = if self.0.has_auto_free.load(Ordering::Relaxed) { "auto-free: " } else { "" };
         match recourse {
             Recourse::Fail => return false,
             Recourse::Repeat => warn!(
                 %folder,
                 %error,
-                "auto-free: a write has found the disk full, so this member has given up its reserve and the old files of its log"
+                "{prefix}a write has found the disk full, so this member has given up its reserve and the old files of its log"
             ),
             Recourse::Wait => {
                 if failures == LOGGED_FAILURES {
                     warn!(
                         %folder,
                         %error,
-                        "auto-free: the disk is full, and a write waits for room; enlarge the disk, or delete other files from it"
+                        "{prefix}the disk is full, and a write waits for room; enlarge the disk, or delete other files from it"
                     );
                 }
                 if failures >= LOGGED_FAILURES {

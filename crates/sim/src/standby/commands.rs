@@ -74,7 +74,7 @@ impl World {
         self.wait_for(READ_TIME, |world| drafts.iter().all(|draft| world.has_ended(&draft.read)));
         let reports: Vec<_> = drafts.into_iter().filter_map(|it| self.finish_report(it)).collect();
         let mut survey =
-            Survey { gaps: endpoints.len() - reports.len(), reports, heard: Vec::new() };
+            Survey { gaps: endpoints.len() - reports.len(), reports, ..Survey::default() };
         for url in
             survey.urls_to_ask().into_iter().filter(|url| self.answers_operator(site_at(url)))
         {

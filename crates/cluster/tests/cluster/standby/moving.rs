@@ -1,7 +1,7 @@
 //! The decisions of `etcdctl standby move` and `etcdctl standby status`. The voter is 1, and the standbys are 2 and 3.
 
 use cluster::standby::relocation::{Move, Step, View};
-use cluster::standby::{Announcement, Concern, Shortage};
+use cluster::standby::{Announcement, Concern, ReportPage, Shortage};
 
 use super::*;
 
@@ -135,10 +135,21 @@ fn the_status_does_not_take_a_given_member_that_is_down_for_one_of_the_other_sit
 fn a_standby_without_space_fails_the_status_and_stops_a_move() {
     for shortage in Shortage::ALL {
         let (mut survey, _) = working(&members(Contact::Ordinary), 1);
-        survey.reports[0].shortage = Some(shortage);
+        survey.shortages.insert(survey.reports[0].id, shortage);
         survey.reports[0].has_quorum = shortage == Shortage::Quota;
-        let refusal = Refusal::NoSpace(survey.reports[0].name(), shortage);
-        assert_eq!(survey.concerns(), [Concern::Obstacle(refusal.clone())]);
-        assert_eq!(Move::new(&survey, &[], true).err(), Some(refusal));
+        let concern = Concern::NoSpace(survey.reports[0].name(), shortage);
+        assert_eq!(survey.check_space(), Err(concern.clone()));
+        assert_eq!(survey.concerns(), [concern]);
     }
+}
+
+#[test]
+fn the_page_is_compatible_with_the_plain_report_of_earlier_releases() {
+    let report = working(&members(Contact::Standby(CLUSTER)), 1).0.reports.remove(0);
+    let old = serde_json::to_string(&report).expect("JSON");
+    let page: ReportPage = serde_json::from_str(&old).expect("a page");
+    assert_eq!(page, ReportPage { report: report.clone(), shortage: None });
+    let new = serde_json::to_string(&ReportPage { shortage: Some(Shortage::Disk), ..page })
+        .expect("JSON");
+    assert_eq!(serde_json::from_str::<Report>(&new).expect("a report"), report);
 }

@@ -53,6 +53,7 @@ fn a_standby_waits_on_a_full_disk_and_then_catches_up() {
         write(&cluster, 0);
         (server.metrics()[r#"etcd_server_standby_out_of_space{cause="disk"}"#] > 0.0).then_some(())
     });
+    server.wait_for_text(r#""msg":"the disk is full, and a write waits"#);
     server.wait_for_text("this member has no space: its disk is full");
     cluster.insert(1, server);
     cluster.put(0, "meanwhile");

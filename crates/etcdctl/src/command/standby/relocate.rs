@@ -53,6 +53,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let mut unchecked = plan.staying.clone();
     loop {
         let survey = round.survey();
+        survey.check_space().map_err(|concern| progress.failure(concern))?;
         let current = site.session.wait(find_current(&site, &round, plan.participants(&survey)));
         let view = view_of(&current);
         match plan.next_step(&survey, &view) {
@@ -156,8 +157,9 @@ async fn take(
         Step::Announce(announcement, ids) => {
             for Answer { endpoint, page } in ids.iter().filter_map(|id| round.answer_of(*id)) {
                 let announced = site.announce(endpoint, announcement).await;
-                announced
-                    .map_err(|why| format!("{} has not noted the move: {why}", page.name()))?;
+                announced.map_err(|why| {
+                    format!("{} has not noted the move: {why}", page.report.name())
+                })?;
             }
             (format!("Announced the move to {}", names(&announcement.staying)), Ok(()))
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::Member;
 use client::{Client, Error};
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, Heard, Refusal, Report, Survey};
+use cluster::standby::{Announcement, Heard, Refusal, ReportPage, Survey};
 use futures_util::future::{join, join_all};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ pub(super) struct Site<'a> {
 /// What the endpoints have answered.
 #[derive(Default)]
 pub(super) struct Round {
-    pub(super) answers: Vec<Answer<Report>>,
+    pub(super) answers: Vec<Answer<ReportPage>>,
     /// The others, each with the reason.
     pub(super) failures: Vec<(String, String)>,
     heard: Vec<Heard>,
@@ -82,20 +82,21 @@ impl<'a> Site<'a> {
     }
 
     /// The answer of each endpoint, with the time of its arrival.
-    async fn reports(&self) -> Vec<Result<(Report, Instant), String>> {
+    async fn reports(&self) -> Vec<Result<(ReportPage, Instant), String>> {
         let ask =
             async |endpoint: &String| Ok((self.post(endpoint, json!({})).await?, Instant::now()));
         join_all(self.session.endpoints().iter().map(ask)).await
     }
 
     /// The ages in the round are those of the present moment.
-    fn round(&self, reports: Vec<Result<(Report, Instant), String>>) -> Round {
+    fn round(&self, reports: Vec<Result<(ReportPage, Instant), String>>) -> Round {
         let mut round = Round::default();
         for (endpoint, result) in self.session.endpoints().iter().cloned().zip(reports) {
             match result {
-                Ok((report, arrival)) => {
-                    let age = report.age.map(|age| age.saturating_add(arrival.elapsed()));
-                    round.answers.push(Answer { endpoint, page: Report { age, ..report } });
+                Ok((mut page, arrival)) => {
+                    page.report.age =
+                        page.report.age.map(|age| age.saturating_add(arrival.elapsed()));
+                    round.answers.push(Answer { endpoint, page });
                 }
                 Err(why) => round.failures.push((endpoint, why)),
             }
@@ -164,12 +165,14 @@ impl<'a> Site<'a> {
 
 impl Round {
     pub(super) fn survey(&self) -> Survey {
-        let reports = self.answers.iter().map(|answer| answer.page.clone()).collect();
-        Survey { reports, gaps: self.failures.len(), heard: self.heard.clone() }
+        let reports = self.answers.iter().map(|answer| answer.page.report.clone()).collect();
+        let pages = self.answers.iter().map(|answer| &answer.page);
+        let shortages = pages.filter_map(|page| Some((page.report.id, page.shortage?))).collect();
+        Survey { reports, gaps: self.failures.len(), heard: self.heard.clone(), shortages }
     }
 
-    pub(super) fn answer_of(&self, id: u64) -> Option<&Answer<Report>> {
-        self.answers.iter().find(|answer| answer.page.id == id)
+    pub(super) fn answer_of(&self, id: u64) -> Option<&Answer<ReportPage>> {
+        self.answers.iter().find(|answer| answer.page.report.id == id)
     }
 
     /// Says where clients belong, after a command has ended with this round.

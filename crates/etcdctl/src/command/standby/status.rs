@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use cluster::standby::{Concern, Report, Shortage};
+use cluster::standby::{Concern, Report, ReportPage, Shortage};
 use cobra::Command;
 
 use super::site::Site;
@@ -28,7 +28,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     }
     let rows: Vec<Row<'_>> = round.answers.iter().map(row).collect();
     output::stdout(print(&round.answers, &HEADER, &rows, session.printer.format).as_bytes());
-    let takeover = round.answers.iter().find_map(|answer| answer.page.founding());
+    let takeover = round.answers.iter().find_map(|answer| answer.page.report.founding());
     if let Some(plan) = takeover.filter(|_| session.is_simple()) {
         say(&format!("This cluster comes from a takeover. {}", lost::advice(session, plan)));
     }
@@ -40,24 +40,25 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     if round.failures.is_empty() && concerns.is_empty() { Ok(()) } else { Err(Exit::silent(ERROR)) }
 }
 
-pub(super) fn row(Answer { endpoint, page }: &Answer<Report>) -> Row<'_> {
-    let is_learner = page.seat(page.id).is_none_or(|seat| seat.is_learner);
+pub(super) fn row(Answer { endpoint, page }: &Answer<ReportPage>) -> Row<'_> {
+    let report = &page.report;
+    let is_learner = report.seat(report.id).is_none_or(|seat| seat.is_learner);
     let role = if is_learner { "standby" } else { "voter" };
-    let state = match page {
+    let state = match report {
         Report { is_damaged: true, .. } => format!("damaged {role}"),
         Report { successor: Some(_), .. } => format!("{role} of the old cluster"),
-        Report { shortage: Some(Shortage::Disk), .. } => format!("{role} with a full disk"),
-        Report { shortage: Some(Shortage::Quota), has_quorum: true, .. } => {
+        _ if page.shortage == Some(Shortage::Disk) => format!("{role} with a full disk"),
+        Report { has_quorum: true, .. } if page.shortage == Some(Shortage::Quota) => {
             format!("{role} over its quota")
         }
         Report { has_quorum: true, .. } => role.to_owned(),
         Report { revisions_behind: Some(_), .. } => format!("{role} catching up"),
         _ => format!("{role} cut off"),
     };
-    let name = page.name();
-    let revision = page.revision.to_string();
-    let revisions = page.revisions_behind.map_or("unknown".to_owned(), |count| count.to_string());
-    let time = page.age.map_or("unknown".to_owned(), |age| format!("up to {}", age_text(age)));
+    let name = report.name();
+    let revision = report.revision.to_string();
+    let revisions = report.revisions_behind.map_or("unknown".to_owned(), |count| count.to_string());
+    let time = report.age.map_or("unknown".to_owned(), |age| format!("up to {}", age_text(age)));
     let line = format!(
         "{name}, {state}, revision {revision}, revisions behind: {revisions}, time behind: {time}"
     );

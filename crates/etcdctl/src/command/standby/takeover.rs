@@ -103,11 +103,13 @@ fn offer(
     match site.offer(endpoint, plan) {
         Ok(Ok(())) => {
             let deed = if id == plan.source { "founds the new cluster" } else { "follows" };
-            progress.on_step(&format!("{} {deed}", page.name()));
+            progress.on_step(&format!("{} {deed}", page.report.name()));
             Ok(())
         }
         Ok(Err(refusal)) if takeover.ends_with(id, &refusal) => Err(failure(refusal)),
-        Ok(Err(refusal)) => progress.wait(&format!("{} does not follow: {refusal}", page.name())),
+        Ok(Err(refusal)) => {
+            progress.wait(&format!("{} does not follow: {refusal}", page.report.name()))
+        }
         Err(why) => progress.wait(&format!("{endpoint}: {why}")),
     }
 }
@@ -146,7 +148,7 @@ fn print_ending(session: &Session, takeover: &Takeover, ending: &Ending, round: 
         ));
     }
     ending.losses.iter().for_each(|loss| say(&loss.to_string()));
-    if round.answers.iter().any(|answer| answer.page.has_alarm) {
+    if round.answers.iter().any(|answer| answer.page.report.has_alarm) {
         advise(
             "An alarm of the old cluster is still raised, so writes fail. Run `etcdctl doctor`.",
         );

@@ -105,6 +105,26 @@ fn what_the_backup_lacks_comes_from_the_log() {
 }
 
 #[test]
+fn the_log_continues_a_base_that_was_emptied_and_compacted() {
+    let mut setup = Setup::new();
+    setup.serve_with("data", |config| server::Config { snapshot_count: 5, ..config });
+    setup.call(async |client| {
+        let lease = client.lease_grant(3600).await?.id;
+        client.put("leased", "value").lease(lease).await?;
+        client.lease_revoke(lease).await?;
+        client.compact(3, true).await
+    });
+    setup.follow("", "stored a base").stop();
+    write(&setup, "own", 0..20);
+    let before = state(&setup);
+    setup.stop();
+    fs::remove_file(database(&setup)).expect("removed");
+    assert!(setup.succeeds(REPAIR).starts_with("Rebuilt the database"));
+    setup.serve("data");
+    assert_eq!(state(&setup), before);
+}
+
+#[test]
 fn a_backup_of_another_history_changes_nothing() {
     let (mut setup, _) = stopped(None);
     fs::rename(setup.dir.join("data"), setup.dir.join("old")).expect("moved");

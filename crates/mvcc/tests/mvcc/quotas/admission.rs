@@ -126,10 +126,10 @@ fn a_thousand_small_values_are_stored_again_in_one_round_trip_if_they_are_pinned
     let sharing = Sharing { members: 3, request_bytes_max: 3 << 19 };
     // A member's share is a third of 54 MiB, and a put that is not pinned claims 1.5 MiB of it.
     for (key, expected) in [("a/small", 1000), ("a/medium", 290), ("a/large", 12)] {
-        assert!(reader.pin_values(&[copy(key)]).is_none(), "a single put needs no pin");
+        assert!(reader.pin_value(key.as_bytes()).is_none(), "a single put needs no pin");
         let send = |_| {
-            let pins = reader.pin_values(&[copy(key)]);
-            let put = pins.as_ref().map_or(copy(key), |pins| pins.resolve(copy(key)));
+            let value = reader.pin_value(key.as_bytes());
+            let put = value.as_ref().map_or(copy(key), |value| value.resolve(copy(key)));
             reader.admit(&[put], None, sharing, |_| Ok(()))
         };
         let verdicts: Vec<_> = (0..1000).map(send).collect();

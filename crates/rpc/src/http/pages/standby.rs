@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use api::{Code, Error, Status};
 use auth::Identity;
-use cluster::standby::Announcement;
 use cluster::standby::takeover::Plan;
+use cluster::standby::{Announcement, ReportPage};
 use http::header::{ALLOW, HeaderValue};
 use http::{Method, Request, StatusCode};
 use serde::Deserialize;
@@ -72,7 +72,10 @@ pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote:
         (Some(Question { announcement: Some(announcement), .. }), Ok(())) => {
             answer(ask(standby, |reply| StandbyCall::Announce(announcement, reply)).await)
         }
-        (Some(_), Ok(())) => answer(ask(standby, StandbyCall::Report).await),
+        (Some(_), Ok(())) => {
+            let report = ask(standby, StandbyCall::Report).await;
+            answer(report.map(|report| ReportPage { report, shortage: *standby.shortage() }))
+        }
         (None, Ok(())) => error(
             StatusCode::BAD_REQUEST,
             "the request is not valid; use `etcdctl standby` of this member's release",

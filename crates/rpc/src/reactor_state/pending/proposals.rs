@@ -40,7 +40,7 @@ pub(crate) enum Attachment {
     Claim(Claim),
     /// The same for a change that visits a range of keys.
     RangeClaim(Box<(Reach, Claim)>),
-    /// The change is proposed inside the transaction of its [`mvcc::quota::Pins`].
+    /// The change is proposed inside the transaction of its [`mvcc::quota::PinnedValue`].
     Pinned(Box<Pinned>),
 }
 

@@ -55,19 +55,29 @@ pub(super) async fn fetch_all(
         let member = member.clone();
         let pages = PageClient::new(tls, timeout);
         asking.spawn(async move {
-            let mut answer = Err(HashRefusal::Failed("no URL".to_owned()));
-            for url in &urls {
-                answer = pages.hash(url, cluster_id, revision).await;
-                let Err(refusal) = &answer else { break };
-                warn!(
-                    "local-member-id" = hex(local_id),
-                    "requested-revision" = revision,
-                    "remote-peer-endpoint" = url,
-                    error = %refusal,
-                    "failed hash kv request"
-                );
-            }
-            (Peer { id, urls, answer }, counts(&member, &pages).await)
+            let hashing = async {
+                let mut answer = Err(HashRefusal::Failed("no URL".to_owned()));
+                for url in &urls {
+                    answer = pages.hash(url, cluster_id, revision).await;
+                    let Err(refusal) = &answer else { break };
+                    warn!(
+                        "local-member-id" = hex(local_id),
+                        "requested-revision" = revision,
+                        "remote-peer-endpoint" = url,
+                        error = %refusal,
+                        "failed hash kv request"
+                    );
+                }
+                answer
+            };
+            let (answer, known) = tokio::join!(hashing, counts(&member, &pages));
+            let is_counted = match known {
+                Some(is_counted) => is_counted,
+                // A learner that has sent a hash is ordinary unless it says otherwise. It gets a second chance, since an alarm stops all writes.
+                None if answer.is_ok() => counts(&member, &pages).await.unwrap_or(true),
+                None => false,
+            };
+            (Peer { id, urls, answer }, is_counted)
         });
     }
     let mut answers = Answers::default();
@@ -89,14 +99,18 @@ pub(super) async fn fetch_all(
     answers
 }
 
-/// Whether a member's hash can raise CORRUPT or stop a start. Of the learners, only those that are known to be ordinary count.
+/// Whether a member's hash can raise CORRUPT or stop a start; `None` for a learner that does not say whether it is a standby.
 // DIFF(etcd): in etcd every learner counts.
-async fn counts(member: &Member, pages: &PageClient) -> bool {
+async fn counts(member: &Member, pages: &PageClient) -> Option<bool> {
     if !member.is_learner {
-        return true;
+        return Some(true);
     }
     if has_added_itself(member.id) {
-        return false;
+        return Some(false);
     }
-    pages.version_of(member, false).await.is_ok_and(|page| page.contact == Contact::Ordinary)
+    match pages.version_of(member, false).await.ok()?.contact {
+        Contact::Silent => None,
+        Contact::Ordinary => Some(true),
+        Contact::Standby(_) | Contact::Busy => Some(false),
+    }
 }

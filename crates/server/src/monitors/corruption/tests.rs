@@ -1,8 +1,13 @@
+use std::time::Duration;
+
+use cluster::{Cluster, Member};
 use mvcc::KvHash;
-use transport::HashKv;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+use transport::{HashKv, Tls};
 
 use super::compactions::{Verdict, judge};
-use super::hashes::Peer;
+use super::hashes::{Peer, fetch_all};
 use super::revisions::find_corrupt;
 use super::start::differs;
 use crate::peers::pages::HashRefusal as Refusal;
@@ -79,5 +84,54 @@ fn members_that_differ_from_the_majority_get_an_alarm() {
         ),
     ] {
         assert_eq!(judge(1, here, &peers), expected, "{peers:?}");
+    }
+}
+
+/// Plays a member whose hash is 8. It answers `/version` with each of these status lines and headers in turn.
+async fn serve_wrong_hash(listener: TcpListener, versions: [&str; 2]) {
+    const BODY: &str = r#"{"header":{"revision":9},"hash":8,"compact_revision":3}"#;
+    let mut versions = versions.into_iter();
+    while let Ok((mut stream, _)) = listener.accept().await {
+        let mut start = [0; 12];
+        stream.read_exact(&mut start).await.expect("a request");
+        let head = if &start == b"GET /version" {
+            versions.next().expect("at most two requests")
+        } else {
+            "200 OK"
+        };
+        let length = BODY.len();
+        let response = format!(
+            "HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{BODY}"
+        );
+        stream.write_all(response.as_bytes()).await.expect("a response");
+        tokio::spawn(async move { stream.read_to_end(&mut Vec::new()).await });
+    }
+}
+
+#[tokio::test]
+async fn the_hash_of_a_learner_counts_unless_it_says_that_it_is_a_standby() {
+    const FAILURE: &str = "503 Service Unavailable";
+    const STANDBY: &str = "200 OK\r\nx-quorate-standby: 1";
+    let tls = Tls::new(&tls::Options::default()).expect("TLS");
+    for (versions, counts) in [
+        (["200 OK"; 2], true),
+        ([FAILURE; 2], true),
+        (["malformed"; 2], true),
+        ([STANDBY, FAILURE], false),
+        ([FAILURE, STANDBY], false),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let peer_urls = vec![format!("http://{}", listener.local_addr().expect("an address"))];
+        tokio::spawn(serve_wrong_hash(listener, versions));
+        let learner = Member { id: 2, peer_urls, is_learner: true, ..Member::default() };
+        let cluster = Cluster::from_members(1, vec![learner]);
+        let here = local(7, 3, 9);
+        let answers = fetch_all(&cluster, here, Duration::from_secs(600), &tls).await;
+        assert_eq!(
+            find_corrupt(1, here, here, 9, &answers.peers).is_some(),
+            counts,
+            "{versions:?}"
+        );
+        assert_eq!(answers.differing_learners.is_empty(), counts, "{versions:?}");
     }
 }

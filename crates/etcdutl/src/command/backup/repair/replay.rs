@@ -5,11 +5,13 @@
 
 use std::ops::ControlFlow;
 
+use api::key_value::KeyValueRef;
 use apply::Options;
 use backend::{Bucket, Committer, Reader};
 use cluster::Cluster;
 use mvcc::Rev;
 use platform::OsDisk;
+use raft::Entry;
 use replica::boot::{SEARCHED_ENTRIES, apply_entries, has_last_write};
 
 use super::Member;
@@ -36,7 +38,8 @@ pub(super) fn catch_up(base: Database, member: &Member) -> Result<Committer<OsDi
     let (earlier, later) =
         log.entries.split_at(log.entries.partition_point(|it| it.index <= at.index));
     let base_revision = mvcc::stored_revision(&backend.reader())?;
-    let is_linked = base_revision <= 1 || has_last_write(&backend.reader(), earlier);
+    let is_linked = has_last_write(&backend.reader(), earlier)
+        || fits_compacted_base(&backend.reader(), earlier)?;
 
     committer.seal(&mut backend, |_| ())?;
     let mut cluster = Cluster::restore(&backend)?;
@@ -51,6 +54,20 @@ pub(super) fn catch_up(base: Database, member: &Member) -> Result<Committer<OsDi
         ));
     }
     Ok(committer)
+}
+
+/// Whether the base has no row, or ends with a compacted deletion of a key that these entries name. The put that [`has_last_write`]
+/// looks for is gone then.
+fn fits_compacted_base(base: &Reader, entries: &[Entry]) -> Result<bool> {
+    let file = base.snapshot();
+    let Some(mut cursor) = file.cursor(Bucket::Key.name())? else { return Ok(true) };
+    let Some(row) = cursor.last()? else { return Ok(true) };
+    let Some((deleted, true)) = Rev::from_key(row.key) else { return Ok(false) };
+    let key = KeyValueRef::decode(row.value)?.key;
+    if key.is_empty() || deleted.main > mvcc::stored_compact_revision(base)?.unwrap_or(0) {
+        return Ok(false);
+    }
+    Ok(entries.iter().any(|entry| entry.data.windows(key.len()).any(|part| part == key)))
 }
 
 /// Compares the rows that the member can still read with the rebuilt ones. Returns the newest revision that both have.
