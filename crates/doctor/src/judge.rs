@@ -175,8 +175,9 @@ impl<'a> Cluster<'a> {
 
 /// An `etcdctl` command for these endpoints. It has variables instead of global flags, because `etcdctl` refuses a flag whose
 /// variable the operator has exported.
-fn command_at(endpoints: &str, options: &Options, words: &str) -> String {
-    let mut variables = options.variables.clone();
+#[must_use]
+pub fn command_at(endpoints: &str, variables: &[String], words: &str) -> String {
+    let mut variables = variables.to_vec();
     variables.push(format!("ETCDCTL_ENDPOINTS={}", shell::word(endpoints)));
     format!("{} etcdctl {words}", variables.join(" "))
 }
@@ -204,7 +205,7 @@ impl<'a> Seen<'a> {
 
     /// An `etcdctl` command for this member.
     fn command(self, words: &str) -> String {
-        command_at(&self.url, self.options, words)
+        command_at(&self.url, &self.options.variables, words)
     }
 
     /// Like [`Self::command`], for one that takes long on a large database.

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 pub use check::Check;
 pub use gather::certificates::common_name_at;
+pub use judge::command_at;
 pub use no_space::{alarm_cause, no_space_causes};
 pub use releases::{Releases, ask_for_users, noticed_conditions};
 pub use report::{Finding, NotChecked, Report, Severity};

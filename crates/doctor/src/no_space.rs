@@ -17,6 +17,33 @@ const NAMED_MAX: usize = 7;
 /// From this percentage of its quota on, a database may have no room for a write.
 const FULL_PERCENT: i64 = 95;
 
+/// Whether a member's database and its disk are full.
+pub(crate) struct Fullness {
+    quota: i64,
+    /// The free bytes of the disk, if the member reports them.
+    pub(crate) free: Option<i64>,
+    is_at_quota: bool,
+    pub(crate) is_disk_full: bool,
+}
+
+impl Fullness {
+    pub(crate) fn of(status: &StatusResponse, metrics: Option<&Readings>) -> Self {
+        let number = |name: &str| metrics?.number(name);
+        let quota = match status.db_size_quota {
+            0 => number("etcd_server_quota_backend_bytes").unwrap_or(0),
+            quota => quota,
+        };
+        let is_at_quota = quota > 0 && status.db_size.saturating_mul(100) / quota >= FULL_PERCENT;
+        let free = number("etcd_server_auto_free_disk_available_bytes");
+        let is_disk_full = match number("etcd_server_auto_free_disk_full") {
+            Some(flag) => flag == 1,
+            // Earlier releases lack that metric.
+            None => !is_at_quota && free < number("etcd_server_auto_free_disk_needed_bytes"),
+        };
+        Self { quota, free, is_at_quota, is_disk_full }
+    }
+}
+
 /// Says why the member `name` has the alarm NOSPACE. `status` and `metrics` are that member's own, if it has answered.
 #[must_use]
 pub fn alarm_cause(
@@ -27,18 +54,7 @@ pub fn alarm_cause(
     let Some(status) = status else {
         return format!("NOSPACE is raised for {name}, which could not be asked for the cause");
     };
-    let number = |name: &str| metrics?.number(name);
-    let quota = match status.db_size_quota {
-        0 => number("etcd_server_quota_backend_bytes").unwrap_or(0),
-        quota => quota,
-    };
-    let is_at_quota = quota > 0 && status.db_size.saturating_mul(100) / quota >= FULL_PERCENT;
-    let free = number("etcd_server_auto_free_disk_available_bytes");
-    let is_disk_full = match number("etcd_server_auto_free_disk_full") {
-        Some(flag) => flag == 1,
-        // Earlier releases lack that metric.
-        None => !is_at_quota && free < number("etcd_server_auto_free_disk_needed_bytes"),
-    };
+    let Fullness { quota, free, is_at_quota, is_disk_full } = Fullness::of(status, metrics);
     let sizes = if quota > 0 {
         format!("{} of {}", size(status.db_size), size(quota))
     } else {

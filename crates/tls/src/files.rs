@@ -174,7 +174,7 @@ pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
 /// The error for a text in UTF-16, which Windows PowerShell writes by default.
 pub(crate) fn wrong_encoding(path: &Path, contents: &[u8]) -> Option<Error> {
     let text = "tls: the file is encoded in UTF-16, but PEM must be ASCII; convert it with \
-                `iconv -f UTF-16 -t UTF-8 FILE > FILE.pem`";
+                `(umask 077; iconv -f UTF-16 -t UTF-8 FILE > FILE.pem)`";
     matches!(
         contents,
         [0xff, 0xfe, ..]

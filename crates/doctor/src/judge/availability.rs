@@ -82,7 +82,7 @@ fn silent_member(cluster: &Cluster<'_>, member: &Member, failure: &Failure, shee
         [format!("member {:x} at {urls}: {}", member.entry.id, failure.text)],
         [
             format!("# Start {}, or open the way to it from this machine. Then:", member.name()),
-            command_at(&urls, cluster.options, check),
+            command_at(&urls, &cluster.options.variables, check),
         ],
     );
 }

@@ -76,7 +76,7 @@ fn retentions(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
 }
 
 /// The free and the needed space of a member's disk, if that is tight.
-pub(super) fn tight_disk(metrics: &Readings) -> Option<(i64, i64)> {
+fn tight_disk(metrics: &Readings) -> Option<(i64, i64)> {
     let available = metrics.number("etcd_server_auto_free_disk_available_bytes")?;
     let needed = metrics.number("etcd_server_auto_free_disk_needed_bytes")?;
     // A defragmentation takes that space for a while.

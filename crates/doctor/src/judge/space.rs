@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::quotas::{retention, tight_disk};
+use super::quotas::retention;
 use super::{Cluster, Seen, Sheet};
 use crate::Severity::{Critical, Info, Warning};
+use crate::no_space::Fullness;
 use crate::text::{DAY, MINUTE, size, span};
 
 /// The percentages of the quota at which a database is too large.
@@ -32,6 +33,9 @@ const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
 const QUOTA: &str = "etcd_server_quota_backend_bytes";
 
 const QUOTA_ADVICE: &str = "# Delete the keys that are not needed, or raise --quota-backend-bytes. This drops all history:";
+/// The prompt of a command inside `$(...)` cannot be seen.
+const PASSWORD_ADVICE: &str =
+    "# If you log in with a password that is in no variable, export ETCDCTL_PASSWORD first.";
 const DEFRAG_ADVICE: &str = "# One member at a time: etcd serves no requests while it defragments.";
 
 /// `None` if the member has no quota, or it is not known.
@@ -75,7 +79,7 @@ fn compact_all(seen: Seen<'_>) -> String {
 
 /// The steps that make all databases as small as they can be, after a line of advice.
 fn make_room(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
-    let mut steps = vec![advice.to_owned()];
+    let mut steps = vec![advice.to_owned(), PASSWORD_ADVICE.to_owned()];
     steps.extend(cluster.newest().map(compact_all));
     steps.push("# If that revision has been compacted already, go on.".to_owned());
     steps.push(DEFRAG_ADVICE.to_owned());
@@ -85,13 +89,11 @@ fn make_room(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
     steps
 }
 
-/// Advises a member that has NOSPACE because of its disk. It would have cleared an alarm that its quota has caused.
+/// Advises a member that has NOSPACE because of its disk.
 fn disk_advice(seen: &Seen<'_>) -> Option<String> {
-    let metrics = seen.last.metrics.as_ref().ok()?;
-    let (free, _) = tight_disk(metrics)?;
-    let quota = metrics.number(QUOTA).filter(|quota| *quota > 0).unwrap_or(i64::MAX);
-    let is_below_quota = seen.last.status.db_size.saturating_mul(100) / quota < QUOTA_CRITICAL;
-    is_below_quota.then(|| {
+    let fullness = Fullness::of(&seen.last.status, seen.last.metrics.as_ref().ok());
+    let free = fullness.free?;
+    fullness.is_disk_full.then(|| {
         format!(
             "# The disk of {} has only {} free. Enlarge it, or delete other files from it; a higher quota does not help.",
             seen.name(),

@@ -70,9 +70,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     };
     match format {
         Format::Json => output::line(&escape_json(&as_json(&usage, rows))),
-        _ => output::stdout(
-            crate::advice::complete(&session.input, &as_text(&usage, rows)).as_bytes(),
-        ),
+        _ => output::stdout(as_text(session, &usage, rows).as_bytes()),
     }
     Ok(())
 }
@@ -89,7 +87,7 @@ fn as_json(usage: &Usage, rows: &[Row]) -> String {
 }
 
 /// The figures come before the names, so that no name can push them off the terminal.
-fn as_text(usage: &Usage, rows: &[Row]) -> String {
+fn as_text(session: &Session, usage: &Usage, rows: &[Row]) -> String {
     let line = |[bytes, share, keys, writes]: [&str; 4], name: &str| {
         format!("{bytes:>7}  {share:>5}  {keys:>9}  {writes:>10}  {name}\n")
     };
@@ -110,7 +108,7 @@ fn as_text(usage: &Usage, rows: &[Row]) -> String {
         out += &quota_lines(quotas);
     }
     match &usage.file {
-        Some(file) => out + &file_lines(file),
+        Some(file) => out + &file_lines(session, file),
         None => out + "The size of the file is unknown: no member gives this user its status.\n",
     }
 }
@@ -142,7 +140,7 @@ fn quota_lines(quotas: &Quotas) -> String {
     out + "\n"
 }
 
-fn file_lines(file: &File) -> String {
+fn file_lines(session: &Session, file: &File) -> String {
     let quota = file
         .quota
         .map(|quota| format!(", {} of the quota of {}", percent(file.size, quota), size(quota)));
@@ -162,6 +160,7 @@ fn file_lines(file: &File) -> String {
     };
     parts.push((file.free, "free space; `etcdctl defrag` gives it back"));
     for (bytes, what) in parts {
+        let what = crate::advice::complete(&session.input, what);
         out += &format!("{:>7}  {:>5}  {what}\n", size(bytes), percent(bytes, file.size));
     }
     out

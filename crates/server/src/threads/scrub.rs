@@ -108,7 +108,7 @@ impl ScrubThread {
                 match file.mend_from_cache(hole) {
                     Ok(is_mended) => mended += u64::from(is_mended),
                     Err(error) if found <= LOGGED_MAX => {
-                        warn!(%error, advice = ADVICE, "scrub: failed to mend a page");
+                        warn!(%error, advice = self.advice.as_str(), "scrub: failed to mend a page");
                     }
                     Err(_) => {}
                 }

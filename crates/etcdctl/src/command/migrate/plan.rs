@@ -106,9 +106,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let plan = plan.map_err(Exit::printable)?;
     match is_json {
         true => output::line(&escape_json(&json::to_string(&plan, json::Style::Html))),
-        false => {
-            output::stdout(crate::advice::complete(&session.input, &plan.to_text()).as_bytes())
-        }
+        false => output::stdout(plan.to_text(session).as_bytes()),
     }
     if plan.go_on { Ok(()) } else { Err(Exit::silent(ERROR)) }
 }
@@ -266,7 +264,8 @@ fn version_in(readings: &Readings, name: &str) -> Option<Version> {
 }
 
 impl Plan {
-    fn to_text(&self) -> String {
+    fn to_text(&self, session: &Session) -> String {
+        let advise = |line: &str| escape(&crate::advice::complete(&session.input, line));
         let version = self.cluster_version.as_deref().unwrap_or("unknown");
         let mut text = format!("Cluster {}, version {version}\n", self.cluster_id);
         let row = |(number, step): (usize, &Step)| {
@@ -291,10 +290,10 @@ impl Plan {
             for problem in
                 problems.iter().chain(skipped).chain(allowed).chain(unknown).chain(assumed)
             {
-                text += &format!("        - {}\n", escape(problem));
+                text += &format!("        - {}\n", advise(problem));
             }
         }
-        text + &escape(&self.advice) + "\n"
+        text + &advise(&self.advice) + "\n"
     }
 }
 

@@ -40,12 +40,9 @@ pub(super) fn advice(session: &Session, plan: &Plan) -> String {
     let urls: Vec<&str> = voters.flat_map(|seat| &seat.client_urls).map(String::as_str).collect();
     // The plans of earlier releases do not record the old members.
     let endpoints = if urls.is_empty() { "OLD_MEMBERS".to_owned() } else { urls.join(",") };
-    let mut variables = access_variables(&session.input);
-    variables.push(format!("ETCDCTL_ENDPOINTS={}", shell::word(&endpoints)));
-    let variables = variables.join(" ");
-    format!(
-        "To list the lost writes: {variables} etcdctl standby lost {old_cluster_id:x} {kept_revision} {source:x}"
-    )
+    let words = format!("standby lost {old_cluster_id:x} {kept_revision} {source:x}");
+    let command = doctor::command_at(&endpoints, &access_variables(&session.input), &words);
+    format!("To list the lost writes: {command}")
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
