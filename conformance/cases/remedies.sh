@@ -80,6 +80,14 @@ overwrite() {
     for offset in $offsets; do printf %s "$3" | dd of="$1" bs=1 seek="$offset" conv=notrunc status=none; done
 }
 
+# alter N: stops a member, and changes the value of its key `a` so that no checksum shows it.
+alter() {
+    stop "$1"
+    etcdutl bbolt surgery unseal "$(db "$1")" --output altered
+    overwrite altered saved wrong
+    mv altered "$(db "$1")"
+}
+
 # The functions that follow keep what a program has printed in `advice`.
 
 # fails COMMAND...

@@ -6,13 +6,6 @@ found 3
 # The JSON gateway, which raises the alarm, refuses a certificate with a common name.
 openssl req -x509 -key peer.key -subj /O=nameless -out nameless.crt -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE
 
-alter() {
-    stop "$1"
-    etcdutl bbolt surgery unseal "$(db "$1")" --output altered
-    overwrite altered saved wrong
-    mv altered "$(db "$1")"
-}
-
 alter 3
 is_refused 3 --feature-gates InitialCorruptCheck=true
 # It fails for the member that has ended, and prints the others.
