@@ -59,7 +59,8 @@ pub(crate) fn knows_successor(metrics: &Readings) -> bool {
 }
 
 /// Reads `memberID:7 alarm:NOSPACE`. etcd varies the spaces, and leaves out an id of 0.
-pub(crate) fn parse_alarm(error: &str) -> Option<(&str, u64)> {
+#[must_use]
+pub fn parse_alarm(error: &str) -> Option<(&str, u64)> {
     let words: Vec<&str> = error.split_whitespace().collect();
     let (id, kind) = match words[..] {
         [id, kind] => (id.strip_prefix("memberID:")?.parse().ok()?, kind),

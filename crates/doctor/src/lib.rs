@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use check::Check;
+pub use facts::parse_alarm;
 pub use gather::certificates::common_name_at;
 pub use judge::command_at;
 pub use no_space::{alarm_cause, no_space_causes};

@@ -100,10 +100,11 @@ pub(crate) fn text(
 
 /// The errors that the member reports, or why it does not answer.
 fn trouble_of(picture: &Picture, look: &Look) -> Vec<String> {
-    // An alarm reads `memberID:12 alarm:NOSPACE`, with the id in decimal.
     let as_alarm = |error: &str| {
-        let (id, alarm) = error.strip_prefix("memberID:")?.split_once("alarm:")?;
-        let id: u64 = id.trim().parse().ok()?;
+        let (alarm, id) = doctor::parse_alarm(error)?;
+        if id == 0 {
+            return Some(vec![format!("alarm {alarm}")]);
+        }
         let member = name(picture, id);
         let text = format!("alarm {alarm} on member {member}");
         let status = look.status.as_ref().ok()?;
