@@ -23,7 +23,7 @@ pub enum Check {
     Fragmentation,
     /// Old revisions are removed.
     Compaction,
-    /// Syncs of the log and commits of the database are fast.
+    /// No disk is full, and syncs of the log and commits of the database are fast.
     Disk,
     /// Round trips between members are short.
     Network,

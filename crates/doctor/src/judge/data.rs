@@ -38,21 +38,26 @@ pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
                 id => format!("raised for {}", cluster.name_of(id)),
             })
             .collect();
-        let (effect, mut remedy) = match kind {
+        let disarm = cluster.command_without(&ids, "alarm disarm");
+        let (effect, remedy) = match kind {
             "NOSPACE" => {
                 evidence.extend(ids.iter().filter_map(|id| no_space_cause(cluster, *id)));
                 evidence.extend(cluster.seen.iter().map(|seen| space::sizes(*seen)));
-                ("the cluster refuses writes that need space", space::end_alarm(cluster, &ids))
+                let remedy = space::end_disk_alarm(cluster, &ids).unwrap_or_else(|| {
+                    let mut steps = space::end_quota_alarm(cluster, &ids);
+                    steps.push(disarm);
+                    steps
+                });
+                ("the cluster refuses writes that need space", remedy)
             }
             "CORRUPT" => {
                 let named = cluster.members.iter().filter(|it| ids.contains(&it.entry.id));
                 let advice = "# The check of the hashes shows which member differs. Disarm only after it was removed.";
                 let steps = named.flat_map(|member| cluster.replacement(member));
-                ("the cluster refuses requests", steps.chain([advice.to_owned()]).collect())
+                ("the cluster refuses requests", steps.chain([advice.to_owned(), disarm]).collect())
             }
-            _ => ("see the members' logs", Vec::new()),
+            _ => ("see the members' logs", vec![disarm]),
         };
-        remedy.push(cluster.command_without(&ids, "alarm disarm"));
         sheet.find(Critical, format!("the alarm {kind} is raised: {effect}"), evidence, remedy);
     }
 }

@@ -89,7 +89,7 @@ fn disk(seen: Seen<'_>, metrics: &Readings, sheet: &mut Sheet) {
         sheet.find(
             if available < needed { Critical } else { Warning },
             format!("the disk of {} has little room for a defragmentation", seen.name()),
-            [format!("{} are free, and a defragmentation needs {}", size(available), size(needed))],
+            [format!("{} are free; the WAL and a copy of the database need {}", size(available), size(needed))],
             ["# Enlarge the disk, or delete other files or keys. Writes stop when the disks of too many voters are full."],
         );
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::quotas::retention;
+use super::standby::ignores_quota;
 use super::{Cluster, Seen, Sheet};
 use crate::Severity::{Critical, Info, Warning};
 use crate::no_space::Fullness;
@@ -21,6 +22,9 @@ const HORIZON_WITH_COMPACTIONS: i64 = 15 * MINUTE;
 
 /// Less free space is not worth a defragmentation, unless it is a tenth of the quota.
 const FREE_BYTES_MIN: i64 = 100 << 20;
+
+/// A disk stays full while its free space and the unused part of the database are less than this together.
+const DISK_ROOM_MIN: i64 = 48_000_000;
 
 /// A shorter history is not worth a compaction.
 const HISTORY_MIN: i64 = 10_000;
@@ -89,28 +93,51 @@ fn make_room(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
     steps
 }
 
-/// Advises a member that has NOSPACE because of its disk.
-fn disk_advice(seen: &Seen<'_>) -> Option<String> {
+/// The free bytes of a member's disk, if it is full.
+fn full_disk(seen: Seen<'_>) -> Option<i64> {
     let fullness = Fullness::of(&seen.last.status, seen.last.metrics.as_ref().ok());
-    let free = fullness.free?;
-    fullness.is_disk_full.then(|| {
-        format!(
-            "# The disk of {} has only {} free. Enlarge it, or delete other files from it; a higher quota does not help.",
+    if fullness.is_disk_full { fullness.free } else { None }
+}
+
+pub(super) fn disk(seen: Seen<'_>, sheet: &mut Sheet) {
+    if let Some(free) = full_disk(seen) {
+        sheet.find(
+            Critical,
+            format!("the disk of {} is full", seen.name()),
+            [format!("{} are free", size(free)), sizes(seen)],
+            ["# Enlarge the disk, or delete other files from it."],
+        );
+    }
+}
+
+/// The whole remedy for NOSPACE of these members, if one of them has a full disk. It does not disarm: writes would take the last
+/// free space, and the alarm would return.
+pub(super) fn end_disk_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Option<Vec<String>> {
+    let mut steps = Vec::new();
+    let mut can_compaction_help = false;
+    for seen in cluster.seen.iter().filter(|seen| ids.contains(&seen.member.entry.id)) {
+        let Some(free) = full_disk(*seen) else { continue };
+        steps.push(format!(
+            "# The disk of {} has only {} free. Enlarge it, or delete other files from it. A higher quota does not help.",
             seen.name(),
             size(free)
-        )
-    })
+        ));
+        can_compaction_help |= free.saturating_add(seen.last.status.db_size) >= DISK_ROOM_MIN;
+    }
+    if steps.is_empty() {
+        return None;
+    }
+    if can_compaction_help {
+        let advice = "# If the database fills the disk, delete the keys that are not needed. This drops all history:";
+        steps.extend(make_room(cluster, advice));
+        steps.push("# A defragmentation gives up if a copy of the remaining data does not fit on the disk.".to_owned());
+    }
+    steps.push("# A member clears its alarm by itself when its disk has room. If an alarm stays, run the doctor again.".to_owned());
+    Some(steps)
 }
 
 /// The steps before NOSPACE of these members can be cleared. Members that free space have none left to gain for one that is down.
-pub(super) fn end_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
-    let alarmed = cluster.seen.iter().filter(|seen| ids.contains(&seen.member.entry.id));
-    let mut steps: Vec<String> = alarmed.filter_map(disk_advice).collect();
-    if !steps.is_empty() {
-        let advice = "# If the database fills the disk, delete the keys that are not needed. This drops all history:";
-        steps.extend(make_room(cluster, advice));
-        return steps;
-    }
+pub(super) fn end_quota_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
     let frees_space =
         |seen: &Seen<'_>| seen.last.metrics.as_ref().is_ok_and(|it| retention(it).is_some());
     if !cluster.seen.iter().all(frees_space) {
@@ -124,8 +151,8 @@ pub(super) fn end_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<Strin
 }
 
 pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
-    let quotas: Vec<_> =
-        cluster.seen.iter().filter_map(|seen| Some((*seen, quota_of(*seen, sheet)?))).collect();
+    let all = cluster.seen.iter().filter_map(|seen| Some((*seen, quota_of(*seen, sheet)?)));
+    let (standbys, quotas): (Vec<_>, Vec<_>) = all.partition(|(seen, _)| ignores_quota(*seen));
     let percent =
         |(seen, quota): &(Seen<'_>, i64)| seen.last.status.db_size.saturating_mul(100) / quota;
     if let Some(highest) = quotas.iter().map(percent).max().filter(|it| *it >= QUOTA_WARNING) {
@@ -145,11 +172,33 @@ pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             [format!("# Give each member --quota-backend-bytes={largest}.")],
         );
     }
+    for (seen, quota) in standbys {
+        standby_quota(seen, quota, largest, sheet);
+    }
     super::quotas::check(cluster, sheet);
 }
 
+/// A standby's quota is no reason to drop the cluster's history.
+fn standby_quota(seen: Seen<'_>, quota: i64, voters_quota: i64, sheet: &mut Sheet) {
+    let name = seen.name();
+    let percent = seen.last.status.db_size.saturating_mul(100) / quota;
+    let evidence = [
+        format!("{}; quota {}", sizes(seen), size(quota)),
+        "this quota stops no writes until a move or a takeover".to_owned(),
+    ];
+    if quota < voters_quota {
+        let summary = format!("the standby {name} has a smaller quota than the voters");
+        let advice = format!("# Give {name} --quota-backend-bytes={voters_quota}.");
+        sheet.find(Warning, summary, evidence, [advice]);
+    } else if percent >= QUOTA_WARNING {
+        let summary = format!("the database of the standby {name} takes {percent}% of its quota");
+        let advice = format!("# Raise --quota-backend-bytes on {name}, or defragment it:");
+        sheet.find(Warning, summary, evidence, [advice, defrag(seen)]);
+    }
+}
+
 pub(super) fn forecast(cluster: &Cluster<'_>, sheet: &mut Sheet) {
-    let forecasts = cluster.seen.iter().filter_map(|seen| {
+    let forecasts = cluster.seen.iter().filter(|seen| !ignores_quota(**seen)).filter_map(|seen| {
         let quota = quota_of(*seen, sheet)?;
         let in_use = seen.last.status.db_size_in_use;
         let growth = in_use.saturating_sub(seen.first.status.db_size_in_use);

@@ -43,6 +43,7 @@ const LAG_ENTRIES_MIN: u64 = 100;
 
 pub(super) fn disk(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     for seen in &cluster.seen {
+        super::space::disk(*seen, sheet);
         dropped_log_lines(*seen, sheet);
         let slow: Vec<_> = OPERATIONS.iter().filter_map(|it| slowness(*seen, it, sheet)).collect();
         let Some(severity) = slow.iter().map(|(severity, _)| *severity).max() else { continue };

@@ -61,6 +61,12 @@ pub(super) fn is_standby(member: &Member) -> Option<bool> {
     Some(metrics.number(LAG_SECONDS).is_some())
 }
 
+/// Whether a member is a standby that raises no NOSPACE. Those of earlier releases do, and lack this metric.
+pub(super) fn ignores_quota(seen: Seen<'_>) -> bool {
+    let Ok(metrics) = &seen.last.metrics else { return false };
+    is_standby(seen.member) == Some(true) && metrics.series(Shortage::METRIC).next().is_some()
+}
+
 pub(super) fn lag(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
     let seconds = value(seen, LAG_SECONDS);
     let time = seconds.map_or("an unknown time".to_owned(), |it| {

@@ -140,6 +140,7 @@ fn quotas_by_prefix_and_tight_disks_are_judged_and_settings_compared() {
     let disk = |free: u64| {
         let lines = [
             "retention_seconds 300",
+            "disk_full 0",
             "disk_needed_bytes 100",
             &format!("disk_available_bytes {free}"),
         ];
@@ -193,6 +194,47 @@ fn the_advice_for_an_alarm_begins_with_the_disk_that_has_caused_it() {
         let first = remedy.lines().next().expect("a line");
         assert_eq!(first.contains("The disk of m3"), is_disk, "{remedy}");
         assert_eq!(remedy.contains("--quota-backend-bytes"), !is_disk, "{remedy}");
+    }
+}
+
+#[test]
+fn a_full_disk_is_not_disarmed_and_costs_history_only_if_that_can_help() {
+    for (db_size, compacts) in [(MIB, false), (100 * MIB, true)] {
+        let facts = changed(|it| {
+            it.last.metrics = page(
+                "etcd_server_auto_free_disk_full 1\netcd_server_auto_free_disk_available_bytes 5000000",
+            );
+            it.last.status.db_size = db_size;
+            it.last.status.errors = vec!["memberID:3 alarm:NOSPACE".to_owned()];
+        });
+        assert_eq!(found(&facts), [("alarms", Critical), ("disk", Critical)]);
+        let remedy = report(&facts).findings.remove(0).remedy;
+        assert_eq!(remedy.contains("compaction"), compacts, "{remedy}");
+        assert_eq!(remedy.contains("defrag"), compacts, "{remedy}");
+        assert!(!remedy.contains("disarm") && !remedy.contains("# \""), "{remedy}");
+    }
+}
+
+#[test]
+fn the_quota_of_a_standby_concerns_only_that_standby() {
+    let earlier = "etcd_server_standby_lag_seconds 0";
+    let current = format!("{earlier}\netcd_server_standby_out_of_space{{cause=\"quota\"}} 0");
+    for (lines, quota, expected, advice) in [
+        (&*current, MIB, &[Warning][..], "m3 --quota-backend-bytes=2147483648"),
+        (&*current, 2048 * MIB, &[Warning], "m3:2379 etcdctl defrag"),
+        (earlier, MIB, &[Critical, Warning], "compaction"),
+    ] {
+        let mut facts = changed(|it| {
+            it.last.metrics = page(lines);
+            it.last.status.db_size = 4 * quota;
+            it.last.status.db_size_quota = quota;
+        });
+        member(&mut facts, 3).entry.is_learner = true;
+        let mut findings = report(&facts).findings;
+        findings.retain(|it| it.check == "quota");
+        assert_eq!(findings.iter().map(|it| it.severity).collect::<Vec<_>>(), expected);
+        assert!(findings[0].remedy.contains(advice), "{findings:?}");
+        assert_eq!(findings[0].remedy.contains("compaction"), lines == earlier);
     }
 }
 

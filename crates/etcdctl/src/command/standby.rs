@@ -32,6 +32,10 @@ const WAIT: Flag = Flag::new("wait", Kind::Duration, "5m0s", "how long to wait f
 const WITHOUT: Flag =
     Flag::new("without", Kind::List, "[]", "names or ids of the standbys that take no part");
 
+/// Follows advice to give more endpoints. A flag is refused while its variable is exported.
+const ENDPOINTS_VARIABLE: &str =
+    "If ETCDCTL_ENDPOINTS is exported, change that variable instead of giving --endpoints";
+
 /// The pause before a step that is held up is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// The time after which the same reason to wait is shown again.
@@ -40,6 +44,12 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 /// Prints a line that may quote a server.
 fn say(line: &str) {
     output::line(&printable::escape(line));
+}
+
+/// Appends a sentence to a text that may lack its final punctuation.
+fn add_sentence(text: &str, sentence: &str) -> String {
+    let period = if text.ends_with(['.', '?']) { "" } else { "." };
+    format!("{text}{period} {sentence}")
 }
 
 fn failure(why: impl Display) -> Exit {
@@ -111,5 +121,16 @@ impl Progress {
         }
         thread::sleep(RETRY_PAUSE);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::add_sentence;
+
+    #[test]
+    fn a_question_gets_no_period() {
+        assert_eq!(add_sentence("Is it up?", "Wait"), "Is it up? Wait");
+        assert_eq!(add_sentence("It is down", "Wait"), "It is down. Wait");
     }
 }

@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use api::etcdserverpb::Member;
 use client::Client;
 use cluster::standby::relocation::{Move, Step, View};
-use cluster::standby::{Listing, Seat};
+use cluster::standby::{Listing, Refusal, Seat};
 use cobra::{Command, Flag};
 use futures_util::future::join_all;
 
 use super::site::{Round, Site};
-use super::{Progress, WAIT, WITHOUT, YES, names, say, unchanged};
+use super::{
+    ENDPOINTS_VARIABLE, Progress, WAIT, WITHOUT, YES, add_sentence, names, say, unchanged,
+};
+use crate::access::Credentials;
 use crate::command::migrate::hashes::{self, Verdict};
 use crate::command::migrate::survey::Node;
 use crate::exit::Exit;
@@ -33,6 +36,7 @@ const LONG: &str = "Promotes the standbys in --endpoints, hands the leadership t
                     If the command is interrupted, the cluster goes on working; run it again with the same endpoints.\n";
 
 const IF_DATA_DIFFERS: &str = "Run `etcdctl doctor --max-hash-bytes=0` to see which member is wrong, and replace that member before you move; see 'If a standby has other data' in docs/tasks/standby.md";
+const IF_LOGIN_IS_SLOW: &str = "If a login has timed out, raise --dial-timeout";
 
 /// A member that has just completed a linearizable read.
 struct Current {
@@ -47,7 +51,8 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     round.print_failures();
     let input = &site.session.input;
     let plan = Move::new(&round.survey(), input.list("without"), input.bool("allow-fewer"));
-    let mut plan = plan.map_err(unchanged)?;
+    let logs_in = matches!(site.session.access().credentials, Credentials::Password { .. });
+    let mut plan = plan.map_err(|refusal| unchanged(explain(&refusal, logs_in)))?;
     let mut progress = Progress::new(site.session);
     let mut is_confirmed = plan.leaving.is_empty();
     let mut unchecked = plan.staying.clone();
@@ -84,13 +89,25 @@ fn run(session: &mut Session) -> Result<(), Exit> {
                 }
             }
             Ok(None) => break,
-            Err(refusal) if refusal.holds_move_up() => progress.wait(&refusal.to_string())?,
+            Err(refusal) if refusal.holds_move_up() => {
+                progress.wait(&explain(&refusal, logs_in))?
+            }
             Err(refusal) => return Err(progress.failure(refusal)),
         }
         round = site.ask_all(&round);
     }
     print_ending(&plan, &round, progress.has_acted);
     Ok(())
+}
+
+/// Adds advice about the command line to a refusal. A member at which the login times out counts as one that does not answer.
+fn explain(refusal: &Refusal, logs_in: bool) -> String {
+    let text = refusal.to_string();
+    match refusal {
+        Refusal::TooFew(_) => add_sentence(&text, ENDPOINTS_VARIABLE),
+        _ if logs_in && refusal.holds_move_up() => add_sentence(&text, IF_LOGIN_IS_SLOW),
+        _ => text,
+    }
 }
 
 /// The voter whose data the others must have: one that leaves, if any answers. A follower comes first, because etcd applies no writes
@@ -138,6 +155,9 @@ fn print_ending(plan: &Move, round: &Round, has_acted: bool) {
         );
     }
     round.print_endpoints();
+    say(
+        "Give them to the backup process, too, and change --initial-cluster on each voter so that it names only the present members.",
+    );
     say("Stop the members that the move has removed, and do not start them again with --join.");
     if !plan.left_out.is_empty() {
         say(&format!(
@@ -241,4 +261,17 @@ async fn examine_at(session: &Session, seat: &Seat, url: &str) -> Option<Current
     let leader = status.leader;
     let node = Node::new(session, member, status, client, url);
     is_same.then_some(Current { node, leader, listing })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Refusal, explain};
+
+    #[test]
+    fn a_refusal_names_the_setting_that_can_cause_it() {
+        for logs_in in [false, true] {
+            assert_eq!(explain(&Refusal::NoQuorum, logs_in).contains("--dial-timeout"), logs_in);
+            assert!(explain(&Refusal::TooFew(1), logs_in).contains("ETCDCTL_ENDPOINTS"));
+        }
+    }
 }

@@ -11,7 +11,7 @@ use futures_util::future::{join, join_all};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::say;
+use super::{add_sentence, say};
 use crate::access::{Access, Credentials};
 use crate::debug_page::DebugPage;
 use crate::exit::Exit;
@@ -20,8 +20,8 @@ use crate::session::Session;
 use crate::{output, printable};
 
 const PAGE: DebugPage = DebugPage { path: "/standby", bytes_max: 1 << 20, alternative: "" };
-const BUSY: &str = "is busy with a takeover, or waits for its data: try again. If the members that have the new cluster's data are lost for good, see 'If something goes wrong' in docs/tasks/standby.md";
-const IF_LOST: &str = "A takeover restarts members; only if this one is lost for good, drop it from --endpoints and name it in --without";
+const BUSY: &str = "waits for its data, as a new standby does, or is busy with a takeover: try again. If a takeover has lost all members that have its data, see 'If something goes wrong' in docs/tasks/standby.md";
+const IF_LOST: &str = "It may be restarting. Only if it is lost for good, drop it from --endpoints and name it in --without";
 
 /// The longest wait for a first sign of life from a member that was silent in the last round. Each step of a takeover has this wait.
 const SILENT_AGAIN: Duration = Duration::from_secs(5);
@@ -156,7 +156,7 @@ impl<'a> Site<'a> {
             }
             Ok(response) if response.status == 503 => Err(BUSY.to_owned()),
             result @ Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) => {
-                PAGE.interpret(result, endpoint).map_err(|why| format!("{why}. {IF_LOST}"))
+                PAGE.interpret(result, endpoint).map_err(|why| add_sentence(&why, IF_LOST))
             }
             result => PAGE.interpret(result, endpoint),
         }

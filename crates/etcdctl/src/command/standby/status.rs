@@ -6,7 +6,7 @@ use cluster::standby::{Concern, Report, ReportPage, Shortage};
 use cobra::Command;
 
 use super::site::Site;
-use super::{RETRY_PAUSE, age_text, lost, say};
+use super::{ENDPOINTS_VARIABLE, RETRY_PAUSE, add_sentence, age_text, lost, say};
 use crate::exit::{ERROR, Exit};
 use crate::member_pages::{Answer, Row, print};
 use crate::session::{Action, Session};
@@ -35,7 +35,11 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     round.print_failures();
     let concerns = round.survey().concerns();
     for concern in &concerns {
-        output::stderr(&format!("Warning: {}\n", printable::escape(&concern.to_string())));
+        let mut text = concern.to_string();
+        if matches!(concern, Concern::Apart(..) | Concern::UnfinishedMove(_)) {
+            text = add_sentence(&text, ENDPOINTS_VARIABLE);
+        }
+        output::stderr(&format!("Warning: {}\n", printable::escape(&text)));
     }
     if round.failures.is_empty() && concerns.is_empty() { Ok(()) } else { Err(Exit::silent(ERROR)) }
 }

@@ -15,6 +15,8 @@ use crate::database;
 const OTHER_REPAIRS: &str = "If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`.\n\
     If the other members are sound, you can replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
     Otherwise restore a backup, with `etcdutl snapshot restore`.";
+/// The advice for a file outside a data directory, which no member runs on.
+pub(super) const OTHER_COPY: &str = "Use another copy of this file, or save a new snapshot if the cluster still runs. If the file comes from a member's data directory, verify that directory, too.";
 const IDENTITY: &str = "Unless you only want to read the keys, add the member's --name, --initial-cluster and --initial-advertise-peer-urls to the restore.";
 const REVISION_GOES_BACK: &str = "The last revisions may be given out again, so restart all clients that watch keys or keep a cache.";
 const AFTERWARDS: &str =
@@ -75,13 +77,12 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
 }
 
 fn other_repairs(input: &Input, db: &Path) -> String {
+    let Some(data_dir) = data_dir(db) else { return OTHER_COPY.to_owned() };
     let wal_dir = path_flag(input, "wal-dir").map(|it| format!("--wal-dir={}", shell::path(it)));
-    let mut known =
-        shell::Placeholders::default().with("[--wal-dir=WAL-DIR]", wal_dir.unwrap_or_default());
-    if let Some(data_dir) = data_dir(db) {
-        known = known.with("DATA-DIR", shell::path(data_dir));
-    }
-    known.fill(OTHER_REPAIRS)
+    shell::Placeholders::default()
+        .with("[--wal-dir=WAL-DIR]", wal_dir.unwrap_or_default())
+        .with("DATA-DIR", shell::path(data_dir))
+        .fill(OTHER_REPAIRS)
 }
 
 /// The advice for a database with misshapen pages.
@@ -142,7 +143,7 @@ fn fits_log(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
 }
 
 /// The data directory that has this database.
-fn data_dir(db: &Path) -> Option<&Path> {
+pub(super) fn data_dir(db: &Path) -> Option<&Path> {
     let inner = database::db_path(Path::new(""));
     let outer = db.ancestors().nth(inner.iter().count()).filter(|_| db.ends_with(&inner))?;
     Some(if outer.as_os_str().is_empty() { Path::new(".") } else { outer })

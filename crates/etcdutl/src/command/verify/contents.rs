@@ -6,7 +6,8 @@ use cobra::Input;
 use platform::OsDisk;
 use replica::invariants::{self, Directory, Finding};
 
-use crate::command::{Out, path, path_flag};
+use super::commands::{OTHER_COPY, data_dir};
+use crate::command::{Out, db_path, path, path_flag};
 use crate::failure::{Failure, Result};
 use crate::{database, progress};
 
@@ -85,6 +86,9 @@ impl Contents {
         let failure = Failure::new(format!(
             "etcd cannot use {argument}, although the pages of the database are sound"
         ));
+        if self.in_directory.is_empty() && data_dir(&db_path(input)).is_none() {
+            return Err(failure.with_advice(OTHER_COPY));
+        }
         let is_missing_file = matches!(self.in_directory[..], [Finding::NoSnapshotFile(_)]);
         if self.in_rows.is_empty() && is_missing_file {
             return Err(failure.with_advice(NEW_SNAPSHOT));

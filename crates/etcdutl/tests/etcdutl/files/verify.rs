@@ -1,5 +1,7 @@
 //! Tests of `verify`, and of the other commands on a file with checksums.
 
+use backend::Bucket;
+
 use super::{COMMANDS, DB, Folder, PAGE_BYTES, position};
 
 pub(crate) fn sealed(name: &str) -> Folder {
@@ -67,4 +69,20 @@ fn a_seal_that_is_beyond_repair_can_be_removed() {
     folder.refuses("verify data", "`etcdutl bbolt surgery unseal` removes it");
     folder.succeeds(&format!("bbolt surgery unseal {DB} --output copy"));
     assert_eq!(folder.succeeds("hashkv copy"), folder.succeeds("hashkv backup.db"));
+}
+
+#[test]
+fn a_file_outside_a_data_directory_gets_no_advice_about_members() {
+    let folder = sealed("lone-file");
+    let mut bytes = folder.read(DB);
+    let page_start = position(&bytes, b"key 50") / PAGE_BYTES * PAGE_BYTES;
+    folder.write("truncated", &bytes[..page_start]);
+    bytes[page_start..][..PAGE_BYTES].fill(0);
+    folder.write("damaged", &bytes);
+    folder.change(DB, |backend| backend.put(Bucket::AuthUsers, b"ann", vec![0x0a].into()));
+    folder.write("wrong-row", &folder.read(DB));
+    for file in ["truncated", "damaged", "wrong-row"] {
+        let text = folder.refuses(&format!("verify {file}"), "Use another copy");
+        assert!(!text.contains("member remove") && !text.contains("--self-heal"), "{text}");
+    }
 }
