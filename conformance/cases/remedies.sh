@@ -88,6 +88,16 @@ alter() {
     mv altered "$(db "$1")"
 }
 
+# raise_alarm TYPE MEMBER-ID
+raise_alarm() {
+    local token
+    # The JSON gateway, which raises the alarm, refuses a certificate with a common name.
+    openssl req -x509 -key peer.key -subj /O=nameless -out nameless.crt -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE
+    token=$(post 1 auth/authenticate '{"name":"root","password":"pw"}' --cert nameless.crt | jq -r .token)
+    expect "\"alarm\":\"$1\"" post 1 maintenance/alarm "{\"action\":1,\"alarm\":\"$1\",\"memberID\":\"$2\"}" \
+        --cert nameless.crt --header "Authorization: $token"
+}
+
 # The functions that follow keep what a program has printed in `advice`.
 
 # fails COMMAND...
@@ -123,6 +133,7 @@ is_cured() { ! finds "$1" && jq -e '.passed | index("reachability")' <<<"$report
 exec {transcript}>&1
 
 in_shell() {
+    [[ -n $1 ]] || fail 'the advice has no command'
     echo "\$ $1" >&"$transcript"
     sh -ec "$1"
 }
@@ -140,7 +151,8 @@ command_with() {
 # follow TEXT [PLACEHOLDER=VALUE...]: pastes that command.
 follow() {
     local command
-    command=$(command_with "$@") || exit
+    # A failure quotes the advice, which a check must not take for the command's output.
+    command=$(command_with "$@" 2>&"$transcript") || exit
     in_shell "$command"
 }
 

@@ -17,11 +17,31 @@ expect first follow 'backup history' KEY=b
 cp -r 'the store' 'a bad store'
 find 'a bad store' -type f -path '*seg*' -exec truncate --size -10 {} +
 fails etcdutl backup history 'a bad store' b
-expect imeline follow 'backup list'
+expect 'Timeline 1' follow 'backup list'
 
+# A new cluster has the same id and another history. The damage is in a later page than the row that differs.
 rm -r "$(data 1)"
-found 1 --initial-cluster-token other
+found 1
+etcdctl put b other
+etcdctl put b second
+for _ in {1..8}; do filler 3000 | etcdctl put c; done
+etcdctl put c latest
 stop 1
-overwrite "$(db 1)" saved wrong
+overwrite "$(db 1)" latest broken
 fails etcdutl backup repair 'the store' --data-dir "$(data 1)"
-expect imeline follow 'backup list'
+expect 'Timeline 1' follow 'backup list'
+
+# The cluster begins anew, and the follower's retention keeps the first timeline.
+rm -r "$(data 1)"
+found 1
+: >log9
+launch 9 etcdutl backup follow 'the store' --keep 1s --flush-interval 1s
+eventually grep -q 'stored a base' log9
+eventually grep -q 'retention keeps the earlier timelines' log9
+stop 9
+advice=$(<log9)
+prune="etcdutl $(command_with 'backup prune') 'the store' --keep 0s"
+fails in_shell "$prune --drop-timeline 9"
+advice=$(in_shell "etcdutl $(command_with --dry-run) 'the store' --keep 0s")
+in_shell "$prune $(grep -o -- '--drop-timeline 1' <<<"$advice")"
+expect_no 'Timeline 1' etcdutl backup list 'the store'

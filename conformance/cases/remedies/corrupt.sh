@@ -3,8 +3,6 @@
 # Not with etcd: it prints no such advice.
 . "$(dirname "$0")/../remedies.sh"
 found 3
-# The JSON gateway, which raises the alarm, refuses a certificate with a common name.
-openssl req -x509 -key peer.key -subj /O=nameless -out nameless.crt -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE
 
 alter 3
 is_refused 3 --feature-gates InitialCorruptCheck=true
@@ -20,9 +18,7 @@ for end in tail head; do
     run "$wrong"
     up "$wrong"
     eventually finds "the data of n$wrong differs"
-    token=$(post 1 auth/authenticate '{"name":"root","password":"pw"}' --cert nameless.crt | jq -r .token)
-    expect CORRUPT post 1 maintenance/alarm "{\"action\":1,\"alarm\":2,\"memberID\":\"$(field MemberID ctl "$wrong" endpoint status)\"}" \
-        --cert nameless.crt --header "Authorization: $token"
+    raise_alarm CORRUPT "$(field MemberID ctl "$wrong" endpoint status)"
     eventually finds CORRUPT
     while read -r line; do eventually in_shell "$line"; done <<<"$advice"
     eventually has_ended "$wrong"

@@ -19,3 +19,12 @@ etcdctl user add root:pw
 etcdctl user grant-role root root
 follow 'auth enable'
 expect 'permission denied' etcdctl get a
+
+# The switch for authentication is damaged. Its bucket is so small that it is in the root page.
+stop 1
+overwrite "$(db 1)" authEnabled authXXXXXXX
+fails etcdutl verify "$(data 1)"
+in_shell "$(grep -E '^  (etcdutl|ln) ' <<<"$advice")"
+run 1 --data-dir "$(data 1)/db.restored"
+serves 1
+expect 'Status: false' follow 'auth status'

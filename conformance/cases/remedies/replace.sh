@@ -14,6 +14,21 @@ for fault in lose_directory lose_wal; do
     follow_addition 3
 done
 
+# Its settings have a stale peer URL, which is now another member's or unused. The advised command must remove no member.
+members=$(ctl 1 member list)
+ctl 3 put b logged
+ctl 3 put b later
+stop 3
+overwrite "$(data 3)"/member/wal/*.wal logged broken
+for stale in 2 4; do
+    is_refused 3 --initial-advertise-peer-urls "$(peer_url "$stale")"
+    expect 'member ID is not provided' follow 'member remove'
+    equal "$(ctl 1 member list)" "$members"
+done
+is_refused 3
+eventually follow 'member remove'
+follow_addition 3
+
 remove() {
     eventually ctl 1 member remove "$(member_id 1 3)"
     eventually has_ended 3
