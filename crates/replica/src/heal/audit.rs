@@ -183,6 +183,15 @@ impl Audit {
         cluster.is_quorum(self.voters(cluster).filter(|it| claim.relation(it) == of).count())
     }
 
+    /// Whether the sound voters have a quorum, but too few of them prove that they have all of this member's data. The proof of a
+    /// damaged voter is of no use, since it cannot supply that data.
+    pub(super) fn lacks_sound_proof(&self, claim: &Claim<'_>, cluster: &Cluster) -> bool {
+        let sound = || self.voters(cluster).filter(|it| it.is_sound());
+        let current = sound().filter(|it| it.is_current && it.hash_at_local_revision().is_some());
+        let proving = sound().filter(|it| claim.relation(it) == Relation::Contains);
+        cluster.is_quorum(current.count()) && !cluster.is_quorum(proving.count())
+    }
+
     /// The other voters that could take this member's place: they are sound, agree with each other, and have all that it has.
     pub(super) fn sources(&self, claim: &Claim<'_>, cluster: &Cluster) -> Vec<u64> {
         let mut groups: BTreeMap<_, Vec<u64>> = BTreeMap::new();

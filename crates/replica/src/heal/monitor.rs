@@ -411,7 +411,10 @@ impl<D: Disk> Monitor<D> {
         let mut verdict = self.judge(&audit, &claim, cluster);
         self.is_right_but_outvoted =
             verdict == Verdict::Outvoted && !was_sound && self.proves_right(&audit, cluster);
-        if self.is_right_but_outvoted {
+        let is_unproven = verdict == Verdict::Outvoted
+            && !self.is_verifying()
+            && audit.lacks_sound_proof(&claim, cluster);
+        if self.is_right_but_outvoted || is_unproven {
             verdict = Verdict::Diverged;
         }
         let last = LastAudit { time: facts.time, revision: self.revision, verdict };
@@ -607,15 +610,11 @@ impl<D: Disk> Monitor<D> {
         if is_unverified_learner || known_bug!("heal-needed") {
             return None;
         }
-        let current = audit.witnesses.values().filter(|witness| witness.is_current);
-        let sound = current
-            .filter(|witness| witness.is_sound() && witness.hash_at_local_revision().is_some());
         let claim =
             Claim { has_known_origin: claim.has_known_origin || self.is_verifying(), ..*claim };
         let sources = audit.sources(&claim, cluster);
         if !cluster.is_quorum(sources.len()) {
-            let is_proven = audit.has_majority(&claim, Relation::Contains, cluster);
-            let is_unproven = cluster.is_quorum(sound.count()) && !is_proven;
+            let is_unproven = audit.lacks_sound_proof(&claim, cluster);
             return Some(if is_unproven { Obstacle::Unproven } else { Obstacle::Needed });
         }
         let gets_copy =

@@ -358,6 +358,42 @@ fn members_without_testimony_outvote_only_within_the_term_of_a_confirmation() {
 }
 
 #[test]
+fn a_damaged_voter_does_not_prove_that_the_sound_ones_have_all_data() {
+    let mut five = Cluster::from_members(7, (1..=5).map(member));
+    five.set_ids(1, 7);
+    let hash = |hash| KvHash { hash, compact_revision: 0, revision: 10 };
+    let mut own = Testimony { index: 22, ..Testimony::default() };
+    own.history.start_at(EntryId { term: 2, index: 20 }, 9);
+    let election = Entry { term: 3, index: 21, ..Entry::default() };
+    let write = Entry { term: 3, index: 22, data: "a write".into(), ..Entry::default() };
+    own.history.follow(&apply::Input::Entries(vec![election, write]));
+    let etcd = witness(true, PeerHash::Known(hash(6)));
+    let quorate = |is_sound| Witness {
+        testimony: Some(Testimony { is_sound, ..own.clone() }),
+        ..etcd.clone()
+    };
+    for (last, verdict, obstacle) in [
+        (quorate(false), Verdict::Outvoted, Obstacle::Needed),
+        (etcd.clone(), Verdict::Diverged, Obstacle::Unproven),
+    ] {
+        let mut running = Running::new(stopped_files(None));
+        running.audit(2, [(true, 5), (true, 5)]);
+        let witnesses = (2..).zip([quorate(true), quorate(true), quorate(false), last]).collect();
+        let hashes = vec![hash(5)];
+        let audit = Audit { is_current: true, own: own.clone(), damage: None, hashes, witnesses };
+        for _ in 0..2 {
+            let actions = running.with_facts(|monitor, facts| {
+                monitor.on_audit(Facts { cluster: &five, ..facts }, audit.clone())
+            });
+            assert!(!actions.expect("a journal").iter().any(|it| matches!(it, Action::Stop(..))));
+        }
+        assert_eq!(running.monitor.verdict(), Some(verdict));
+        let status = running.monitor.status();
+        assert!(status.alarm.as_ref().is_some_and(|it| it.ends_with(&obstacle.to_string())));
+    }
+}
+
+#[test]
 fn a_witness_that_lags_once_does_not_end_the_healing() {
     let mut running = Running::new(stopped_files(None));
     running.audit(2, [(true, 5), (true, 5)]);
