@@ -632,3 +632,24 @@ pub(crate) fn state_checksums(applier: &Applier) -> Vec<u32> {
     sums.push(crc32c::crc32c(&conf_state.expect("the backend can be read").unwrap_or_default()));
     sums
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A member that heals repeats the removal of its predecessor, and the id of that change can look like a client's.
+    #[test]
+    fn a_removal_may_be_committed_twice_but_a_request_may_not() {
+        let change_type = raft::ConfChangeType::RemoveNode;
+        let removal =
+            raft::ConfChange { id: 1 << 48, change_type, node_id: 1, context: Bytes::new() };
+        let mut data = Vec::new();
+        removal.encode(&mut data);
+        for (entry_type, violations) in [(EntryType::ConfChange, 0), (EntryType::Normal, 1)] {
+            let entry = Entry { entry_type, data: data.clone().into(), ..Entry::default() };
+            let mut observer = Observer::default();
+            observer.on_entries(&[1, 2].map(|index| Entry { index, ..entry.clone() }), true);
+            assert_eq!(observer.violations.len(), violations, "{entry_type:?}");
+        }
+    }
+}

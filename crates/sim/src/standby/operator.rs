@@ -276,6 +276,7 @@ impl Run<'_> {
         if let Some(site) = source.filter(|site| world.sites[*site].is_gone) {
             self.flags.without.retain(|name| *name != format!("m{site}"));
             self.flags.endpoints.push(site);
+            world.record("abandoned source started");
             world.switch_on(site);
             world.run_until(world.now + PATIENCE);
         }

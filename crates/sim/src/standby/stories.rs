@@ -350,3 +350,69 @@ impl Run<'_> {
         self.look_back();
     }
 }
+
+/// Stories that few seeds draw.
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::features::Features;
+    use crate::plan::Plan;
+    use crate::trace::Trace;
+
+    /// Plays a story with the voters 0 to 2 and the standbys 3 to 5, without random faults.
+    fn play(features: &str, story: impl FnOnce(&mut Run<'_>)) {
+        let mut rng = Rng::new(1);
+        let features = Features::parse(features).expect("a list of features");
+        let plan = Plan { members: 3, standbys: 3, ..Plan::mixed(&mut rng, features, false) };
+        let mut world = World::new(plan, rng.fork(), Trace::default());
+        let flags = Flags { endpoints: world.second_site().collect(), without: Vec::new() };
+        let mut run = Run { world: &mut world, rng, flags };
+        run.set_up();
+        run.pause(SECOND);
+        story(&mut run);
+        assert!(world.observer.violations.is_empty(), "{:?}", world.observer.violations);
+    }
+
+    #[test]
+    fn an_old_message_is_not_judged_by_the_history_of_a_later_cluster() {
+        play("standbys,self-heal", |run| {
+            run.take_images();
+            run.set_first_site(&[FirstSite::Cut]);
+            run.pause(4 * SECOND);
+            run.finish_takeover();
+            run.pause(SECOND);
+            let voter = run.world.sites[0].process.as_ref().expect("the first site runs");
+            let history = voter.history.as_ref().expect("it has self-healing");
+            assert!(!history.admits(&run.world.sites[3].healer.introduction));
+
+            run.lose_directory(3, true);
+            assert!(!run.world.refuses_history(3, 0));
+        });
+    }
+
+    #[test]
+    fn the_operator_starts_an_abandoned_source_of_which_the_last_standby_has_only_heard() {
+        play("standbys", |run| {
+            run.leave_out(|_, site| site == 5);
+            run.set_first_site(&[FirstSite::Down]);
+            run.pause(4 * SECOND);
+            assert_eq!(run.world.run_takeover(&run.flags, 2), Ok(false));
+            for _ in 0..5_000 {
+                if run.world.two_sites.founded.is_empty() {
+                    run.world.run_until(run.world.now + MS);
+                }
+            }
+            run.world.net.set_severed(3, 4, true);
+            let source = run.world.site_of_id(run.world.two_sites.founded[0].source);
+            let last = if source == Some(3) { 4 } else { 3 };
+            run.set_first_site(&[FirstSite::Up]);
+            run.insist("spread the news", |run| run.world.sites[last].knows_successor());
+            run.set_first_site(&[FirstSite::Down]);
+            run.leave_out(|_, site| site != last);
+            run.world.net.set_severed(3, 4, false);
+
+            run.finish_takeover();
+            assert!(run.world.faults.contains_key("abandoned source started"));
+        });
+    }
+}
