@@ -23,18 +23,29 @@ pub fn check_database(reader: &mvcc::Reader, revisions: &[i64]) -> Result<Vec<Kv
     Ok(hashes)
 }
 
-/// This member's hash at a revision; `None` if it does not have the revision, or is installing a snapshot.
+/// This member's hash at a revision; `None` if it has no comparable one, or is installing a snapshot.
 ///
 /// # Errors
 /// The damage that keeps the rows from being read.
 fn local_hash(reader: &mvcc::Reader, revision: i64) -> Result<Option<KvHash>, String> {
     match reader.hash_kv(revision) {
+        Ok((hash, _)) if is_of_compaction_without_keys(reader, hash) => Ok(None),
         Ok((hash, _)) => Ok(Some(hash)),
         Err(mvcc::Error::Compacted | mvcc::Error::Future | mvcc::Error::Retired) => Ok(None),
         Err(damage @ (mvcc::Error::Backend(_) | mvcc::Error::Damaged { .. })) => {
             Err(damage.to_string())
         }
     }
+}
+
+/// Whether this is the hash of the last compaction, and no key exists at its revision. As in etcd, such a hash can differ from the
+/// one that the same data has for the same revisions before the compaction.
+fn is_of_compaction_without_keys(reader: &mvcc::Reader, hash: KvHash) -> bool {
+    let revision = hash.revision;
+    let all =
+        mvcc::RangeArgs { range_end: b"\0", revision, count_only: true, ..Default::default() };
+    reader.compaction_hashes().last() == Some(&hash)
+        && reader.range(&all, |_| {}).is_ok_and(|found| found.count == 0)
 }
 
 /// The result of an audit. Only voters count, because a learner has just copied the leader's data.
@@ -341,6 +352,36 @@ mod tests {
             let witnesses = [(1, source), (2, other)].into();
             let audit = Audit { is_current: true, hashes, witnesses, ..Audit::default() };
             assert_eq!(audit.verdict(&cluster), verdict);
+        }
+    }
+
+    #[test]
+    fn a_compaction_does_not_contradict_the_hash_from_before_it() {
+        for (deleted_until, is_compared) in [(b"b", true), (b"c", false)] {
+            let opened =
+                backend::Backend::open(platform::MemDisk::new(), "db".as_ref(), Default::default());
+            let (mut backend, _committer) = opened.expect("a backend");
+            let (mut store, _) = mvcc::Store::restore(&mut backend).expect("a store");
+            let compact = |store: &mut mvcc::Store, backend: &mut backend::Backend, revision| {
+                store.compact(backend, revision).expect("a compaction");
+                while store.compaction_step(backend, 10).expect("a step")
+                    != mvcc::CompactionProgress::Idle
+                {}
+            };
+            let mut txn = store.begin(&mut backend, false);
+            for key in [b"a", b"b"] {
+                txn.put(key, b"", 0, false).expect("a put");
+            }
+            assert!(txn.finish().is_some());
+            compact(&mut store, &mut backend, 2);
+            let mut txn = store.begin(&mut backend, false);
+            txn.delete_range(b"a", deleted_until, false).expect("a deletion");
+            assert!(txn.finish().is_some());
+
+            let before = local_hash(&store.reader(), 3).expect("no damage").expect("a hash");
+            compact(&mut store, &mut backend, 3);
+            assert_eq!(local_hash(&store.reader(), 3), Ok(is_compared.then_some(before)));
+            assert!(matches!(local_hash(&store.reader(), 0), Ok(Some(_))));
         }
     }
 
