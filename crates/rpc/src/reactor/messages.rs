@@ -108,6 +108,7 @@ impl EventLoop {
         self.reactor.pending.proposals.forget_orphans();
     }
 
+    #[cold]
     fn on_unawaited_reply(&mut self, mut reply: apply::Reply) {
         let was_pinned = self.reactor.pending.proposals.on_unawaited_reply(reply.id);
         if was_pinned && !pinned::unwrap_reply(&mut reply) {

@@ -172,15 +172,23 @@ fn read(
 pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let put = PutRequestRef::decode(request).map_err(undecodable)?;
     refuse_learner(reactor)?;
-    let mut attachment = Attachment::None;
-    if reactor.link.reader.has_quotas() {
+    let attachment = if reactor.link.reader.has_quotas() {
         check_put(&put)?;
-        let judged = pinned::judge(reactor, call, request, put)?;
-        match judged.verdict {
-            Verdict::Go(claim) => attachment = judged.attachment.with(claim),
-            Verdict::Wait(place) => return quota::hold(reactor, call, request, place),
+        let pinned::Judged { verdict, wrapper } = if put.ignore_value {
+            pinned::judge(reactor, call, request, put)?
+        } else {
+            let verdict = quota::judge(reactor, call, std::slice::from_ref(&put))?;
+            pinned::Judged { verdict, wrapper: None }
+        };
+        match (verdict, wrapper) {
+            (Verdict::Go(claim), Some(wrapper)) => Attachment::pinned(wrapper, claim),
+            (Verdict::Go(Some(claim)), None) => Attachment::Claim(claim),
+            (Verdict::Go(None), None) => Attachment::None,
+            (Verdict::Wait(place), _) => return quota::hold(reactor, call, request, place),
         }
-    }
+    } else {
+        Attachment::None
+    };
     if !quota::has_room(reactor, apply::quota::put_cost(put.key, put.value)) {
         return quota::refuse(reactor, call);
     }

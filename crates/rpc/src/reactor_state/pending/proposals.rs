@@ -44,7 +44,7 @@ pub(crate) enum Attachment {
     Pinned(Box<Pinned>),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Pinned {
     /// The encoded transaction, until it has become `entry`.
     wrapper: Vec<u8>,
@@ -53,18 +53,21 @@ pub(crate) struct Pinned {
     claim: Option<Claim>,
 }
 
+impl Pinned {
+    #[cold]
+    fn encode_entry(&mut self, id: u64, user: &auth::Identity) {
+        self.entry = encode(id, user, OpRef::Txn(&std::mem::take(&mut self.wrapper)));
+    }
+}
+
 impl Attachment {
-    pub(crate) fn pinned(wrapper: Vec<u8>) -> Self {
-        Self::Pinned(Box::new(Pinned { wrapper, ..Pinned::default() }))
+    pub(crate) fn pinned(wrapper: Vec<u8>, claim: Option<Claim>) -> Self {
+        Self::Pinned(Box::new(Pinned { wrapper, entry: Bytes::new(), claim }))
     }
 
-    /// Adds a claim to the attachment of a put or a transaction.
+    /// Adds a claim to the attachment of a transaction.
     #[inline]
-    pub(crate) fn with(mut self, claim: Option<Claim>) -> Self {
-        if let Self::Pinned(pinned) = &mut self {
-            pinned.claim = claim;
-            return self;
-        }
+    pub(crate) fn with(self, claim: Option<Claim>) -> Self {
         match (claim, self.reach()) {
             (None, _) => self,
             (Some(claim), Reach::Keys) => Self::Claim(claim),
@@ -252,7 +255,7 @@ impl Proposals {
             return Err(Error::RequestTooLarge);
         }
         if let Attachment::Pinned(pinned) = &mut attachment {
-            pinned.entry = encode(id, user, OpRef::Txn(&std::mem::take(&mut pinned.wrapper)));
+            pinned.encode_entry(id, user);
         }
         // Health checks list the alarms.
         let is_urgent = matches!(op, OpRef::Alarm(_))

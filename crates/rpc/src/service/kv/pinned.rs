@@ -8,33 +8,32 @@ use mvcc::quota::{PinnedValue, Verdict};
 use prost::Message as _;
 
 use crate::call::CallInfo;
-use crate::reactor_state::{Attachment, PendingProposal, ReactorState};
+use crate::reactor_state::{PendingProposal, ReactorState};
 use crate::service::{self, Next, Result, quota, txn};
 
 /// What the quotas by prefix make of a request that they do not refuse.
 pub(super) struct Judged {
     pub(super) verdict: Verdict,
-    /// What the proposal needs besides its claim.
-    pub(super) attachment: Attachment,
+    /// The encoded transaction around the put, if it is pinned.
+    pub(super) wrapper: Option<Vec<u8>>,
 }
 
-/// Like [`quota::judge`], but pins the request if that is useful and possible.
-#[inline]
+/// Like [`quota::judge`], but pins a put with `ignore_value` if that is useful and possible.
+#[cold]
 pub(super) fn judge(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
     put: PutRequestRef<'_>,
 ) -> Result<Judged> {
-    if put.ignore_value
-        && call.may_be_pinned
+    if call.may_be_pinned
         && let Some(value) = reactor.link.reader.pin_value(put.key)
         && let Some(wrapper) = wrap(reactor, call, request, &value)
     {
         let verdict = quota::judge(reactor, call, &[value.resolve(put)])?;
-        return Ok(Judged { verdict, attachment: Attachment::pinned(wrapper) });
+        return Ok(Judged { verdict, wrapper: Some(wrapper) });
     }
-    Ok(Judged { verdict: quota::judge(reactor, call, &[put])?, attachment: Attachment::None })
+    Ok(Judged { verdict: quota::judge(reactor, call, &[put])?, wrapper: None })
 }
 
 /// The encoded transaction around a put; `None` if any member might treat it differently from the put itself.
