@@ -461,6 +461,7 @@ impl Applier {
         Ok(Outcome::Alarm { revision: self.store.revision(), alarms })
     }
 
+    #[inline]
     fn fits(&self, cost: u64) -> bool {
         quota::has_room(self.options.settings.quota, self.backend.size(), cost)
             || self.is_exempt_from_alarm()

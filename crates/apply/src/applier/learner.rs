@@ -37,6 +37,7 @@ pub enum LearnerSpace {
 impl Applier {
     /// Whether this member is a learner that neither raises nor keeps NOSPACE. The voters' quotas limit its data.
     #[must_use]
+    #[cold]
     pub fn is_exempt_from_alarm(&self) -> bool {
         if known_bug!("standby-raises-nospace") {
             return false;
