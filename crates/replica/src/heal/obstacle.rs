@@ -119,7 +119,8 @@ pub enum Obstacle {
     Pause,
     /// The member holds changes that the others have never had.
     #[error(
-        "this member has data that the other members lack: it is ahead of them, or of another origin. It keeps that data. Check \
+        "this member has data that the other members lack: it is ahead of them, or of another origin. It keeps that data. Beside \
+         members of etcd, which cannot show their history, a wrong hash looks the same. Check \
          whether the others run on empty, restored or outdated volumes, and give them their data back. If this member has the \
          right data and they cannot get it, stop them, and restart this one with --force-new-cluster. If they have the right \
          data, stop this member, move its data directory away, and start it again"

@@ -163,11 +163,16 @@ impl Claim<'_> {
         if witness.has_hash(self.hash) {
             return Relation::Contains;
         }
-        if witness.hash_at_local_revision().is_none() || !self.has_known_origin {
+        if witness.hash_at_local_revision().is_none() {
             return Relation::Unknown;
         }
         let shares_a_term = testimony.is_some_and(|it| it.history.shares_a_term_with(self.history));
-        if shares_a_term { Relation::Contains } else { self.presumed }
+        let relation = if shares_a_term { Relation::Contains } else { self.presumed };
+        // An unknown origin voids a proof, but not the evidence against one.
+        if relation == Relation::Contains && !self.has_known_origin {
+            return Relation::Unknown;
+        }
+        relation
     }
 
     /// Whether the witness has another hash over the same revisions.

@@ -149,8 +149,26 @@ fn a_member_of_another_history_stays_out_when_the_others_have_compacted() {
 }
 
 #[test]
-fn a_restored_backup_is_of_another_origin_although_its_log_begins_like_a_founders() {
-    let files = stopped_files(Some(Loss::Entries));
+fn a_member_whose_hash_a_quorum_contradicts_stays_out_while_they_have_no_leader() {
+    let files = stopped_files(None);
+    put_a_key(&files, EntryId { term: 2, index: 20 });
+    let mut running = Running::new(files.clone());
+    running.audit(2, [(true, 5), (true, 5)]);
+    running.poll();
+    running.monitor.record_loss(Loss::Entries, "a test").expect("a journal");
+    let mut clearance = clearance(files, 1);
+    let other = PeerHash::Known(KvHash { hash: 6, compact_revision: -1, revision: 2 });
+    for is_current in [true, true, false] {
+        let answer = if is_current { Answer::Current } else { Answer::Stale };
+        let answers = [2, 3].map(|id| (url(id), answer(cluster()))).into();
+        let witnesses = [2, 3].map(|id| (url(id), witness(is_current, other))).into();
+        let step = clearance.step(&Round { answers, witnesses, ..Round::default() });
+        assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
+    }
+}
+
+/// Gives the database one key, as the result of the entry `applied`.
+fn put_a_key(files: &Files<MemDisk>, applied: EntryId) {
     let opened =
         backend::Backend::open(files.disk.clone(), &files.database_path(), Default::default());
     let (mut backend, mut committer) = opened.expect("a database");
@@ -158,9 +176,14 @@ fn a_restored_backup_is_of_another_origin_although_its_log_begins_like_a_founder
     let mut txn = store.begin(&mut backend, false);
     txn.put(b"k", b"v", 0, false).expect("a put");
     assert!(txn.finish().is_some());
-    backend.set_consistent_index(1, 1);
+    backend.set_consistent_index(applied.index, applied.term);
     committer.commit(backend.freeze().expect("a batch")).expect("a commit");
-    drop((store, backend, committer));
+}
+
+#[test]
+fn a_restored_backup_is_of_another_origin_although_its_log_begins_like_a_founders() {
+    let files = stopped_files(Some(Loss::Entries));
+    put_a_key(&files, EntryId { term: 1, index: 1 });
 
     let mut founder = Testimony { index: 20, is_sound: true, ..Testimony::default() };
     founder.history.start_at(EntryId { term: 1, index: 1 }, 1);
