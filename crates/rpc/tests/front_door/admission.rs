@@ -98,8 +98,10 @@ async fn writes_with_ranges_are_charged_for_their_time() {
     let member = Member::with_limits(patient());
     let client = Client::connect(member.address).await;
     fill(&client).await;
-    for (key, range_end, unknown) in [("a", "b", 20), ("k", "l", 8)] {
-        let client = Client::connect(member.address).await;
+    // Both stay open, since a client that reconnects may inherit what its closed connection was charged.
+    let first = Client::connect(member.address).await;
+    let second = Client::connect(member.address).await;
+    for (client, key, range_end, unknown) in [(&first, "a", "b", 20), (&second, "k", "l", 8)] {
         let compare =
             pb::Compare { key: key.into(), range_end: range_end.into(), ..Default::default() };
         let request = Some(pb::request_op::Request::RequestPut(put(1)));
@@ -113,7 +115,7 @@ async fn writes_with_ranges_are_charged_for_their_time() {
                 assert_eq!(client.call(TXN, &txn).await.code, 0);
             }
             member.machine.pause();
-            let calls = send(&member, &client, TXN, &txn, 20).await;
+            let calls = send(&member, client, TXN, &txn, 20).await;
             assert_eq!(in_flight(&member), expected, "{key}, {took:?}");
             member.machine.resume();
             for call in calls {
