@@ -133,6 +133,8 @@ pub struct Clearance<D> {
     repair: Repair,
     /// Whether a quorum of the others has shown that it has all of the holdings.
     is_proven: bool,
+    /// Whether a quorum of the others has lacked some of them. A later compaction hides that, but the operator must still be told.
+    was_ahead: bool,
     /// Whether the member starts on its damaged data if it cannot be replaced.
     may_resume: bool,
     /// Whether the cluster has not listed the member, so that the others must be heard about vacancies.
@@ -216,6 +218,7 @@ impl<D: Disk> Clearance<D> {
             applicant,
             join: None,
             is_proven: holdings.is_none(),
+            was_ahead: false,
             holdings,
             unverified_copy,
             may_resume,
@@ -348,6 +351,9 @@ impl<D: Disk> Clearance<D> {
             }
             Step::Wait(Obstacle::OtherHistory) if !self.may_resume && self.is_restored() => {
                 return Ok(Step::Wait(Obstacle::Restored));
+            }
+            Step::Wait(Obstacle::Unproven) if !self.may_resume && self.was_ahead => {
+                return Ok(Step::Wait(Obstacle::OtherHistory));
             }
             _ if !self.may_resume => return Ok(step),
             Step::Refuse(refusal) => refusal.to_string(),

@@ -139,12 +139,16 @@ fn a_replacement_ends_when_the_others_lose_their_data_meanwhile() {
 
 #[test]
 fn a_member_of_another_history_stays_out_when_the_others_have_compacted() {
-    let mut clearance = clearance(stopped_files(Some(Loss::Entries)), 1);
-    for hash in [PeerHash::Future, PeerHash::Compacted] {
-        let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-        let witnesses = [2, 3].map(|id| (url(id), witness(true, hash))).into();
-        let step = clearance.step(&Round { answers, witnesses, ..Round::default() });
-        assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))));
+    let without_wal = empty_files();
+    put_a_key(&without_wal, EntryId { term: 2, index: 20 });
+    for files in [stopped_files(Some(Loss::Entries)), without_wal] {
+        let mut clearance = clearance(files, 1);
+        for hash in [PeerHash::Future, PeerHash::Compacted] {
+            let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
+            let witnesses = [2, 3].map(|id| (url(id), witness(true, hash))).into();
+            let step = clearance.step(&Round { answers, witnesses, ..Round::default() });
+            assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
+        }
     }
 }
 

@@ -34,6 +34,7 @@ impl<D: Disk> Clearance<D> {
         // A cluster that has overtaken this member and compacted no longer shows the difference, and would overwrite its data.
         let is_unrelated =
             contact.is_some_and(|it| !self.shares_a_term_with_quorum(it.cluster, round));
+        self.was_ahead = !is_proven && (is_ahead || self.was_ahead);
         if is_ahead && self.journal.notes.has_known_origin {
             // The others may overtake this member, and it would then look merely damaged.
             self.journal.notes.has_known_origin = false;
