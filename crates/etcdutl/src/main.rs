@@ -34,6 +34,7 @@ fn main() -> ExitCode {
     }
     let code = match table::PROGRAM.interpret(arguments) {
         Outcome::Run(action, input) => {
+            tls::install_default_suites();
             action.run(&input).map_or_else(|failure| failure.report(), |()| 0)
         }
         Outcome::Print(text) => {

@@ -36,6 +36,10 @@ const HEADER_LIST_MAX: u32 = 1 << 20;
 /// Messages up to this size are copied into the output, larger ones are not.
 const COPIED_MAX: usize = 16 << 10;
 
+/// After this many calls, a connection asks to be replaced. They take three quarters of its stream IDs, as in grpc-go, so no call
+/// finds the IDs used up.
+const CALLS_MAX: u32 = 3 << 28;
+
 /// Identifies a call, by the number of its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(StreamId);
@@ -46,6 +50,8 @@ pub struct Connection {
     authority: Box<str>,
     calls: FxHashMap<CallId, Call>,
     is_going_away: bool,
+    /// Counts down from [`CALLS_MAX`].
+    calls_left: u32,
     pacer: Option<Pacer>,
     /// The buffer in which a message is framed.
     framed: Vec<u8>,
@@ -86,6 +92,7 @@ impl Connection {
             authority: authority.into(),
             calls: FxHashMap::default(),
             is_going_away: false,
+            calls_left: CALLS_MAX,
             pacer,
             framed: Vec::new(),
         }
@@ -115,6 +122,7 @@ impl Connection {
             fields: metadata,
         };
         let stream = self.http2.open(&request, false)?;
+        self.calls_left = self.calls_left.saturating_sub(1);
         if kind == Kind::Streaming {
             self.http2.hold_window(stream);
         } else if self.pacer.is_some() {
@@ -309,9 +317,10 @@ impl Connection {
         self.http2.is_established()
     }
 
-    /// Whether the server takes no further calls. It still answers those that it has.
+    /// Whether further calls belong on a new connection, because the server takes none or the stream IDs are running out. The
+    /// server still answers those that it has.
     pub fn is_going_away(&self) -> bool {
-        self.is_going_away
+        self.is_going_away || self.calls_left == 0
     }
 
     /// Whether the connection is finished: write the remaining output, then close the socket.
@@ -338,5 +347,20 @@ impl Connection {
     /// Whether there is output to write.
     pub fn has_output(&mut self) -> bool {
         self.http2.output().has_remaining()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_connection_asks_to_be_replaced_while_it_still_takes_calls() {
+        let mut connection = Connection { calls_left: 2, ..Connection::new("etcd") };
+        for is_old in [false, true, true] {
+            connection.start("/a/b", &REQUIRED_FIELDS, Kind::Streaming, 1).expect("a call");
+            assert_eq!(connection.is_going_away(), is_old);
+            assert!(!connection.wants_close());
+        }
     }
 }

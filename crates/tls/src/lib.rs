@@ -43,6 +43,7 @@ mod revocation;
 mod self_signed;
 mod sessions;
 mod stream;
+mod suites;
 mod system;
 mod verifier;
 
@@ -56,3 +57,4 @@ pub use failure::Failure;
 pub use in_use::InUse;
 pub use options::{CipherSuite, Options, Version};
 pub use stream::Stream;
+pub use suites::install_default_suites;

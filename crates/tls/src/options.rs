@@ -8,7 +8,7 @@ use rustls::{CipherSuite as Id, SupportedCipherSuite, SupportedProtocolVersion, 
 
 use crate::files::Pipes;
 use crate::memory::Memory;
-use crate::{Error, key_exchange};
+use crate::{Error, key_exchange, suites};
 
 /// The options of a client or a server. With [`Options::default`], a client trusts the system's CAs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -202,6 +202,7 @@ impl Options {
     pub(crate) fn provider(&self) -> CryptoProvider {
         let mut provider = aws_lc_rs::default_provider();
         provider.kx_groups = key_exchange::groups();
+        provider.cipher_suites.clone_from(&suites::ALL);
         if !self.cipher_suites.is_empty() {
             provider.cipher_suites.retain(|suite| match suite {
                 SupportedCipherSuite::Tls13(_) => true,

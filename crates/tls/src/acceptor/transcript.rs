@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::hash::{Context, Hash, HashAlgorithm, Output};
-use rustls::crypto::{CipherSuiteCommon, CryptoProvider, aws_lc_rs};
+use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
@@ -16,10 +16,11 @@ use rustls::{
 };
 
 use super::hello::swap_name;
+use crate::suites;
 
 /// All suites, with hashes that restore a hello. rustls needs them to be static.
 static SUITES: LazyLock<Vec<SupportedCipherSuite>> =
-    LazyLock::new(|| aws_lc_rs::DEFAULT_CIPHER_SUITES.iter().map(restoring_suite).collect());
+    LazyLock::new(|| suites::ALL.iter().map(restoring_suite).collect());
 
 /// The same provider, with hashes that restore a hello.
 pub(super) fn provider(usual: CryptoProvider) -> CryptoProvider {
@@ -139,5 +140,32 @@ impl ClientCertVerifier for Restoring<Arc<dyn ClientCertVerifier>> {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{CipherSuite, Options};
+
+    #[test]
+    fn only_suites_that_can_update_their_keys_have_a_record_limit() {
+        let chosen = CipherSuite::parse("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256").expect("a suite");
+        let restricted = Options { cipher_suites: vec![chosen], ..Options::default() };
+        suites::install_default_suites();
+        let installed = CryptoProvider::clone(CryptoProvider::get_default().expect("a provider"));
+        for usual in [Options::default().provider(), restricted.provider(), installed] {
+            let restoring = provider(usual.clone());
+            for suite in usual.cipher_suites.iter().chain(&restoring.cipher_suites) {
+                let (common, is_limited) = match suite {
+                    SupportedCipherSuite::Tls12(it) => (&it.common, false),
+                    SupportedCipherSuite::Tls13(it) => (
+                        &it.common,
+                        it.common.suite != rustls::CipherSuite::TLS13_CHACHA20_POLY1305_SHA256,
+                    ),
+                };
+                assert_eq!(common.confidentiality_limit < u64::MAX, is_limited, "{suite:?}");
+            }
+        }
     }
 }
