@@ -50,7 +50,7 @@ const RETURNED_BUFFER_KIB: u64 = 8 << 10;
 const LIMIT_BYTES_PER_RETURNED_KIB: u64 = 2 << 20;
 
 /// How often freed memory is returned to the system. mimalloc does that only while threads free more, so an idle member
-/// would keep what its last burst has needed.
+/// or proxy would keep what its last burst has needed.
 const PURGE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Go's exit code for an invalid command line.
@@ -82,7 +82,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = arguments.collect();
     if let Some("gateway" | "grpc-proxy") = arguments.first().map(String::as_str) {
         end_on_panic(None, false);
-        return proxy::main(&arguments);
+        return proxy::main(&arguments, purge_regularly());
     }
     if arguments.first().is_some_and(|word| word == "check-config") {
         return check_config::main(&arguments[1..], environment);
@@ -118,6 +118,14 @@ fn tune_allocator() {
     let kib = (limit / LIMIT_BYTES_PER_RETURNED_KIB).clamp(1, RETURNED_BUFFER_KIB);
     let option = mimalloc::sys::mi_option_arena_purge_immediate_size;
     mimalloc::option_set(option, kib as std::ffi::c_long);
+}
+
+/// Returns a proxy's freed memory to the system. It runs on the proxy's thread, because each thread collects its own pages.
+async fn purge_regularly() {
+    loop {
+        tokio::time::sleep(PURGE_INTERVAL).await;
+        mimalloc::collect(true);
+    }
 }
 
 /// Runs the start of a member, and returns what it frees to the system without the usual delay. The member's new threads would

@@ -1,7 +1,7 @@
 //! etcd's command-line tool `etcdctl`, with the same commands, flags and output.
 //!
 //! [`table::PROGRAM`] has the commands as data, and [`session::Session`] is the environment of a running command. The
-//! tool has one thread and reaches servers through the crate `client`. `cargo xtask conformance ctl` compares it with
+//! tool works on one thread and reaches servers through the crate `client`. `cargo xtask conformance ctl` compares it with
 //! etcd's tool.
 //!
 //! A command is a function that takes a session and may return an [`exit::Exit`]. It reads its flags and arguments,
@@ -61,6 +61,7 @@ fn main() -> ExitCode {
             code.into()
         }
         Outcome::Run(action, input) => {
+            platform::keep_heap_trimmed();
             let mut session = Session::new(input, words.clone());
             match action(&mut session) {
                 Ok(()) => ExitCode::SUCCESS,

@@ -10,3 +10,24 @@ pub fn trim_heap() {
         libc::malloc_trim(0);
     }
 }
+
+/// Returns freed memory to the system every few seconds from now on, so that a program that runs for long does not keep what a
+/// burst has needed. Call it once, before the program starts threads. Only glibc's allocator needs this.
+pub fn keep_heap_trimmed() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        const INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
+        // A trim leaves up to 64 MiB at the end of each further arena, so all threads share the first.
+        // SAFETY: the function only sets a parameter, under the allocator's lock.
+        unsafe {
+            libc::mallopt(libc::M_ARENA_MAX, 1);
+        }
+        // Without the thread, the program only keeps more memory.
+        let _ = std::thread::Builder::new().name("trim-heap".to_owned()).spawn(|| {
+            loop {
+                std::thread::sleep(INTERVAL);
+                trim_heap();
+            }
+        });
+    }
+}

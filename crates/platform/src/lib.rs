@@ -56,7 +56,7 @@ pub use files::{
     CreateMode, Inode, is_disk_full, keep_new_files_private, keep_owner, open_folder,
     open_without_waiting,
 };
-pub use heap::trim_heap;
+pub use heap::{keep_heap_trimmed, trim_heap};
 pub use layered::{Call, Layer, Layered, LayeredFile};
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};

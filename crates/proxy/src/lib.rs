@@ -21,10 +21,11 @@ use tracing::Level;
 
 use flags::Mode;
 
-/// Runs a proxy until a signal ends it. `arguments` begin with `grpc-proxy` or `gateway`.
-pub fn main(arguments: &[String]) -> ExitCode {
+/// Runs a proxy until a signal ends it. `arguments` begin with `grpc-proxy` or `gateway`. `background` runs on the
+/// proxy's thread meanwhile.
+pub fn main(arguments: &[String], background: impl Future<Output = ()> + 'static) -> ExitCode {
     match flags::interpret(arguments) {
-        Outcome::Run(mode, input) => match run(mode, &input) {
+        Outcome::Run(mode, input) => match run(mode, &input, background) {
             Ok(()) => {
                 daemon::log::flush();
                 ExitCode::SUCCESS
@@ -65,12 +66,17 @@ async fn launch(mode: Mode, input: &Input) -> Result<SocketAddr, String> {
     }
 }
 
-fn run(mode: Mode, input: &Input) -> Result<(), String> {
+fn run(
+    mode: Mode,
+    input: &Input,
+    background: impl Future<Output = ()> + 'static,
+) -> Result<(), String> {
     let is_debug = mode == Mode::GrpcProxy && input.bool("debug");
     let level = if is_debug { Level::DEBUG } else { Level::INFO };
     daemon::log::init(&LogOptions { level, ..LogOptions::default() })
         .map_err(|error| format!("cannot open the log: {error}"))?;
     let runtime = LocalRuntime::new().map_err(|error| format!("cannot start: {error}"))?;
+    runtime.spawn_local(background);
     runtime.block_on(async {
         launch(mode, input).await?;
         daemon::systemd::ready();

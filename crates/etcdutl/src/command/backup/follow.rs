@@ -16,6 +16,7 @@ const FROM_ENVIRONMENT: [&str; 6] = ["endpoints", "cacert", "cert", "key", "user
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) fn run(input: &Input, _: Out<'_>) -> Result {
+    platform::keep_heap_trimmed();
     let options = options(&with_environment(input)?)?;
     let session = Session::open_or_create(input)?;
     let result = session.runtime.block_on(async {
