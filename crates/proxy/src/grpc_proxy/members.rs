@@ -30,6 +30,7 @@ const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// What `--dial-keepalive-timeout=0` stands for.
 const PING_TIMEOUT_FOR_ZERO: Duration = Duration::from_secs(20);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+const SYNC_RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How often the log repeats that there is no member.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -143,15 +144,26 @@ fn client_config(input: &Input, endpoints: Vec<String>) -> Config {
 }
 
 async fn sync_endpoints(calls: Client, streams: Client, interval: Duration) {
+    let sync = async || {
+        let before = calls.endpoints();
+        calls.with_timeout(SYNC_TIMEOUT).sync().await?;
+        let now = calls.endpoints();
+        streams.set_endpoints(&now)?;
+        if now != before {
+            info!(endpoints = ?List::new(now), "updated the endpoints");
+        }
+        Ok(())
+    };
+    sync_regularly(interval, sync).await;
+}
+
+/// An update that fails, for example during an election, is repeated without waiting for a whole interval.
+async fn sync_regularly(interval: Duration, sync: impl AsyncFn() -> client::Result<()>) {
     loop {
         sleep(interval).await;
-        let before = calls.endpoints();
-        let synced = calls.with_timeout(SYNC_TIMEOUT).sync().await;
-        let now = calls.endpoints();
-        match synced.and_then(|()| streams.set_endpoints(&now)) {
-            Ok(()) if now == before => {}
-            Ok(()) => info!(endpoints = ?List::new(now), "updated the endpoints"),
-            Err(error) => warn!(%error, "failed to update the endpoints"),
+        while let Err(error) = sync().await {
+            warn!(%error, "failed to update the endpoints");
+            sleep(interval.min(SYNC_RETRY_PAUSE)).await;
         }
     }
 }
@@ -169,5 +181,28 @@ async fn wait_for_outage(client: &Client, interval: Duration) -> String {
         if let Some(reason) = relay::connection_error(client) {
             return reason;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_update_of_the_endpoints_is_repeated_soon() {
+        let start = Instant::now();
+        let attempts = RefCell::new(Vec::new());
+        let sync = async || {
+            attempts.borrow_mut().push(start.elapsed().as_secs());
+            let fails = attempts.borrow().len() < 3;
+            if fails { Err(client::Error::Etcd(api::Error::NoLeader)) } else { Ok(()) }
+        };
+        let interval = Duration::from_secs(1000);
+        timeout(3 * interval, sync_regularly(interval, sync)).await.expect_err("it never ends");
+        assert_eq!(attempts.take(), [1000, 1005, 1010, 2010]);
     }
 }

@@ -79,7 +79,7 @@ impl Upstream {
                 () = self.wait_for_better_member(&caller), if !caller.requires_leader => Ok(End::BetterMember),
             };
             match end {
-                Ok(End::BetterMember) => self.feed.phase.set(Phase::CatchingUp),
+                Ok(End::BetterMember) => self.prepare_to_resume(),
                 Ok(End::Stalled) => {}
                 Ok(End::Compacted(revision)) if revision <= self.next() => self.oldest = revision,
                 Ok(End::Compacted(revision)) => return self.announce(Phase::Compacted(revision)),
@@ -213,7 +213,7 @@ impl Upstream {
 
     async fn pause_after(&self, status: Status) {
         debug!(%status, "a watch at a member has ended; resuming it");
-        self.feed.phase.set(Phase::CatchingUp);
+        self.prepare_to_resume();
         if status == Error::NoLeader.into() {
             self.leaderless.set(self.leaderless.get() + 1);
         }
@@ -223,6 +223,13 @@ impl Upstream {
             self.feed.publish();
         }
         sleep(RETRY_PAUSE).await;
+    }
+
+    /// A new stream restarts the member's timer for progress notifications, so frequent failovers would suppress them. Watchers
+    /// therefore get one as soon as the feed is current again.
+    fn prepare_to_resume(&self) {
+        self.feed.phase.set(Phase::CatchingUp);
+        self.feed.notifications.set(self.feed.notifications.get() + 1);
     }
 
     async fn wait_for_room(&self) {
