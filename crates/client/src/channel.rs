@@ -24,7 +24,7 @@ use bytes::Bytes;
 use grpc::{CallId, Connection, End, Kind, Next, Unopened};
 use prost::Message;
 use rustc_hash::FxHashMap;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::AbortHandle;
 
 use crate::config::KeepAlive;
@@ -80,6 +80,8 @@ struct Handle(Arc<Shared>);
 struct Shared {
     state: Mutex<State>,
     closed: watch::Sender<bool>,
+    /// Wakes new calls that wait because the server allows no more at a time. One that gives up leaves nothing behind.
+    room: Notify,
 }
 
 #[derive(Debug)]
@@ -87,8 +89,8 @@ struct State {
     connection: Connection,
     /// The wakers of calls that wait for a response.
     call_wakers: FxHashMap<CallId, Waker>,
-    /// The wakers of new calls that wait because the server allows no more at a time.
-    start_wakers: Vec<Waker>,
+    /// Whether a call may be waiting for [`Shared::room`].
+    is_room_awaited: bool,
     /// The waker of the connection's task; `None` if the task is already awake.
     task_waker: Option<Waker>,
     /// Why the connection has ended; `None` if it is open.
@@ -223,27 +225,31 @@ impl Channel {
     ) -> Result<Call, Failure> {
         let fields = Fields::new(metadata)?;
         let length_max = self.options.receive_bytes_max;
-        let id = poll_fn(|context| {
-            let mut state = self.handle.0.state();
-            match state.connection.start(path, fields.list(), kind, length_max) {
-                Ok(id) => {
-                    first(&mut state.connection, id);
-                    state.wake_task();
-                    Poll::Ready(Ok(id))
+        let id = loop {
+            let room = {
+                let mut state = self.handle.0.state();
+                match state.connection.start(path, fields.list(), kind, length_max) {
+                    Ok(id) => {
+                        first(&mut state.connection, id);
+                        state.wake_task();
+                        break id;
+                    }
+                    Err(Unopened::Full) => {
+                        state.is_room_awaited = true;
+                        self.handle.0.room.notified()
+                    }
+                    Err(Unopened::Ending) => {
+                        let reason = state.end_reason.clone();
+                        let reason =
+                            reason.unwrap_or_else(|| "the server is going away".to_owned());
+                        let status = Status::new(Code::Unavailable, reason);
+                        return Err(Failure { status, is_unsent: true });
+                    }
                 }
-                Err(Unopened::Full) => {
-                    state.start_wakers.push(context.waker().clone());
-                    Poll::Pending
-                }
-                Err(Unopened::Ending) => {
-                    let reason = state.end_reason.clone();
-                    let reason = reason.unwrap_or_else(|| "the server is going away".to_owned());
-                    let status = Status::new(Code::Unavailable, reason);
-                    Poll::Ready(Err(Failure { status, is_unsent: true }))
-                }
-            }
-        });
-        Ok(Call { id: id.await?, handle: Arc::clone(&self.handle), pump: None, has_ended: false })
+            };
+            room.await;
+        };
+        Ok(Call { id, handle: Arc::clone(&self.handle), pump: None, has_ended: false })
     }
 }
 
@@ -340,8 +346,8 @@ impl Drop for Call {
         let mut state = self.handle.0.state();
         state.connection.cancel(self.id);
         state.call_wakers.remove(&self.id);
-        for waker in state.start_wakers.drain(..) {
-            waker.wake();
+        if std::mem::take(&mut state.is_room_awaited) {
+            self.handle.0.room.notify_waiters();
         }
         if !self.has_ended {
             state.wake_task();

@@ -1,11 +1,15 @@
 //! The transport's metrics, under etcd's names.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use prometheus::core::Collector;
+use prometheus::core::{Collector, MetricVec, MetricVecBuilder};
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, exponential_buckets,
 };
+
+/// How many former members keep their series in the metrics. DIFF(etcd): in etcd, all do.
+pub(crate) const FORMER_MEMBERS_MAX: usize = 8;
 
 /// The collectors; cheap to clone. A field has the metric's name without `etcd_`, and without `network_`.
 ///
@@ -47,7 +51,16 @@ macro_rules! collectors {
             pub fn collectors(&self) -> Vec<Box<dyn Collector>> {
                 vec![$($(Box::new(self.$field.clone()),)+)+]
             }
+
+            /// Removes the series of the peers with the selected ids.
+            pub(crate) fn remove_peers(&self, selects: &dyn Fn(u64) -> bool) {
+                $($(collectors!(@remove $kind, &self.$field, selects);)+)+
+            }
         }
+    };
+    (@remove Histogram, $vector:expr, $selects:expr) => {};
+    (@remove $kind:ident, $vector:expr, $selects:expr) => {
+        remove_series($vector, $selects)
     };
     (@make Histogram ($start:literal, $factor:literal, $count:literal), $name:expr, $help:literal) => {
         Histogram::with_opts(
@@ -90,5 +103,19 @@ collectors! {
             "The latency distributions of fsyncing .snap.db file";
         snap_db_save_total_duration_seconds: Histogram(0.1, 2.0, 10) =
             "The total latency distributions of v3 snapshot save";
+    }
+}
+
+fn remove_series<T: MetricVecBuilder>(vector: &MetricVec<T>, selects: &dyn Fn(u64) -> bool) {
+    for family in vector.collect() {
+        for series in family.get_metric() {
+            let labels: HashMap<&str, &str> =
+                series.get_label().iter().map(|label| (label.name(), label.value())).collect();
+            let peer = ["Remote", "To", "From"].iter().find_map(|name| labels.get(name));
+            if peer.is_some_and(|id| u64::from_str_radix(id, 16).is_ok_and(selects)) {
+                // This fails only if the series is gone already.
+                let _ = vector.remove(&labels);
+            }
+        }
     }
 }

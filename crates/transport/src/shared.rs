@@ -1,6 +1,6 @@
 //! The state that all parts of the transport share: the settings, the owner and the other members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::Config;
 use crate::event::{Event, Owner};
 use crate::grid::Grid;
 use crate::hex;
-use crate::metrics::Metrics;
+use crate::metrics::{FORMER_MEMBERS_MAX, Metrics};
 use crate::mismatch::Mismatches;
 use crate::peer::{Peer, Remote};
 use crate::snapshot::Store;
@@ -61,6 +61,8 @@ pub(crate) struct Members {
     pub(crate) remotes: BTreeMap<u64, Remote>,
     /// The ids of removed members. Their messages are refused.
     pub(crate) removed: BTreeSet<u64>,
+    /// The peers that have left last, oldest first. They keep their series in the metrics.
+    former: VecDeque<u64>,
     pub(crate) is_stopped: bool,
 }
 
@@ -137,6 +139,19 @@ impl Shared {
 
     pub(crate) fn peer(&self, id: u64) -> Option<Arc<Peer>> {
         self.members.read().peers.get(&id).cloned()
+    }
+
+    /// Stops a peer that has left the cluster, and removes the series of those that left long before it. That includes series
+    /// which their last requests have created again.
+    pub(crate) fn retire(&self, peer: &Peer) {
+        peer.stop();
+        let mut members = self.members.write();
+        members.former.push_back(peer.id);
+        if members.former.len() > FORMER_MEMBERS_MAX {
+            members.former.pop_front();
+        }
+        self.metrics
+            .remove_peers(&|id| members.removed.contains(&id) && !members.former.contains(&id));
     }
 
     /// The label of member `id` in the metrics.

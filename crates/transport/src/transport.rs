@@ -229,7 +229,7 @@ impl Transport {
         let local = hex(self.shared.config.id);
         match peer {
             Some(peer) => {
-                peer.stop();
+                self.shared.retire(&peer);
                 info!(
                     "local-member-id" = local,
                     "removed-remote-peer-id" = hex(id),
@@ -259,11 +259,14 @@ impl Transport {
         }
         let ids: BTreeSet<u64> = peers.iter().map(|(id, _)| *id).collect();
         let mut members = self.shared.members.write();
-        members.removed.extend(removed);
+        for id in removed {
+            members.removed.insert(id);
+            members.remotes.remove(&id);
+        }
         let gone: Vec<u64> = members.peers.keys().filter(|id| !ids.contains(id)).copied().collect();
         let gone: Vec<_> = gone.iter().filter_map(|id| members.peers.remove(id)).collect();
         drop(members);
-        gone.iter().for_each(|peer| peer.stop());
+        gone.iter().for_each(|peer| self.shared.retire(peer));
         for (id, urls) in peers {
             self.add_peer(*id, urls)?;
             self.update_peer(*id, urls)?;

@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use grpc::Connection;
 use rustc_hash::FxHashMap;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, Sleep};
 
 use super::socket::Socket;
@@ -44,12 +44,16 @@ pub(super) async fn open(
     let state = State {
         connection,
         call_wakers: FxHashMap::default(),
-        start_wakers: Vec::new(),
+        is_room_awaited: false,
         task_waker: None,
         end_reason: None,
         is_abandoned: false,
     };
-    let shared = Arc::new(Shared { state: Mutex::new(state), closed: watch::Sender::new(false) });
+    let shared = Arc::new(Shared {
+        state: Mutex::new(state),
+        closed: watch::Sender::new(false),
+        room: Notify::new(),
+    });
     let now = Instant::now();
     tokio::spawn(Driver {
         socket,
@@ -307,9 +311,7 @@ impl Driver {
             for call in state.connection.close(reason) {
                 state.wake_call(call);
             }
-            for waker in state.start_wakers.drain(..) {
-                waker.wake();
-            }
+            self.shared.room.notify_waiters();
         }
         drop(state);
         self.shared.closed.send_replace(true);

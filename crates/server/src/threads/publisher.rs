@@ -2,6 +2,7 @@
 
 mod compactions;
 mod leases;
+mod member_series;
 mod members;
 mod space;
 mod users;
@@ -19,6 +20,7 @@ use rpc::State;
 use tracing::{debug, info, warn};
 
 use self::compactions::CompactionMeter;
+use self::member_series::MemberSeries;
 use self::space::SpaceMeter;
 use crate::ETCD_VERSION;
 use crate::shared::Shared;
@@ -38,6 +40,7 @@ pub(crate) struct Publisher {
     /// When a publication that is still missing is logged next.
     warn_at: Duration,
     compactions: CompactionMeter,
+    series: MemberSeries,
     space: SpaceMeter,
     defrag_state: tokio::sync::watch::Sender<apply::DefragState>,
     last: Stats,
@@ -58,6 +61,7 @@ impl Publisher {
             publish_timeout,
             warn_at: shared.clock.monotonic() + publish_timeout,
             compactions: CompactionMeter::default(),
+            series: MemberSeries::default(),
             space: SpaceMeter::new(&shared.metrics),
             defrag_state: shared.defrag_state.clone(),
             last: Stats::default(),
@@ -66,7 +70,7 @@ impl Publisher {
     }
 
     /// Publishes everything: for the first time, or because all of it was replaced.
-    pub(crate) fn publish_all(&self, applier: &Applier) {
+    pub(crate) fn publish_all(&mut self, applier: &Applier) {
         self.publish_cluster(applier);
         self.publish_alarms(applier);
         self.publish_numbers(applier);
@@ -202,7 +206,7 @@ impl Publisher {
             // earlier process is enough, even with other URLs. The standby refuses stale reads until it has caught up.
             has_urls || member.is_some_and(Member::is_published)
         } else {
-            has_urls && applier.has_published()
+            has_urls && applier.has_published() && !applier.is_making_room()
         };
         if is_started
             && cluster.version().is_some()
@@ -262,7 +266,7 @@ impl Publisher {
         metrics.debugging_mvcc_keys_total.set(reader.keys() as i64);
     }
 
-    fn publish_cluster(&self, applier: &Applier) {
+    fn publish_cluster(&mut self, applier: &Applier) {
         let cluster = applier.cluster();
         let is_learner = cluster.is_local_learner();
         self.state.is_learner.store(is_learner, Ordering::Relaxed);
@@ -275,12 +279,8 @@ impl Publisher {
         } else {
             members::log_changes(&before, cluster);
         }
-        let local = hex(cluster.local_id());
-        let members = cluster.members().map(|member| (member.id, 1));
-        for (id, is_known) in cluster.removed().map(|id| (id, 0)).chain(members) {
-            let gauge = self.metrics.network_known_peers.with_label_values(&[&local, &hex(id)]);
-            gauge.set(is_known);
-        }
+        let current = cluster.members().map(|member| member.id).collect();
+        self.series.set_members(&self.metrics, cluster.local_id(), current, cluster.removed());
         self.publish_version(cluster);
     }
 
@@ -341,26 +341,11 @@ impl Publisher {
             .into_iter()
             .map(|(member_id, alarm)| apply::Alarm { member_id, alarm })
             .collect();
-        let gauge = &self.metrics.debugging_server_alarms;
-        for alarm in self.state.alarms.read().iter() {
-            gauge.with_label_values(&alarm_labels(alarm)).set(0);
-        }
-        for alarm in &alarms {
-            gauge.with_label_values(&alarm_labels(alarm)).set(1);
-        }
+        self.series.set_alarms(&self.metrics, &self.state.alarms.read(), &alarms);
         let lacks_space = |alarms: &[apply::Alarm]| alarms.iter().any(|it| it.alarm == NOSPACE);
         if lacks_space(&alarms) && !lacks_space(&self.state.alarms.read()) {
             leases::warn_if_filling(applier);
         }
         *self.state.alarms.write() = alarms;
     }
-}
-
-fn alarm_labels(alarm: &apply::Alarm) -> [String; 2] {
-    let kind = match alarm.alarm {
-        1 => "NOSPACE",
-        2 => "CORRUPT",
-        _ => "NONE",
-    };
-    [format!("{:x}", alarm.member_id), kind.to_owned()]
 }

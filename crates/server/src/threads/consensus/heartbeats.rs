@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// A follower that has had no heartbeat for this many intervals is taken to be removed.
+const FORGOTTEN_INTERVALS: u32 = 1000;
+
 /// When the last heartbeat to each follower was sent.
 #[derive(Debug)]
 pub(super) struct Heartbeats {
@@ -24,7 +27,11 @@ impl Heartbeats {
     /// Notes that a heartbeat to `follower` is sent at `now`. Returns by how much the time since the last one exceeds
     /// the expected time.
     pub(super) fn on_sent(&mut self, follower: u64, now: Duration) -> Option<Duration> {
-        let before = self.sent_at.insert(follower, now)?;
+        let Some(before) = self.sent_at.insert(follower, now) else {
+            let oldest = now.saturating_sub(self.interval * FORGOTTEN_INTERVALS);
+            self.sent_at.retain(|_, at| *at >= oldest);
+            return None;
+        };
         let exceeded = now.saturating_sub(before).saturating_sub(self.expected());
         (!exceeded.is_zero()).then_some(exceeded)
     }
@@ -38,6 +45,17 @@ impl Heartbeats {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn removed_followers_are_forgotten() {
+        let mut heartbeats = Heartbeats::new(Duration::from_millis(100));
+        for hour in 10..20 {
+            for follower in [2, hour] {
+                heartbeats.on_sent(follower, Duration::from_secs(3600 * hour));
+            }
+        }
+        assert!(heartbeats.sent_at.keys().eq(&[2, 19]));
+    }
 
     #[test]
     fn a_heartbeat_is_late_after_two_intervals() {
