@@ -131,7 +131,8 @@ impl<D: Disk> Snapshotter<D> {
 
     /// Removes the oldest snapshot files until `keep` are left, and returns their names. Only files up to the index
     /// `recorded` ([`Wal::snapshot_index`](crate::Wal::snapshot_index)) are counted and removed: a newer file has no record
-    /// in the log, because of a crash, and a restart cannot use it.
+    /// in the log, because of a crash, and a restart cannot use it. Of the files that were renamed `.broken`, the newest `keep`
+    /// stay, and at least one.
     ///
     /// DIFF(etcd): etcd counts such files, too, and also removes databases that are waiting to be installed.
     ///
@@ -141,6 +142,7 @@ impl<D: Disk> Snapshotter<D> {
         let mut names = self.names(".snap")?;
         names.retain(|name| snap_index(name).is_some_and(|index| index <= recorded));
         names.truncate(names.len().saturating_sub(keep));
+        names.extend(self.names(".snap.broken")?.into_iter().rev().skip(keep.max(1)));
         self.remove_all(names)
     }
 

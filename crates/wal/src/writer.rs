@@ -584,20 +584,29 @@ fn copy_file<D: Disk>(
     copy.sync_data().context("sync", to)
 }
 
-/// Removes the oldest segments until `keep` are left, or one is still locked by its [`Wal`].
-/// Returns the names removed.
+/// Removes the oldest segments until `keep` are left, or one is still locked by its [`Wal`]. Of the copies of torn
+/// segments, the newest `keep` stay, and at least one. Returns the names removed.
+///
+/// DIFF(etcd): etcd never removes such a copy.
 ///
 /// # Errors
 /// If the disk fails.
 pub fn purge<D: Disk>(disk: &D, dir: &Path, keep: usize) -> Result<Vec<String>, Error> {
     let names = disk.list(dir).context("list", dir)?;
-    let segments: Vec<String> = names.into_iter().filter(|name| name.ends_with(".wal")).collect();
+    let segments: Vec<String> =
+        names.iter().filter(|name| name.ends_with(".wal")).cloned().collect();
     let excess = segments.len().saturating_sub(keep);
     let mut removed = Vec::new();
     for name in segments.into_iter().take(excess) {
         if !remove_released(disk, &dir.join(&name))? {
             break;
         }
+        removed.push(name);
+    }
+    let copies = names.into_iter().filter(|name| name.ends_with(".wal.broken"));
+    for name in copies.rev().skip(keep.max(1)) {
+        let path = dir.join(&name);
+        disk.remove(&path).context("remove", &path)?;
         removed.push(name);
     }
     Ok(removed)
