@@ -2,7 +2,9 @@
 
 mod commands;
 mod learner;
+mod overrun;
 mod own_proposals;
+mod pacing;
 mod restore;
 mod space;
 
@@ -155,6 +157,8 @@ pub struct Applier {
     compaction_batch_at: Duration,
     /// A compaction that has met a damaged page tries again at this time.
     compaction_paused_until: Duration,
+    growth_budget: Option<pacing::GrowthBudget>,
+    overrun: Option<overrun::Overrun>,
     /// The term in which this member is the leader; `None` if it is not.
     pub(crate) leads: Option<u64>,
     has_leader: bool,
@@ -171,10 +175,6 @@ pub struct Applier {
     is_snapshot_forced: bool,
 }
 
-/// The time from one step of a compaction to the next within a batch. Entries are applied in between.
-const STEP_INTERVAL: Duration = Duration::from_millis(1);
-/// The same while a defragmentation waits for the compaction. Then there is no pause between batches either.
-const AWAITED_STEP_INTERVAL: Duration = Duration::from_micros(200);
 /// The time until a compaction reads a damaged page again.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
 /// The commit of a small batch grows the file by less than this.
@@ -338,12 +338,12 @@ impl Applier {
         self.store.tick_quotas(now);
         self.tick_space(now, out);
         self.disarm_if_due(now, out);
-        let is_due = now >= self.next_compaction_step() || self.commits.is_compaction_awaited();
+        let is_due = now >= self.next_compaction_step() || self.is_compaction_urgent();
         if self.is_deleting() {
             self.step_deletion(out);
         } else if is_due
             && now >= self.compaction_paused_until
-            && !self.backend.is_behind_compaction()
+            && !self.is_compaction_ahead_of_file()
         {
             if !self.store.is_within_compaction_batch() {
                 self.compaction_batch_at = now + self.options.settings.compaction_sleep_interval;
@@ -351,6 +351,9 @@ impl Applier {
             let index_steps = self.store.index_steps();
             let has_worked = self.step_compaction(now, out);
             self.compaction_stepped_at = now;
+            if let Some(budget) = &mut self.growth_budget {
+                budget.entries_since_step = 0;
+            }
             self.stats.index_prunes += u64::from(self.store.index_steps() > index_steps);
             self.stats.compaction_steps += u64::from(has_worked);
         }
@@ -366,7 +369,7 @@ impl Applier {
         if self.is_deleting() {
             return Some(Duration::ZERO);
         }
-        let may_compact = self.is_busy() && !self.backend.is_behind_compaction();
+        let may_compact = self.is_busy() && !self.is_compaction_ahead_of_file();
         let times = [
             may_compact.then(|| self.next_compaction_step().max(self.compaction_paused_until)),
             self.commits.is_unsettled().then_some(Duration::ZERO),
@@ -378,17 +381,6 @@ impl Applier {
             self.next_disarm(),
         ];
         times.into_iter().flatten().min()
-    }
-
-    fn next_compaction_step(&self) -> Duration {
-        if self.commits.is_compaction_awaited() {
-            self.compaction_stepped_at + AWAITED_STEP_INTERVAL
-        } else if self.store.is_within_compaction_batch() {
-            self.compaction_stepped_at
-                + STEP_INTERVAL.min(self.options.settings.compaction_sleep_interval / 8)
-        } else {
-            self.compaction_batch_at
-        }
     }
 
     /// Whether a compaction is running.
@@ -482,6 +474,9 @@ impl Applier {
     /// Hands out what has become durable, and freezes the open batch if it is due or something
     /// waits for it.
     pub(crate) fn settle(&mut self, now: Duration, out: &mut Output) {
+        if self.overrun.is_some() {
+            self.settle_overrun(out);
+        }
         if self.installing.is_some() {
             // The open batch is about to be replaced, so there is no point in committing it.
             return;

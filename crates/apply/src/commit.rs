@@ -207,6 +207,16 @@ impl Commits {
         was_blocked && is_blocked
     }
 
+    /// Whether the last check has found the frozen batch unwritten while a write waits for space.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.was_blocked
+    }
+
+    /// Whether the file has had its first commit, which also finds its free pages.
+    pub(crate) fn has_had_first_commit(&self) -> bool {
+        self.is_reshaped
+    }
+
     /// Ends the requests that wait for a commit, which a full disk can hold up for any time. The file as it is would not do
     /// for a view, because it lacks acknowledged writes.
     pub(crate) fn fail_requests(&mut self, out: &mut Output) {

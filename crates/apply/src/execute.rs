@@ -472,8 +472,10 @@ impl Applier {
     #[cold]
     fn over_quota(&mut self, outcome: Outcome, out: &mut Output) -> api::Error {
         self.side_effect = Some(Box::new(SideEffect::OverQuota(outcome)));
-        let action = pb::alarm_request::AlarmAction::Activate;
-        self.propose_no_space(action, self.options.member_id, out);
+        if !self.put_off_alarm() {
+            let action = pb::alarm_request::AlarmAction::Activate;
+            self.propose_no_space(action, self.options.member_id, out);
+        }
         api::Error::NoSpace
     }
 }

@@ -20,6 +20,7 @@ mod defragment;
 mod deletion;
 mod entries;
 mod execute;
+mod intake;
 mod kv;
 mod lease_requests;
 pub mod legacy;
@@ -39,6 +40,7 @@ pub use compactor::AutoCompaction;
 pub use defrag_slots::{DefragNeed, DefragSlots, DefragState, SlotAnswer, SlotReport, SlotStep};
 pub use entries::Observer;
 pub use execute::op_name;
+pub use intake::Intake;
 pub use lease_requests::{LeaseChange, LeaseRequests, LeasesDue};
 pub use message::{
     Alarm, Answer, Command, Compacted, DeleteOutcome, Input, LeaseTtl, OpOutcome, Outcome, Output,

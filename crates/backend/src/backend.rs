@@ -94,7 +94,9 @@ pub struct Backend {
     unfinished_bytes: usize,
     /// Whether the open batch removes revisions, as a compaction does.
     removes_revisions: bool,
-    /// Whether it removes a member, which etcd commits at once.
+    /// The same for the frozen batch.
+    frozen_removes_revisions: bool,
+    /// Whether the open batch removes a member, which etcd commits at once.
     removes_member: bool,
     /// The bytes of the rows that the commit must write again, because they share pages with removed ones.
     rewritten_bytes: usize,
@@ -159,6 +161,7 @@ impl Backend {
             frozen_bytes: 0,
             unfinished_bytes: 0,
             removes_revisions: false,
+            frozen_removes_revisions: false,
             removes_member: false,
             rewritten_bytes: 0,
             pending_since: None,
@@ -263,10 +266,21 @@ impl Backend {
     /// its deletions would pile up in memory.
     #[must_use]
     pub fn is_behind_compaction(&self) -> bool {
-        self.in_flight.is_some()
-            && self.removes_revisions
+        self.has_queued_removals()
             && (self.pending >= self.options.batch_limit
                 || self.rewritten_bytes >= REWRITTEN_BYTES_MAX)
+    }
+
+    /// Whether the open batch removes revisions, and waits for the commit of the frozen one.
+    #[must_use]
+    pub fn has_queued_removals(&self) -> bool {
+        self.in_flight.is_some() && self.removes_revisions
+    }
+
+    /// Whether revisions are removed whose pages the file has not freed yet.
+    #[must_use]
+    pub fn has_unwritten_removals(&self) -> bool {
+        self.removes_revisions || self.frozen_removes_revisions
     }
 
     /// Counts rows that stay beside removed ones. They fill the open batch, see [`REWRITTEN_BYTES_MAX`].
@@ -355,7 +369,7 @@ impl Backend {
         self.pending = 0;
         self.pending_since = None;
         self.is_hurried = false;
-        self.removes_revisions = false;
+        self.frozen_removes_revisions = std::mem::take(&mut self.removes_revisions);
         self.removes_member = false;
         self.rewritten_bytes = 0;
         self.frozen_bytes = std::mem::take(&mut self.pending_bytes);
@@ -379,6 +393,7 @@ impl Backend {
                 assert_eq!(self.in_flight, Some(id), "batches are committed as they were frozen");
                 self.in_flight = None;
                 self.frozen_bytes = 0;
+                self.frozen_removes_revisions = false;
                 layers.frozen.take()
             }
             None => None,

@@ -50,7 +50,7 @@ pub enum CompactionProgress {
 pub(crate) struct Compactor {
     scheduled: Option<i64>,
     finished: Option<i64>,
-    /// The requested compactions, oldest first.
+    /// The requested compactions, oldest first. Invariant: at most two.
     jobs: VecDeque<Job>,
     phase: Phase,
     /// The number of steps that have pruned the index.
@@ -122,11 +122,16 @@ impl Compactor {
         Self { scheduled, finished, jobs: VecDeque::new(), phase: Phase::default(), index_steps: 0 }
     }
 
-    /// Queues a compaction whose revision readers already see.
+    /// Queues a compaction whose revision readers already see. It replaces one that waits behind the first, because
+    /// each would walk the whole store, and neither has a valid hash.
+    // DIFF(etcd): etcd runs every compaction.
     pub(crate) fn schedule(&mut self, revision: i64, compact_before: i64) {
         let hash_counts = self.scheduled == self.finished;
         self.scheduled = Some(revision);
-        self.jobs.push_back(Job { revision, compact_before, hash_counts });
+        match self.jobs.get_mut(1) {
+            Some(waiting) => waiting.revision = revision,
+            None => self.jobs.push_back(Job { revision, compact_before, hash_counts }),
+        }
     }
 
     pub(crate) fn is_within_batch(&self) -> bool {

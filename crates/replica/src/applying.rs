@@ -53,6 +53,12 @@ impl Applying {
         self.batches.pop_front().map(|batch| batch.response)
     }
 
+    /// Whether apply has entries, and has not stalled on them.
+    pub(crate) fn is_working(&self) -> bool {
+        let Some(oldest) = self.batches.front() else { return false };
+        self.now - oldest.since.max(self.progressed_at) < STALLED_TICKS
+    }
+
     /// Whether apply works, but gets more than it can do. Fewer entries would not help if it has stalled.
     pub(crate) fn is_overloaded(&self) -> bool {
         self.batches.front().is_some_and(|oldest| self.now - oldest.since >= BEHIND_TICKS)

@@ -12,6 +12,8 @@ use raft::Entry;
 const FULL: usize = 2;
 /// The proposals that are held back may have this many times as much. That is all that three members take from their clients.
 const HELD: usize = 6;
+/// A follower that catches up fetches entries of at most `log_bytes` divided by this ahead of apply.
+const PREFETCH_PARTS: usize = 4;
 /// The fewest ticks between two warnings.
 const WARNING_TICKS: u32 = 600;
 
@@ -69,6 +71,12 @@ impl Backlog {
             self.admitted += bytes;
         }
         has_room
+    }
+
+    /// Whether the entries after `applied` are enough to keep apply busy until the leader sends more.
+    pub(crate) fn has_prefetched(&self, applied: u64) -> bool {
+        let unapplied = self.totals[self.position(u64::MAX)] - self.totals[self.position(applied)];
+        unapplied > (self.log_bytes / PREFETCH_PARTS) as u64
     }
 
     /// Forgets the admitted bytes. Raft has handed them out by now, or has refused them.

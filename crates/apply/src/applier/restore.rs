@@ -78,6 +78,8 @@ impl Applier {
             compaction_stepped_at: now,
             compaction_batch_at: now,
             compaction_paused_until: now,
+            growth_budget: None,
+            overrun: None,
             leads: None,
             has_leader: false,
             is_catching_up: true,
@@ -138,6 +140,7 @@ impl Applier {
         if let Some(record) = written {
             self.store.inherit_written(&record, now);
         }
+        self.growth_budget = None;
         self.space.census = None;
         self.space.policy.handle_new_file(now);
         out.is_removed |= self.cluster.is_removed(self.options.member_id);

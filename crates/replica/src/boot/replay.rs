@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use apply::{Applier, Input, Output};
+use apply::{Applier, Input, Intake, Output};
 use backend::{Backend, Committer};
 use cluster::Cluster;
 use platform::{Disk, Open};
@@ -99,9 +99,20 @@ pub fn apply_entries<D: Disk>(
     let now = Duration::ZERO;
     let (mut applier, _hub) =
         Applier::restore(backend, options, cluster, conf_state, applied, now)?;
-    for entries in entries.chunks(BATCH_ENTRIES) {
+    let mut intake = Intake::default();
+    let mut inputs = entries.chunks(BATCH_ENTRIES).map(|part| Input::Entries(part.to_vec()));
+    loop {
+        if intake.is_empty() {
+            let Some(input) = inputs.next() else { break };
+            let unqueued = intake.push(input);
+            assert!(unqueued.is_none(), "the intake queues entries");
+        }
         let mut output = Output::default();
-        applier.handle(Input::Entries(entries.to_vec()), now, &mut output);
+        match intake.pop(&mut applier, now) {
+            Some(input) => applier.handle(input, now, &mut output),
+            // Only an urgent compaction holds entries up here, and every tick advances that.
+            None => applier.tick(now, &mut output),
+        }
         while let Some(batch) = output.commit.take().or_else(|| applier.close()) {
             applier.handle(Input::Committed(committer.commit(batch)?), now, &mut output);
         }

@@ -22,6 +22,7 @@ impl Replica {
         let term = self.node.basic_status().hard_state.term;
         let leads = self.leads() && [0, term].contains(&message.term);
         let is_stalled = self.is_stalled();
+        let applied = self.applied();
         let Some(backlog) = &mut self.backlog else { return true };
         let entries = &mut message.entries;
         match message.msg_type {
@@ -31,6 +32,13 @@ impl Replica {
             {
                 // A probe follows each heartbeat, and its answer would wait in the queue of the disk.
                 if entries.is_empty() && is_stalled {
+                    return false;
+                }
+                // No write waits for a further copy of committed entries, so they need not wait for apply in memory.
+                if entries.last().map_or(message.index, |last| last.index) < message.commit
+                    && self.applying.is_working()
+                    && backlog.has_prefetched(applied)
+                {
                     return false;
                 }
                 // Uncommitted entries leave the backlog only after further appends, so they must not stop those for good.

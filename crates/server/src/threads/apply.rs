@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendErr
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use apply::{Applier, Input, Output, UnfinishedReply};
+use apply::{Applier, Input, Intake, Output, UnfinishedReply};
 use mvcc::watch::Response;
 use platform::{Clock, OsClock};
 use replica::Event;
@@ -74,6 +74,7 @@ pub(crate) fn start(
 ) -> Result<JoinHandle<()>, LaunchError> {
     let stage = ApplyStage {
         applier,
+        intake: Intake::default(),
         clock: shared.clock,
         warning_duration: shared.config.warning_apply_duration,
         consensus: shared.consensus.clone(),
@@ -96,6 +97,7 @@ pub(crate) fn start(
 /// The applier, and what connects it with the member.
 struct ApplyStage {
     applier: Applier,
+    intake: Intake,
     clock: OsClock,
     /// An entry that takes longer to apply is logged.
     warning_duration: Duration,
@@ -143,7 +145,10 @@ impl ApplyStage {
         for input in inputs {
             is_stopping |= matches!(input, Input::Stop);
             let is_reconfigured = matches!(input, Input::Reconfigure(_));
-            self.handle(input, out);
+            if let Some(input) = self.intake.push(input) {
+                self.handle(input, self.clock.monotonic(), out);
+            }
+            self.apply_admitted(out);
             if is_reconfigured {
                 self.outputs.disk_guard.configure(&self.applier);
                 self.publisher.publish_space(&self.applier);
@@ -157,7 +162,7 @@ impl ApplyStage {
             let checks_space = self.applier.is_space_check_due(now);
             if checks_space {
                 let disk = self.outputs.disk_guard.measure(self.applier.wanted_disk_bytes());
-                self.handle(Input::Disk(disk), out);
+                self.handle(Input::Disk(disk), self.clock.monotonic(), out);
                 now = self.clock.monotonic();
             }
             // Records must not pile up behind a stalled disk.
@@ -174,6 +179,7 @@ impl ApplyStage {
                 self.publisher.publish_space(&self.applier);
             }
             self.publisher.on_tick(&self.applier, is_compacting, now, took);
+            self.apply_admitted(out);
             self.dispatch(out);
             now = self.clock.monotonic();
             wakes_at = self.next_turn(now);
@@ -201,11 +207,19 @@ impl ApplyStage {
         times.into_iter().flatten().min().unwrap_or(Duration::MAX)
     }
 
-    fn handle(&mut self, input: Input, out: &mut Output) {
+    /// Applies the entries that need not wait any longer.
+    fn apply_admitted(&mut self, out: &mut Output) {
+        while !self.intake.is_empty() {
+            let now = self.clock.monotonic();
+            let Some(input) = self.intake.pop(&mut self.applier, now) else { return };
+            self.handle(input, now, out);
+        }
+    }
+
+    fn handle(&mut self, input: Input, begin: Duration, out: &mut Output) {
         if let Input::Reconfigure(settings) = &input {
             self.warning_duration = settings.warning_duration;
         }
-        let begin = self.clock.monotonic();
         let entries = if let Input::Entries(entries) = &input { entries.len() } else { 0 };
         if let Some(record) = &self.self_heal {
             record.history.lock().follow(&input);

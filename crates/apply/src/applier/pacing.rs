@@ -1,0 +1,165 @@
+//! Decides when a compaction takes its next step, and when entries wait for it.
+//!
+//! A compaction pauses between its steps, so that clients hardly notice it. While it runs, the data in use may grow by a budget.
+//! Beyond half of the budget the pauses end, and beyond all of it entries wait. A new budget begins only when all compactions
+//! are in the file. So the size of the database follows from the log, and not from how fast the entries arrive.
+// DIFF(etcd): etcd always pauses, and lets no entry wait for a compaction.
+
+use std::time::Duration;
+
+use known_bugs::known_bug;
+use raft::Entry;
+
+use super::Applier;
+use crate::execute::NOSPACE;
+
+/// The time from one step of a compaction to the next within a batch. Entries are applied in between.
+const STEP_INTERVAL: Duration = Duration::from_millis(1);
+/// The same for an urgent compaction, which does not pause between batches either.
+const URGENT_STEP_INTERVAL: Duration = Duration::from_micros(200);
+/// An urgent compaction takes a step after at most this many entries. A step looks at several times as many rows.
+const ENTRIES_PER_STEP: usize = 64;
+
+/// The budget is the data in use divided by this.
+const USED_PARTS: u64 = 4;
+/// For a small database, it is [`Options::snapshot_bytes`](super::Options::snapshot_bytes) divided by this.
+const SNAPSHOT_PARTS: u64 = 16;
+/// It is at most the room below the quota divided by this. The rest is for the overhead of pages, and for copy-on-write.
+const ROOM_PARTS: u64 = 8;
+
+/// The budget is checked after entries of at most this many bytes, or of the quota divided by [`QUOTA_PARTS`].
+const CHECK_BYTES_MAX: u64 = 256 << 10;
+const QUOTA_PARTS: u64 = 256;
+
+/// Until it serves clients, a member keeps rows of at most `snapshot_bytes` divided by this in memory.
+const UNWRITTEN_PARTS: usize = 8;
+
+/// How far the data in use may grow until the requested compactions are in the file.
+#[derive(Debug)]
+pub(super) struct GrowthBudget {
+    /// The bytes in use at the beginning.
+    base: u64,
+    bytes: u64,
+    /// Whether the file had had its first commit then. Before that, free pages count as in use.
+    is_measured: bool,
+    /// Whether half of the budget has been spent at some time.
+    is_urgent: bool,
+    /// The entries that were admitted since the last step of an urgent compaction.
+    pub(super) entries_since_step: usize,
+}
+
+impl Applier {
+    /// How many of `entries` may be applied now. If none, a tick or the end of a commit or of an installation changes that.
+    pub(crate) fn admit(&mut self, entries: &[Entry], now: Duration) -> usize {
+        if self.installing.is_some() && !known_bug!("18055") {
+            return 0;
+        }
+        let count = self.count_until_check(entries);
+        self.update_growth_budget();
+        // A full disk or a damaged page can last for any time, and the remedy may be among the entries.
+        if self.commits.is_blocked() || now < self.compaction_paused_until {
+            return count;
+        }
+        if self.is_replay_ahead_of_file() {
+            return 0;
+        }
+        if self.growth_budget.is_none() || self.alarms.is_raised(NOSPACE) {
+            return count;
+        }
+        self.admit_within_budget(count)
+    }
+
+    fn count_until_check(&self, entries: &[Entry]) -> usize {
+        let quota = self.options.settings.quota.unwrap_or(u64::MAX);
+        let limit = CHECK_BYTES_MAX.min(quota / QUOTA_PARTS);
+        let mut bytes = 0;
+        for (position, entry) in entries.iter().enumerate() {
+            bytes += entry.data.len() as u64;
+            if bytes > limit {
+                return position.max(1);
+            }
+        }
+        entries.len()
+    }
+
+    fn is_replay_ahead_of_file(&self) -> bool {
+        !self.has_published
+            && self.is_committing()
+            && self.backend.unwritten_bytes() > self.options.snapshot_bytes / UNWRITTEN_PARTS
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.backend.live_size() + self.backend.unwritten_bytes() as u64
+    }
+
+    fn update_growth_budget(&mut self) {
+        if !self.is_busy() && !self.backend.has_unwritten_removals() {
+            self.growth_budget = None;
+            return;
+        }
+        let is_measured = self.commits.has_had_first_commit();
+        if self.growth_budget.as_ref().is_some_and(|it| it.is_measured == is_measured) {
+            return;
+        }
+        let base = self.used_bytes();
+        let mut bytes =
+            (base / USED_PARTS).max(self.options.snapshot_bytes as u64 / SNAPSHOT_PARTS);
+        if let Some(quota) = self.options.settings.quota
+            && base < quota
+        {
+            bytes = bytes.min((quota - base) / ROOM_PARTS);
+        }
+        self.growth_budget = Some(GrowthBudget {
+            base,
+            bytes,
+            is_measured,
+            is_urgent: false,
+            entries_since_step: 0,
+        });
+    }
+
+    fn admit_within_budget(&mut self, count: usize) -> usize {
+        let used = self.used_bytes();
+        let can_step = self.is_busy() && !self.is_deleting() && !self.is_compaction_ahead_of_file();
+        let Some(budget) = &mut self.growth_budget else { return count };
+        let growth = used.saturating_sub(budget.base);
+        budget.is_urgent |= growth > budget.bytes / 2;
+        if growth > budget.bytes {
+            return 0;
+        }
+        if !budget.is_urgent || !can_step {
+            return count;
+        }
+        let count = count.min(ENTRIES_PER_STEP - budget.entries_since_step);
+        budget.entries_since_step += count;
+        count
+    }
+
+    /// Whether the database grows too fast for the pauses of a compaction, or a defragmentation waits for it.
+    pub(super) fn is_compaction_urgent(&self) -> bool {
+        self.commits.is_compaction_awaited()
+            || self.growth_budget.as_ref().is_some_and(|budget| budget.is_urgent)
+    }
+
+    /// Whether a compaction must wait for a commit. A commit needs a free page for each one that it changes, so
+    /// in the last quarter of the quota it gets only one batch of removals.
+    pub(super) fn is_compaction_ahead_of_file(&self) -> bool {
+        let is_tight = |quota: u64| self.backend.live_size() > quota - quota / 4;
+        self.backend.is_behind_compaction()
+            || (self.backend.has_queued_removals()
+                && self.options.settings.quota.is_some_and(is_tight))
+    }
+
+    pub(super) fn next_compaction_step(&self) -> Duration {
+        if self.growth_budget.as_ref().is_some_and(|it| it.entries_since_step == ENTRIES_PER_STEP) {
+            self.compaction_stepped_at
+        } else if self.is_compaction_urgent() {
+            self.compaction_stepped_at + URGENT_STEP_INTERVAL
+        } else if self.store.is_within_compaction_batch() {
+            self.compaction_stepped_at
+                + STEP_INTERVAL.min(self.options.settings.compaction_sleep_interval / 8)
+        } else {
+            self.compaction_batch_at
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The queue in front of the applier, in which entries wait while a compaction or the database file is behind.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raft::Entry;
+
+use crate::{Applier, Input};
+
+/// Hands out committed entries only as fast as the applier can make room for them. Raft limits the bytes that wait here.
+///
+/// The owner passes every input through [`Intake::push`], and calls [`Intake::pop`] after each input and each tick.
+#[derive(Debug, Default)]
+pub struct Intake {
+    /// What is left of the entries that are being handed out in parts.
+    begun: VecDeque<Entry>,
+    /// The entries and snapshots that follow them.
+    waiting: VecDeque<Input>,
+}
+
+impl Intake {
+    /// Queues entries and snapshots, which must stay in order. Returns any other input, which the applier must get at once.
+    #[must_use]
+    pub fn push(&mut self, input: Input) -> Option<Input> {
+        if !matches!(input, Input::Entries(_) | Input::Install(_)) {
+            return Some(input);
+        }
+        self.waiting.push_back(input);
+        None
+    }
+
+    /// Takes the next input for `applier`, unless it has to wait.
+    pub fn pop(&mut self, applier: &mut Applier, now: Duration) -> Option<Input> {
+        if self.begun.is_empty() {
+            match self.waiting.pop_front()? {
+                Input::Entries(entries) if !entries.is_empty() => self.begun = entries.into(),
+                other => return Some(other),
+            }
+        }
+        match applier.admit(self.begun.make_contiguous(), now) {
+            0 => None,
+            count if count < self.begun.len() => {
+                Some(Input::Entries(self.begun.drain(..count).collect()))
+            }
+            _ => Some(Input::Entries(std::mem::take(&mut self.begun).into())),
+        }
+    }
+
+    /// Whether nothing waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.begun.is_empty() && self.waiting.is_empty()
+    }
+}
