@@ -180,6 +180,7 @@ pub struct Process {
     events: VecDeque<Event>,
     writes: VecDeque<DiskInput>,
     inputs: VecDeque<Input>,
+    intake: apply::Intake,
     commits: VecDeque<CommitInput>,
     watch: VecDeque<WatchInput>,
     untold: Untold,

@@ -38,7 +38,12 @@ impl Process {
             observer.violations.push(format!("{id:x} has not asked for a tick that had work"));
         }
         self.check_batch(now, observer);
+        self.apply_admitted(now, &mut output, observer);
         self.dispatch(output, out, observer)?;
+        if !self.intake.is_empty() && self.applier.is_busy() {
+            // A compaction for which entries wait makes no pauses.
+            return Ok(Duration::from_millis(1));
+        }
         let busy = self.applier.is_busy() || self.applier.is_deleting() || !self.untold.is_empty();
         Ok(Duration::from_millis(if busy { 10 } else { 100 }))
     }
@@ -66,34 +71,57 @@ impl Process {
         let mut output = apply::Output::default();
         for _ in 0..batch {
             let Some(input) = self.inputs.pop_front() else { break };
-            if let Some(history) = &mut self.history {
-                history.follow(&input);
+            if let Some(input) = self.intake.push(input) {
+                self.handle_input(input, now, &mut output, observer);
             }
-            match input {
-                Input::Entries(entries) => {
-                    // Entries are applied in parts that end where states are compared.
-                    let mut rest = entries;
-                    while !rest.is_empty() {
-                        let later = rest.split_off(observer.until_check(&rest));
-                        let expected = observer.expected(&self.applier, &rest);
-                        observer.on_entries(&rest, expected.is_none_or(|it| it.is_ok()));
-                        let mut found = None;
-                        let input = Input::Entries(rest.clone());
-                        self.applier.handle_observed(input, now, &mut output, &mut |_, result| {
-                            found =
-                                result.map(|result| result.as_ref().map(drop).map_err(|err| *err));
-                        });
-                        observer.judge(self.id, rest.last(), expected, found);
-                        observer.on_applied(&self.applier, &rest);
-                        self.hand_to_commit(&mut output);
-                        rest = later;
-                    }
-                }
-                other => self.applier.handle(other, now, &mut output),
-            }
-            self.hand_to_commit(&mut output);
+            self.apply_admitted(now, &mut output, observer);
         }
         self.dispatch(output, out, observer)
+    }
+
+    fn apply_admitted(
+        &mut self,
+        now: Duration,
+        output: &mut apply::Output,
+        observer: &mut Observer,
+    ) {
+        while let Some(input) = self.intake.pop(&mut self.applier, now) {
+            self.handle_input(input, now, output, observer);
+        }
+    }
+
+    fn handle_input(
+        &mut self,
+        input: Input,
+        now: Duration,
+        output: &mut apply::Output,
+        observer: &mut Observer,
+    ) {
+        if let Some(history) = &mut self.history {
+            history.follow(&input);
+        }
+        match input {
+            Input::Entries(entries) => {
+                // Entries are applied in parts that end where states are compared.
+                let mut rest = entries;
+                while !rest.is_empty() {
+                    let later = rest.split_off(observer.until_check(&rest));
+                    let expected = observer.expected(&self.applier, &rest);
+                    observer.on_entries(&rest, expected.is_none_or(|it| it.is_ok()));
+                    let mut found = None;
+                    let input = Input::Entries(rest.clone());
+                    self.applier.handle_observed(input, now, output, &mut |_, result| {
+                        found = result.map(|result| result.as_ref().map(drop).map_err(|err| *err));
+                    });
+                    observer.judge(self.id, rest.last(), expected, found);
+                    observer.on_applied(&self.applier, &rest);
+                    self.hand_to_commit(output);
+                    rest = later;
+                }
+            }
+            other => self.applier.handle(other, now, output),
+        }
+        self.hand_to_commit(output);
     }
 
     fn hand_to_commit(&mut self, output: &mut apply::Output) {

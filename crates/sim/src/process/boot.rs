@@ -205,6 +205,7 @@ impl Process {
             events: VecDeque::new(),
             writes: VecDeque::new(),
             inputs: VecDeque::new(),
+            intake: apply::Intake::default(),
             commits: VecDeque::new(),
             watch: VecDeque::new(),
         })
