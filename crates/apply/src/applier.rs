@@ -315,8 +315,7 @@ impl Applier {
     fn reconfigure(&mut self, settings: &Settings, now: Duration) {
         if self.options.settings.auto_compaction != settings.auto_compaction {
             // The samples of the former schedule say nothing about the new period.
-            self.compactor = Compactor::new(settings.auto_compaction);
-            self.compactor.restart(now);
+            self.compactor = Compactor::new(settings.auto_compaction, now, self.store.revision());
         }
         self.options.settings = settings.clone();
         self.configure_space(now);
@@ -332,9 +331,7 @@ impl Applier {
             return;
         }
         self.publish_name(now, out);
-        if self.leads.is_some() {
-            self.propose_compaction(now, out);
-        }
+        self.tick_compactor(now, out);
         self.store.tick_quotas(now);
         self.tick_space(now, out);
         self.disarm_if_due(now, out);
@@ -375,7 +372,7 @@ impl Applier {
             self.commits.is_unsettled().then_some(Duration::ZERO),
             self.backend.next_commit(),
             self.next_publication(),
-            self.leads.and_then(|_| self.compactor.next_due()),
+            self.compactor.next_due(self.leads.is_some()),
             self.store.quotas_due_at(),
             self.space.next_tick(),
             self.next_disarm(),
@@ -454,7 +451,7 @@ impl Applier {
         let is_due = self.applied.index - self.snapshot_index > self.options.snapshot_count
             || self.bytes_since_snapshot > self.options.snapshot_bytes;
         // A snapshot that newer ones keep replacing would never be saved, and the log would never be cut.
-        if !is_forced && (!is_due || self.is_file_behind()) {
+        if !is_forced && (!is_due || self.commits.has_snapshot()) {
             return;
         }
         self.snapshot_index = self.applied.index;

@@ -36,6 +36,7 @@ pub(crate) struct Commits {
     /// Requests to answer after the removal of the rows has reached the file.
     compacted: Vec<Waiting>,
     compactions_open: usize,
+    compactions_in_a_row: u64,
 }
 
 /// A request that waits until the file has everything that was applied when the request was made.
@@ -76,6 +77,7 @@ impl Commits {
             compactions: VecDeque::new(),
             compacted: Vec::new(),
             compactions_open: 1,
+            compactions_in_a_row: 0,
         }
     }
 
@@ -134,11 +136,17 @@ impl Commits {
         self.compactions_open > 0
     }
 
+    /// How many compactions have finished since there was last none to do.
+    pub(crate) fn compactions_in_a_row(&self) -> u64 {
+        self.compactions_in_a_row
+    }
+
     pub(crate) fn handle_compaction_progress(&mut self, progress: CompactionProgress) {
         match progress {
             CompactionProgress::Working => {}
             CompactionProgress::Idle => {
                 self.compactions_open = 0;
+                self.compactions_in_a_row = 0;
                 // If a snapshot was installed, it may already have included these compactions.
                 let done = self.compactions.drain(..).map(|(id, _)| Waiting::new(id));
                 self.compacted.extend(done);
@@ -146,6 +154,7 @@ impl Commits {
             }
             CompactionProgress::Finished { revision, .. } => {
                 self.compactions_open = self.compactions_open.saturating_sub(1).max(1);
+                self.compactions_in_a_row += 1;
                 while let Some(&(id, asked)) = self.compactions.front()
                     && asked <= revision
                 {

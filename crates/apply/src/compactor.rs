@@ -19,66 +19,97 @@ const REVISION_CHECK: Duration = Duration::from_secs(5 * 60);
 /// The longest interval between compactions by age, even if the period is longer.
 const PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// The number of revision samples taken in each compaction interval.
-const SAMPLES_PER_INTERVAL: u32 = 10;
+/// The number of steps in each compaction interval. A step is the time between two samples of the revision, and between two attempts.
+const STEPS_PER_INTERVAL: u32 = 10;
 
-/// Decides when to compact, and to which revision. The leader then proposes the compaction.
+impl AutoCompaction {
+    /// The time between two compactions.
+    fn interval(self) -> Duration {
+        match self {
+            Self::Periodic(period) => period.min(PERIOD_MAX),
+            Self::Revision(_) => REVISION_CHECK,
+        }
+    }
+
+    fn step(self) -> Duration {
+        (self.interval() / STEPS_PER_INTERVAL).max(Duration::from_millis(1))
+    }
+}
+
+/// A compaction that may still be lost, for example in a leader change.
+#[derive(Clone, Copy, Debug)]
+struct Proposed {
+    revision: i64,
+    at: Duration,
+}
+
+/// Decides when to compact, and to which revision. It runs on all members, so that a leader change loses neither the samples nor
+/// the schedule. A compaction that falls due on a follower stays due until that member leads.
 #[derive(Debug)]
 pub(crate) struct Compactor {
     mode: Option<AutoCompaction>,
     times: RevisionTimes,
     compact_at: Duration,
-    last: i64,
+    proposed: Option<Proposed>,
 }
 
 impl Compactor {
-    pub(crate) fn new(mode: Option<AutoCompaction>) -> Self {
-        Self { mode, times: RevisionTimes::default(), compact_at: Duration::ZERO, last: 0 }
+    pub(crate) fn new(mode: Option<AutoCompaction>, now: Duration, revision: i64) -> Self {
+        let mut times = RevisionTimes::default();
+        let mut compact_at = now + REVISION_CHECK;
+        if let Some(mode @ AutoCompaction::Periodic(period)) = mode {
+            times.configure(period, mode.step());
+            times.note(now, revision);
+            compact_at = now + period;
+        }
+        Self { mode, times, compact_at, proposed: None }
     }
 
-    /// Starts again on a new leader, which has no samples from before.
-    pub(crate) fn restart(&mut self, now: Duration) {
-        self.times = RevisionTimes::default();
-        self.compact_at = now + REVISION_CHECK;
-        if let Some(AutoCompaction::Periodic(period)) = self.mode {
-            let step = period.min(PERIOD_MAX) / SAMPLES_PER_INTERVAL;
-            self.times.configure(period, step.max(Duration::from_millis(1)));
-            self.compact_at = now + period;
+    /// When [`Compactor::sample`], and on a leader [`Compactor::due`], must be called next.
+    #[inline]
+    pub(crate) fn next_due(&self, is_leader: bool) -> Option<Duration> {
+        match self.mode? {
+            AutoCompaction::Periodic(_) if is_leader => {
+                Some(self.times.next_sample().min(self.compact_at))
+            }
+            AutoCompaction::Periodic(_) => Some(self.times.next_sample()),
+            AutoCompaction::Revision(_) => is_leader.then_some(self.compact_at),
         }
     }
 
-    /// When [`Compactor::due`] must be called next.
-    pub(crate) fn next_due(&self) -> Option<Duration> {
-        Some(match self.mode? {
-            AutoCompaction::Periodic(_) => self.times.next_sample().min(self.compact_at),
-            AutoCompaction::Revision(_) => self.compact_at,
-        })
+    pub(crate) fn sample(&mut self, now: Duration, revision: i64) {
+        if matches!(self.mode, Some(AutoCompaction::Periodic(_))) {
+            self.times.note(now, revision);
+        }
     }
 
-    /// The revision to compact to, if a compaction is due.
-    pub(crate) fn due(&mut self, now: Duration, revision: i64) -> Option<i64> {
-        let target = match self.mode? {
-            AutoCompaction::Periodic(period) => {
-                self.times.note(now, revision);
-                if now < self.compact_at {
-                    return None;
-                }
-                self.compact_at = now + period.min(PERIOD_MAX);
-                self.times.oldest()?
-            }
-            AutoCompaction::Revision(kept) => {
-                if now < self.compact_at {
-                    return None;
-                }
-                self.compact_at = now + REVISION_CHECK;
-                revision - kept
-            }
-        };
-        if target <= 0 || target == self.last {
+    /// The revision to which the leader should propose a compaction now, if any.
+    pub(crate) fn due(
+        &mut self,
+        now: Duration,
+        revision: i64,
+        compact_revision: i64,
+    ) -> Option<i64> {
+        let mode = self.mode?;
+        if let Some(applied) = self.proposed.take_if(|it| it.revision <= compact_revision) {
+            self.compact_at = applied.at + mode.interval();
+        }
+        if now < self.compact_at {
             return None;
         }
-        self.last = target;
-        Some(target)
+        self.compact_at = now + mode.step();
+        let target = match mode {
+            AutoCompaction::Periodic(_) => self.times.expired(now)?,
+            AutoCompaction::Revision(kept) => revision - kept,
+        };
+        if target > compact_revision.max(0) {
+            self.proposed = Some(Proposed { revision: target, at: now });
+            return Some(target);
+        }
+        if matches!(mode, AutoCompaction::Revision(_)) {
+            self.compact_at = now + REVISION_CHECK;
+        }
+        None
     }
 }
 

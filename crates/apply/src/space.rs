@@ -136,7 +136,7 @@ pub(crate) struct Policy {
     pause_end: Option<Duration>,
     /// Whether `--auto-free-retention` is on. Only then are there checks, to which the remaining fields belong.
     is_freeing: bool,
-    times: RevisionTimes,
+    pub(crate) times: RevisionTimes,
     disks: Disks,
     /// The applied index at the last check, and the revision at the last one with plenty of room.
     checked_index: Option<u64>,

@@ -4,10 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bolt::{Hole, Medium, ReadTx, Scrub};
+use bytes::{Buf as _, BufMut as _};
 use platform::CachedRead;
 
-/// The first pass begins after this time, since a start has just read the file.
-const FIRST_PASS_AFTER: Duration = Duration::from_secs(60);
+use crate::Bucket;
+
+/// The longest [`Scrubber::delay`].
+const DELAY_MAX: Duration = Duration::from_secs(60);
+/// A step makes up for at most this much time since the one before, because the member's stop waits for it.
+const STEP_TIME_MAX: Duration = Duration::from_secs(4);
 /// What a step reads at least, so that a small file is soon done.
 const STEP_BYTES_MIN: u64 = 256 << 10;
 /// What a step reads after a read has met damage.
@@ -15,14 +20,65 @@ const HURRIED_STEP_BYTES: u64 = 64 << 20;
 /// How often a hole is read again. It ends when the file is replaced.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+#[derive(Debug)]
+struct Pass {
+    scrub: Scrub,
+    is_hurried: bool,
+    /// Later revisions are left to the next pass. Clients may write them faster than it reads, and it would never end.
+    last_revision: i64,
+}
+
+impl Pass {
+    fn skip_later_revisions(&mut self) {
+        if let Some([bucket, key]) = self.scrub.position()
+            && bucket == Bucket::Key.name()
+            && let Some(revision) = key.first_chunk()
+            && i64::from_be_bytes(*revision) > self.last_revision
+        {
+            let next_bucket = [bucket.as_slice(), &[0]].concat();
+            self.scrub = Scrub::resume(Medium::Disk, vec![next_bucket]);
+        }
+    }
+
+    /// Encodes the last revision, each part of the position after its length, and a checksum.
+    fn encode(&self) -> Option<Vec<u8>> {
+        let mut record = self.last_revision.to_be_bytes().to_vec();
+        for part in self.scrub.position()? {
+            record.put_u32(part.len() as u32);
+            record.put_slice(part);
+        }
+        record.put_u32(crc32c::crc32c(&record));
+        Some(record)
+    }
+
+    fn decode(record: &[u8]) -> Option<Self> {
+        let (mut rest, checksum) = record.split_last_chunk()?;
+        if crc32c::crc32c(rest) != u32::from_be_bytes(*checksum) {
+            return None;
+        }
+        let last_revision = rest.try_get_i64().ok()?;
+        let mut position = Vec::new();
+        while let Ok(length) = rest.try_get_u32() {
+            position.push(rest.split_off(..length as usize)?.to_vec());
+        }
+        Some(Self {
+            scrub: Scrub::resume(Medium::Disk, position),
+            is_hurried: false,
+            last_revision,
+        })
+    }
+}
+
 /// Reads the whole file from the disk once in each interval, slowly.
 #[derive(Debug)]
 pub struct Scrubber {
     /// The time between the beginnings of two passes; zero for none.
     interval: Duration,
     next_pass_at: Duration,
-    /// The pass under way, and whether it is hurried.
-    pass: Option<(Scrub, bool)>,
+    pass: Option<Pass>,
+    stepped_at: Duration,
+    /// The store's current revision.
+    revision: i64,
     /// By bucket and first key.
     holes: BTreeMap<(Vec<Vec<u8>>, Vec<u8>), Hole>,
     recheck_at: Duration,
@@ -39,8 +95,10 @@ impl Scrubber {
     pub fn new(interval: Duration, now: Duration) -> Self {
         Self {
             interval,
-            next_pass_at: now + FIRST_PASS_AFTER.min(interval),
+            next_pass_at: now + Self::delay(interval),
             pass: None,
+            stepped_at: now,
+            revision: i64::MAX,
             holes: BTreeMap::new(),
             recheck_at: now,
             bytes: 0,
@@ -48,9 +106,43 @@ impl Scrubber {
         }
     }
 
+    /// The time from a start to the first pass, and between two saves of the [progress](Scrubber::progress). A restart loses at most this much.
+    #[must_use]
+    pub fn delay(interval: Duration) -> Duration {
+        DELAY_MAX.min(interval / 60)
+    }
+
+    /// A record of the pass under way, for [`Scrubber::resume`]. There is none while damage is known, which a restart must find again.
+    #[must_use]
+    pub fn progress(&self) -> Option<Vec<u8>> {
+        let pass = self.pass.as_ref()?;
+        if pass.is_hurried || !self.holes.is_empty() {
+            return None;
+        }
+        pass.encode()
+    }
+
+    /// Continues the pass of an earlier process. Returns false for a damaged record.
+    pub fn resume(&mut self, record: &[u8], now: Duration) -> bool {
+        let Some(pass) = Pass::decode(record) else { return false };
+        if !self.interval.is_zero() {
+            self.pass = Some(pass);
+            // The pass may have run for half of the interval already.
+            self.next_pass_at = now.saturating_add(self.interval / 2);
+        }
+        true
+    }
+
+    /// Takes the store's current revision. A pass reads the revisions up to that of its beginning.
+    pub fn set_revision(&mut self, revision: i64) {
+        self.revision = revision;
+    }
+
     /// Looks for all damage that reads can meet, quickly. A pass under way begins again after that.
     pub fn hurry(&mut self) {
-        if let Some((_, false)) = self.pass.replace((Scrub::new(Medium::Map), true)) {
+        let hurried =
+            Pass { scrub: Scrub::new(Medium::Map), is_hurried: true, last_revision: i64::MAX };
+        if self.pass.replace(hurried).is_some_and(|pass| !pass.is_hurried) {
             self.next_pass_at = Duration::ZERO;
         }
     }
@@ -73,12 +165,14 @@ impl Scrubber {
         }
         if self.pass.is_none() && now >= self.next_pass_at && !self.interval.is_zero() {
             self.next_pass_at = now.saturating_add(self.interval);
-            self.pass = Some((Scrub::new(Medium::Disk), false));
+            let scrub = Scrub::new(Medium::Disk);
+            self.pass = Some(Pass { scrub, is_hurried: false, last_revision: self.revision });
         }
-        let (scrub, is_hurried) = self.pass.as_mut()?;
-        // A pass takes half of the interval, which leaves time for a file that grows.
-        let steps = (self.interval / 2).as_secs() / Self::PAUSE.as_secs();
-        let slow = (file.size_in_use() / steps.max(1)).clamp(STEP_BYTES_MIN, HURRIED_STEP_BYTES);
+        let slow = self.step_bytes(file, now);
+        self.stepped_at = now;
+        let pass = self.pass.as_mut()?;
+        pass.skip_later_revisions();
+        let Pass { scrub, is_hurried, .. } = pass;
         let before = scrub.bytes();
         for hole in scrub.step(file, if *is_hurried { HURRIED_STEP_BYTES } else { slow }) {
             let place = (hole.bucket.clone(), hole.from.clone());
@@ -95,6 +189,13 @@ impl Scrubber {
             self.pass = None;
         }
         cached_read
+    }
+
+    /// A pass takes half of the interval, which leaves time for a file that grows. On a slow disk there are fewer steps, so each reads more.
+    fn step_bytes(&self, file: &ReadTx, now: Duration) -> u64 {
+        let step_time = now.saturating_sub(self.stepped_at).clamp(Self::PAUSE, STEP_TIME_MAX);
+        let steps = ((self.interval / 2).as_millis() / step_time.as_millis()) as u64;
+        (file.size_in_use() / steps.max(1)).clamp(STEP_BYTES_MIN, HURRIED_STEP_BYTES)
     }
 
     /// How many pages are known to be damaged.

@@ -59,14 +59,26 @@ impl Scrub {
     /// A pass from the beginning.
     #[must_use]
     pub fn new(medium: Medium) -> Self {
-        Self { medium, position: Some(vec![Vec::new()]), bytes: 0, cached_read: None }
+        Self::resume(medium, vec![Vec::new()])
     }
 
     /// A pass from the first key of a hole on.
     #[must_use]
     pub fn from_hole(medium: Medium, hole: &Hole) -> Self {
         let position = hole.bucket.iter().chain([&hole.from]).cloned().collect();
+        Self::resume(medium, position)
+    }
+
+    /// A pass from a [position](Scrub::position) on.
+    #[must_use]
+    pub fn resume(medium: Medium, position: Vec<Vec<u8>>) -> Self {
         Self { medium, position: Some(position), bytes: 0, cached_read: None }
+    }
+
+    /// Where the next step begins: the names of the buckets around a key, and then that key. `None` at the end.
+    #[must_use]
+    pub fn position(&self) -> Option<&[Vec<u8>]> {
+        self.position.as_deref()
     }
 
     /// Verifies pages of about `bytes` bytes, and at least the next leaf. Returns the holes among them.

@@ -7,6 +7,10 @@ use crate::{Lease, Table};
 
 /// How often the remaining TTL of longer leases is checkpointed, if the feature gate `LeaseCheckpoint` is on, as in etcd.
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// The time from an election to the first checkpoints. It then doubles up to the interval, so that leases also run out if no
+/// leader lasts for that long.
+// DIFF(etcd): there a new leader waits for a whole interval.
+const FIRST_CHECKPOINT_AFTER: Duration = Duration::from_secs(2);
 /// The time from finding an expired lease to handing it out. If the process was suspended, the renewals that have waited in its
 /// sockets arrive meanwhile.
 const GRACE: Duration = Duration::from_millis(100);
@@ -46,6 +50,7 @@ fn replicated_ttl(lease: Lease) -> i64 {
 #[derive(Debug)]
 pub struct Primary {
     has_checkpoints: bool,
+    elected_at: Duration,
     timers: BTreeMap<i64, Timer>,
     /// When to look at each lease. Invariant: holds exactly the `wake_at` of all timers.
     wakes: BTreeSet<(Duration, i64)>,
@@ -61,13 +66,14 @@ impl Primary {
     pub fn new(table: &Table, has_checkpoints: bool, now: Duration) -> Self {
         let mut primary = Self {
             has_checkpoints,
+            elected_at: now,
             timers: BTreeMap::new(),
             wakes: BTreeSet::new(),
             checkpoints: BTreeSet::new(),
             found_at: None,
         };
         for (&id, &lease) in &table.leases {
-            primary.start(id, lease, now);
+            primary.start(id, lease, now, FIRST_CHECKPOINT_AFTER);
         }
         primary
     }
@@ -100,13 +106,13 @@ impl Primary {
             }
         }
         if let Some(lease) = lease {
-            self.start(id, lease, now);
+            self.start(id, lease, now, CHECKPOINT_INTERVAL);
         }
     }
 
-    fn start(&mut self, id: i64, lease: Lease, now: Duration) {
+    fn start(&mut self, id: i64, lease: Lease, now: Duration, checkpoint_after: Duration) {
         let is_long = lease.ttl > CHECKPOINT_INTERVAL.as_secs().cast_signed();
-        let checkpoint_at = (self.has_checkpoints && is_long).then(|| now + CHECKPOINT_INTERVAL);
+        let checkpoint_at = (self.has_checkpoints && is_long).then(|| now + checkpoint_after);
         let mut timer = Timer { lease, expiry: now, wake_at: now, checkpoint_at };
         timer.prolong(replicated_ttl(lease), now);
         timer.wake_at = timer.expiry;
@@ -203,12 +209,12 @@ impl Primary {
             && let Some(id) = take_due(&mut self.checkpoints, now)
         {
             let timer = self.timers.get_mut(&id).expect("a lease in the queue is there");
-            let next = now + CHECKPOINT_INTERVAL;
+            let next = now + CHECKPOINT_INTERVAL.min(now - self.elected_at);
             timer.checkpoint_at = Some(next);
             self.checkpoints.insert((next, id));
             let left = timer.expiry.saturating_sub(now);
             let remaining = left.as_nanos().div_ceil(1_000_000_000) as i64;
-            if (1..timer.lease.ttl).contains(&remaining) {
+            if (1..replicated_ttl(timer.lease)).contains(&remaining) {
                 due.push((id, remaining));
             }
         }

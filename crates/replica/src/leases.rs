@@ -357,6 +357,10 @@ impl Leases {
         }
         let expired = self.primary.take_expired(&self.table.table(), now);
         let mut checkpoints = self.primary.take_checkpoints(now);
+        // The primary may not have seen yet that the former leader has cleared a checkpoint for a renewal.
+        if self.followed < self.inherited_index {
+            checkpoints.clear();
+        }
         checkpoints.extend(std::mem::take(&mut self.to_clear).into_iter().map(|id| (id, 0)));
         if expired.is_empty() && checkpoints.is_empty() {
             return None;

@@ -6,8 +6,10 @@ use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode;
 use bytes::Bytes;
+use known_bugs::known_bug;
 
 use super::Applier;
+use crate::compactor::Compactor;
 use crate::message::Output;
 use crate::{LeaseRequests, LeasesDue};
 
@@ -33,7 +35,10 @@ impl Applier {
         if leads.is_none() {
             return;
         }
-        self.compactor.restart(now);
+        if known_bug!("leader-change-restarts-retention") {
+            let mode = self.options.settings.auto_compaction;
+            self.compactor = Compactor::new(mode, now, self.store.revision());
+        }
         self.published_at = None;
         self.publish_name(now, out);
         if self.cluster.version().is_none() {
@@ -137,9 +142,13 @@ impl Applier {
         (self.options.first_request_id..self.next_request_id).contains(&id)
     }
 
-    /// Proposes an automatic compaction if one is due.
-    pub(super) fn propose_compaction(&mut self, now: Duration, out: &mut Output) {
-        if let Some(revision) = self.compactor.due(now, self.store.revision()) {
+    /// Samples the revision. The leader also proposes an automatic compaction if one is due.
+    pub(super) fn tick_compactor(&mut self, now: Duration, out: &mut Output) {
+        let current = self.store.revision();
+        self.compactor.sample(now, current);
+        if self.leads.is_some()
+            && let Some(revision) = self.compactor.due(now, current, self.store.compact_revision())
+        {
             let request = pb::CompactionRequest { revision, physical: false };
             self.propose_as_leader(OpRef::Compaction(&encode(&request)), out);
         }

@@ -60,7 +60,7 @@ impl Applier {
             side_effect: None,
             scans: None,
             deleting: None,
-            compactor: Compactor::new(options.settings.auto_compaction),
+            compactor: Compactor::new(options.settings.auto_compaction, now, store.revision()),
             space: Box::default(),
             next_request_id: options.first_request_id,
             options,

@@ -19,6 +19,8 @@ use crate::{DefragNeed, DefragState, DiskLevel, DiskSpace, Output, Room, SlotAns
 
 /// However soon entries fill this part of a segment, a check follows them.
 const CHECKS_PER_SEGMENT: u64 = 16;
+/// An automatic defragmentation waits for at most so many compactions in a row.
+const AWAITED_COMPACTIONS_MAX: u64 = 2;
 
 /// The policy, and what its checks need.
 #[derive(Debug, Default)]
@@ -80,6 +82,18 @@ impl Applier {
         }
     }
 
+    /// A record of the ages of revisions, with which `--auto-free-retention` outlasts a restart; `None` if that is off.
+    #[must_use]
+    pub fn save_revision_ages(&self, now: Duration) -> Option<Vec<u8>> {
+        self.options.settings.auto_free_retention?;
+        Some(self.space.policy.times.save(self.cluster.id(), now))
+    }
+
+    /// Takes over a record of [`Applier::save_revision_ages`], before the first tick. Returns false for a damaged one.
+    pub fn resume_revision_ages(&mut self, record: &[u8], now: Duration) -> bool {
+        self.space.policy.times.resume(record, self.cluster.id(), self.store.revision(), now)
+    }
+
     /// Whether the disks are measured at intervals, and a write to a full disk waits for space.
     #[must_use]
     pub fn watches_disks(&self) -> bool {
@@ -130,10 +144,10 @@ impl Applier {
         }
         let need = if self.commits.has_defragment() {
             DefragNeed::Running
+        } else if self.is_defrag_due(now) && !self.defers_defrag() {
+            DefragNeed::Due
         } else if self.is_busy() {
             DefragNeed::Compacting
-        } else if self.is_defrag_due(now) {
-            DefragNeed::Due
         } else {
             DefragNeed::Nothing
         };
@@ -143,6 +157,11 @@ impl Applier {
             && self.cluster.voters().count() > 1;
         let compact_revision = self.store.compact_revision();
         DefragState { need, compact_revision, disk_limit, asks_for_room }
+    }
+
+    /// Whether a defragmentation should wait until no compaction runs. That may be never if one follows the other.
+    fn defers_defrag(&self) -> bool {
+        self.is_busy() && self.commits.compactions_in_a_row() < AWAITED_COMPACTIONS_MAX
     }
 
     pub(super) fn is_defrag_due(&self, now: Duration) -> bool {

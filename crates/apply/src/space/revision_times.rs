@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::{Buf as _, BufMut as _};
+
 /// Times at which this member had applied a revision. A member that is behind, or has just started, takes revisions for younger than they are.
 #[derive(Debug, Default)]
 pub(crate) struct RevisionTimes {
@@ -10,6 +12,8 @@ pub(crate) struct RevisionTimes {
     step: Duration,
     /// Oldest first. Only the first can be older than the retention.
     samples: VecDeque<(Duration, i64)>,
+    /// How far the times of the samples are ahead of the caller's clock, which may have begun after the oldest sample.
+    offset: Duration,
 }
 
 impl RevisionTimes {
@@ -25,26 +29,66 @@ impl RevisionTimes {
 
     /// When [`RevisionTimes::note`] takes the next sample.
     pub(crate) fn next_sample(&self) -> Duration {
-        self.samples.back().map_or(Duration::ZERO, |(at, _)| *at + self.step)
+        self.samples
+            .back()
+            .map_or(Duration::ZERO, |(at, _)| (*at + self.step).saturating_sub(self.offset))
     }
 
     pub(crate) fn note(&mut self, now: Duration, revision: i64) {
         if now >= self.next_sample() {
-            self.samples.push_back((now, revision));
+            self.samples.push_back((now + self.offset, revision));
         }
-        while self.samples.get(1).is_some_and(|(at, _)| now - *at >= self.retention) {
+        while self.samples.get(1).is_some_and(|(at, _)| self.age(*at, now) >= self.retention) {
             self.samples.pop_front();
         }
     }
 
-    /// The newest known revision that existed a whole retention ago, or else the first that was noted.
-    pub(crate) fn oldest(&self) -> Option<i64> {
-        self.samples.front().map(|(_, revision)| *revision)
-    }
-
-    /// Like [`RevisionTimes::oldest`], but `None` until a whole retention has passed.
+    /// The newest known revision that existed a whole retention ago.
     pub(crate) fn expired(&self, now: Duration) -> Option<i64> {
         let (at, revision) = self.samples.front()?;
-        (now - *at >= self.retention).then_some(*revision)
+        (self.age(*at, now) >= self.retention).then_some(*revision)
+    }
+
+    fn age(&self, sampled_at: Duration, now: Duration) -> Duration {
+        (now + self.offset).saturating_sub(sampled_at)
+    }
+
+    /// Encodes the cluster's id, the age in milliseconds and the revision of each sample, and a checksum.
+    pub(crate) fn save(&self, cluster_id: u64, now: Duration) -> Vec<u8> {
+        let mut record = cluster_id.to_be_bytes().to_vec();
+        for &(at, revision) in &self.samples {
+            record.put_u64(self.age(at, now).as_millis() as u64);
+            record.put_i64(revision);
+        }
+        record.put_u32(crc32c::crc32c(&record));
+        record
+    }
+
+    /// Takes the samples of a record, as far as they are of this cluster and not beyond the `current` revision. Returns false for a
+    /// damaged record. The downtime does not count, so that a wrong wall clock cannot shorten the history.
+    pub(crate) fn resume(
+        &mut self,
+        record: &[u8],
+        cluster_id: u64,
+        current: i64,
+        now: Duration,
+    ) -> bool {
+        let Some((mut rest, checksum)) = record.split_last_chunk() else { return false };
+        if crc32c::crc32c(rest) != u32::from_be_bytes(*checksum) {
+            return false;
+        }
+        if rest.try_get_u64() != Ok(cluster_id) {
+            return true;
+        }
+        self.samples.clear();
+        while let Ok(age) = rest.try_get_u64().map(Duration::from_millis)
+            && let Ok(revision) = rest.try_get_i64()
+            && revision <= current
+        {
+            // The first sample is the oldest.
+            self.offset = self.offset.max(age);
+            self.samples.push_back((now + self.offset - age, revision));
+        }
+        true
     }
 }

@@ -13,6 +13,7 @@ use rpc::State;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use super::leader_timer::LeaderTimer;
 use crate::VERSION;
 use crate::config::version_hold::VersionHold;
 use crate::peers::pages::PageClient;
@@ -92,12 +93,12 @@ fn warn_about_way_back(cluster: &Cluster, hold: VersionHold) -> bool {
 /// Checks at each `interval` whether a downgrade is complete, and ends it then. Runs as long as the runtime.
 pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Duration) {
     let pages = PageClient::new(&requests.tls, requests.timeout);
+    let mut timer = LeaderTimer::new(interval);
     while !interval.is_zero() {
-        tokio::time::sleep(interval).await;
+        timer.wait(&requests.state).await;
         let term = requests.state.term.load(Ordering::Relaxed);
         let cluster = requests.state.cluster();
-        if requests.state.is_leader()
-            && cluster.downgrade().enabled
+        if cluster.downgrade().enabled
             && is_downgraded(&cluster, &versions(&cluster, &requests.state, &pages, false).await)
         {
             let version = cluster.downgrade().target_version.as_str();

@@ -15,11 +15,11 @@ use std::time::Duration;
 use cluster::hex;
 use gotext::std_duration;
 use metrics::Metrics;
-use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
 use self::learners::DifferingLearners;
 pub(crate) use self::start::check_at_start;
+use super::leader_timer::LeaderTimer;
 use crate::Config;
 use crate::peers::requests::PeerRequests;
 
@@ -50,8 +50,8 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, intervals: Intervals, metri
     let learners = DifferingLearners::new(Arc::clone(&requests.state));
     metrics.show(vec![Box::new(learners.clone())]);
     let mut checked = 0;
-    let mut revisions = intervals.revisions.map(ticks);
-    let mut compactions = intervals.compactions.map(ticks);
+    let mut revisions = intervals.revisions.map(LeaderTimer::new);
+    let mut compactions = intervals.compactions.map(LeaderTimer::new);
     if let Some(interval) = intervals.revisions {
         let local_id = hex(requests.state.member_id);
         let interval = std_duration(interval);
@@ -59,31 +59,21 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, intervals: Intervals, metri
     }
     loop {
         tokio::select! {
-            () = tick(&mut revisions) => {
-                if requests.state.is_leader()
-                    && let Err(error) = revisions::check(&requests, &learners).await
-                {
+            () = wait(&mut revisions, &requests.state) => {
+                if let Err(error) = revisions::check(&requests, &learners).await {
                     warn!(error, "failed to check hash KV");
                 }
             }
-            () = tick(&mut compactions) => {
-                if requests.state.is_leader() {
-                    compactions::check(&requests, &learners, &mut checked).await;
-                }
+            () = wait(&mut compactions, &requests.state) => {
+                compactions::check(&requests, &learners, &mut checked).await;
             }
         }
     }
 }
 
-fn ticks(interval: Duration) -> tokio::time::Interval {
-    let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
-}
-
-async fn tick(ticks: &mut Option<tokio::time::Interval>) {
-    match ticks {
-        Some(ticks) => drop(ticks.tick().await),
+async fn wait(timer: &mut Option<LeaderTimer>, state: &rpc::State) {
+    match timer {
+        Some(timer) => timer.wait(state).await,
         None => std::future::pending().await,
     }
 }

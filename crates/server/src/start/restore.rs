@@ -18,8 +18,8 @@ use crate::config::options;
 use crate::config::version_hold::VersionHold;
 use crate::monitors::corruption;
 use crate::shared::Shared;
+use crate::storage::progress_file::ProgressFile;
 use crate::storage::seal::seal;
-use crate::storage::written::WrittenFile;
 
 /// The parts of a member, ready to be given to their threads.
 pub(crate) struct Restored<D: Disk> {
@@ -75,8 +75,14 @@ pub(crate) fn restore<D: Disk>(
     )
     .map_err(|err| LaunchError::database(&db, &err))?;
     if applier.reader().has_quotas() {
-        WrittenFile::new(config)
+        ProgressFile::written(config)
             .load(|record| applier.resume_written(record, clock.monotonic(), clock.unix_time()));
+    }
+    let revision_ages = ProgressFile::revision_ages(config);
+    if applier.settings().auto_free_retention.is_some() {
+        revision_ages.load(|record| applier.resume_revision_ages(record, clock.monotonic()));
+    } else {
+        revision_ages.remove();
     }
     let reader = applier.reader();
     if check == DataCheck::Hashes && matches!(boot, Boot::Restart { .. }) {

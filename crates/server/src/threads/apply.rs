@@ -35,7 +35,7 @@ use crate::shared::own_request_durations::OwnRequestDurations;
 use crate::shared::queues::APPLY_BATCH_MAX;
 use crate::shared::spawn::start_thread;
 use crate::storage::disk_guard::DiskGuard;
-use crate::storage::written::SAVE_INTERVAL;
+use crate::storage::progress_file::SAVE_INTERVAL;
 
 /// How long a removed member keeps running, as in etcd. A removed leader must still tell the other members that its
 /// removal is committed; if only one is left, that one can't find out otherwise.
@@ -46,6 +46,9 @@ const RETRY: Duration = Duration::from_millis(1);
 
 /// How often the gauge of open read transactions is set while another thread has one.
 const READERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often the ages of revisions are saved in one `--auto-free-retention`. A crash loses the time since the last record.
+const SAVES_PER_RETENTION: u32 = 64;
 
 /// With up to so many replies and watch responses, apply runs a reactor's turn for them. With more it only wakes the reactors.
 const VISIT_MESSAGES_MAX: usize = 4;
@@ -88,6 +91,7 @@ pub(crate) fn start(
         notices: shared.notices.clone(),
         publisher,
         save_written_at: Duration::ZERO,
+        ages_saved_at: Duration::ZERO,
         self_heal: shared.self_heal.clone(),
         own_requests: OwnRequestDurations::new(&shared.metrics, shared.config.request_timeout()),
     };
@@ -112,6 +116,7 @@ struct ApplyStage {
     publisher: Publisher,
     /// From then on, a tick saves the bytes that count against `written=`.
     save_written_at: Duration,
+    ages_saved_at: Duration,
     self_heal: Option<Arc<HealRecord>>,
     own_requests: OwnRequestDurations,
 }
@@ -131,6 +136,7 @@ impl ApplyStage {
             };
         }
         self.save_written(self.clock.monotonic());
+        self.save_revision_ages(self.clock.monotonic());
         close(&mut self.applier, inputs, &self.outputs.commit, &self.clock, &mut out);
         info!("applied-index" = self.applier.applied_index(), "stopped applying");
     }
@@ -165,9 +171,8 @@ impl ApplyStage {
                 self.handle(Input::Disk(disk), self.clock.monotonic(), out);
                 now = self.clock.monotonic();
             }
-            // Records must not pile up behind a stalled disk.
-            if now >= self.save_written_at && !self.applier.is_committing() {
-                self.save_written(now);
+            if !self.applier.is_committing() {
+                self.save_progress(now);
             }
             let is_compacting = self.applier.is_busy();
             self.applier.tick(now, out);
@@ -185,6 +190,26 @@ impl ApplyStage {
             wakes_at = self.next_turn(now);
         }
         (!is_stopping).then(|| wakes_at.saturating_sub(now))
+    }
+
+    /// Saves the records that are due. They must not pile up behind a stalled disk, so this is called only while no commit is under
+    /// way, or when one ends. Under load, the next one begins at once.
+    fn save_progress(&mut self, now: Duration) {
+        if now >= self.save_written_at {
+            self.save_written(now);
+        }
+        if let Some(retention) = self.applier.settings().auto_free_retention
+            && now >= self.ages_saved_at + SAVE_INTERVAL.max(retention / SAVES_PER_RETENTION)
+        {
+            self.save_revision_ages(now);
+        }
+    }
+
+    fn save_revision_ages(&mut self, now: Duration) {
+        if let Some(record) = self.applier.save_revision_ages(now) {
+            self.ages_saved_at = now;
+            let _ = self.outputs.commit.send(CommitInput::RevisionAges(record));
+        }
     }
 
     fn save_written(&mut self, now: Duration) {
@@ -217,8 +242,10 @@ impl ApplyStage {
     }
 
     fn handle(&mut self, input: Input, begin: Duration, out: &mut Output) {
-        if let Input::Reconfigure(settings) = &input {
-            self.warning_duration = settings.warning_duration;
+        match &input {
+            Input::Reconfigure(settings) => self.warning_duration = settings.warning_duration,
+            Input::Committed(_) => self.save_progress(self.clock.monotonic()),
+            _ => {}
         }
         let entries = if let Input::Entries(entries) = &input { entries.len() } else { 0 };
         if let Some(record) = &self.self_heal {

@@ -21,8 +21,8 @@ use crate::shared::spawn::start_thread;
 use crate::storage::defrag::{CommitTimes, Defragmentation};
 use crate::storage::memory_lock::MemoryLock;
 use crate::storage::metered_disk::{Meter, MeteredDisk};
+use crate::storage::progress_file::ProgressFile;
 use crate::storage::seal::seal;
-use crate::storage::written::WrittenFile;
 
 /// What the thread is asked to do, in order. There is at most one batch at a time, because the backend freezes the next
 /// one only after the previous one was committed.
@@ -36,6 +36,8 @@ pub(crate) enum CommitInput {
     Install(raft::Snapshot),
     /// Save the record of the bytes that count against `written=`.
     Written(Vec<u8>),
+    /// Save the record of the ages of revisions.
+    RevisionAges(Vec<u8>),
 }
 
 /// Starts the thread. Returns its queue. The thread ends when apply has ended and its last batch is written.
@@ -55,7 +57,8 @@ pub(crate) fn start<D: Disk>(
         snapshotter,
         memory_lock,
         on_damage: DamageExit::new(shared.config),
-        written: WrittenFile::new(shared.config),
+        written: ProgressFile::written(shared.config),
+        revision_ages: ProgressFile::revision_ages(shared.config),
         defragmentation: None,
         commit_times: None,
         reclaimer: reclaimer.clone(),
@@ -75,7 +78,8 @@ struct CommitThread<D: Disk, C> {
     snapshotter: Snapshotter<D>,
     memory_lock: Option<MemoryLock>,
     on_damage: DamageExit,
-    written: WrittenFile,
+    written: ProgressFile,
+    revision_ages: ProgressFile,
     /// The defragmentation under way, and the file that it replaces.
     defragmentation: Option<(Defragmentation, Option<OldFile>)>,
     commit_times: Option<CommitTimes>,
@@ -118,6 +122,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
                 self.report(apply::Input::Installed(backend));
             }
             CommitInput::Written(record) => self.written.replace(&record),
+            CommitInput::RevisionAges(record) => self.revision_ages.replace(&record),
             CommitInput::Defragment => {
                 self.metrics.disk_defrag_inflight.set(1);
                 reach!(defragBeforeCopy);

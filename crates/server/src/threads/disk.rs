@@ -103,8 +103,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         self.guard.set_recorded(self.writer.log.snapshot_index());
         self.defer_next();
         loop {
-            let wait = purge_at.saturating_sub(self.clock.monotonic());
-            match self.inputs.recv_timeout(wait) {
+            match receive_before(&self.inputs, purge_at, self.clock.monotonic()) {
                 Ok(input) => batch.push(input),
                 Err(RecvTimeoutError::Timeout) => {
                     self.retry_snapshot();
@@ -289,6 +288,18 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     }
 }
 
+/// Waits for an input. Unlike [`Receiver::recv_timeout`], it reports the deadline even if the queue is never empty.
+fn receive_before<T>(
+    inputs: &Receiver<T>,
+    deadline: Duration,
+    now: Duration,
+) -> Result<T, RecvTimeoutError> {
+    match deadline.checked_sub(now) {
+        Some(wait) => inputs.recv_timeout(wait),
+        None => Err(RecvTimeoutError::Timeout),
+    }
+}
+
 /// Ends the process, and says what to do if the disk is full.
 fn fail(what: &str, err: &wal::Error) -> ! {
     if err.is_disk_full() {
@@ -299,4 +310,18 @@ fn fail(what: &str, err: &wal::Error) -> ! {
         fatal(what, &format!("{err}; {}", known.fill(DISK_FULL)));
     }
     fatal(what, err)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_appends_do_not_put_off_a_purge() {
+        let (queue, inputs) = mpsc::channel();
+        queue.send(()).expect("an open queue");
+        let overdue = receive_before(&inputs, PURGE_INTERVAL, 2 * PURGE_INTERVAL);
+        assert_eq!(overdue, Err(RecvTimeoutError::Timeout));
+        assert_eq!(receive_before(&inputs, PURGE_INTERVAL, Duration::ZERO), Ok(()));
+    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use backend::Scrubber;
 use metrics::ScrubMetrics;
@@ -17,6 +18,7 @@ use crate::shared::Shared;
 use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::spawn::{join, start_thread};
+use crate::storage::progress_file::ProgressFile;
 
 /// How many damaged pages a step logs. A damaged disk can have millions.
 const LOGGED_MAX: usize = 10;
@@ -46,8 +48,12 @@ pub(crate) fn start(
     shared: &Shared<'_>,
     requests: &Arc<PeerRequests>,
 ) -> Result<ScrubHandle, LaunchError> {
+    let interval = shared.extra.scrub_interval();
+    let now = shared.clock.monotonic();
     let mut thread = ScrubThread {
-        scrubber: Scrubber::new(shared.extra.scrub_interval(), shared.clock.monotonic()),
+        scrubber: Scrubber::new(interval, now),
+        progress: ProgressFile::scrub(shared.config),
+        saved_at: now,
         has_met_damage: false,
         has_read_cache: false,
         logged_reasons: Vec::new(),
@@ -60,15 +66,24 @@ pub(crate) fn start(
     let requests = Arc::clone(requests);
     let (stop, stopped) = mpsc::channel();
     let thread = start_thread("scrub", move || {
+        thread.progress.load(|record| thread.scrubber.resume(record, now));
         while stopped.recv_timeout(Scrubber::PAUSE) == Err(RecvTimeoutError::Timeout) {
             thread.step(&requests.reader());
+            if !interval.is_zero()
+                && thread.clock.monotonic() >= thread.saved_at + Scrubber::delay(interval)
+            {
+                thread.save_progress();
+            }
         }
+        thread.save_progress();
     })?;
     Ok(ScrubHandle { stop, thread })
 }
 
 struct ScrubThread {
     scrubber: Scrubber,
+    progress: ProgressFile,
+    saved_at: Duration,
     /// [`mvcc::Reader::has_met_damage`] at the last step.
     has_met_damage: bool,
     /// Whether a read since the end of the last pass may have come from a cache.
@@ -84,12 +99,21 @@ struct ScrubThread {
 }
 
 impl ScrubThread {
+    fn save_progress(&mut self) {
+        self.saved_at = self.clock.monotonic();
+        match self.scrubber.progress() {
+            Some(record) => self.progress.replace(&record),
+            None => self.progress.remove(),
+        }
+    }
+
     fn step(&mut self, store: &mvcc::Reader) {
         let Self { scrubber, metrics, healing, clock, .. } = self;
         let has_met_damage = store.has_met_damage();
         if !mem::replace(&mut self.has_met_damage, has_met_damage) && has_met_damage {
             scrubber.hurry();
         }
+        scrubber.set_revision(store.current_revision());
         let bytes = scrubber.bytes();
         let passes = scrubber.passes();
         let damaged = scrubber.damaged_pages();

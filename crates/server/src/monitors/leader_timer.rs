@@ -1,0 +1,85 @@
+//! The timer of a check that only the leader makes.
+//!
+//! Each member has its own timer. If the leader changes often, each timer may always end while another member leads. So after an
+//! interval with a leader change, the check stays due until this member leads, or one leader has lasted for a whole interval.
+// DIFF(etcd): there a follower always drops the check.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rpc::State;
+use tokio::time::{Instant, sleep_until};
+
+/// How often a member with a check that is due looks whether it leads.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) struct LeaderTimer {
+    interval: Duration,
+    /// When the current interval ends.
+    ends_at: Instant,
+    /// The term in which it has begun, unless it is the first.
+    term: Option<u64>,
+    is_due: bool,
+}
+
+impl LeaderTimer {
+    pub(super) fn new(interval: Duration) -> Self {
+        Self { interval, ends_at: Instant::now() + interval, term: None, is_due: false }
+    }
+
+    /// Waits until this member leads and the check is due. It is cancel safe.
+    pub(super) async fn wait(&mut self, state: &State) {
+        loop {
+            sleep_until(self.next_poll(Instant::now())).await;
+            if self.poll(Instant::now(), state.term.load(Ordering::Relaxed), state.is_leader()) {
+                return;
+            }
+        }
+    }
+
+    fn next_poll(&self, now: Instant) -> Instant {
+        if self.is_due { self.ends_at.min(now + POLL_INTERVAL) } else { self.ends_at }
+    }
+
+    /// Whether to make the check now.
+    fn poll(&mut self, now: Instant, term: u64, is_leader: bool) -> bool {
+        if now >= self.ends_at {
+            self.is_due = is_leader || self.term != Some(term);
+            self.ends_at = now + self.interval;
+            self.term = Some(term);
+        }
+        is_leader && std::mem::take(&mut self.is_due)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds at which a member checks with an interval of a minute. It leads the second of every three terms.
+    fn checks(term_seconds: u64) -> Vec<u64> {
+        let mut timer = LeaderTimer::new(Duration::from_secs(60));
+        let start = timer.ends_at - timer.interval;
+        let mut now = start;
+        let mut checks = Vec::new();
+        for _ in 0..1000 {
+            now = timer.next_poll(now);
+            let second = (now - start).as_secs();
+            let term = second / term_seconds;
+            if timer.poll(now, term, term % 3 == 1) {
+                checks.push(second);
+            }
+        }
+        checks
+    }
+
+    #[test]
+    fn a_member_that_never_leads_when_its_timer_ends_still_checks_in_each_interval() {
+        assert_eq!(checks(20)[..3], [80, 140, 200]);
+    }
+
+    #[test]
+    fn the_successor_of_a_lasting_leader_does_not_check_at_once() {
+        assert_eq!(checks(1000)[..3], [1020, 1080, 1140]);
+    }
+}
