@@ -45,6 +45,13 @@ fn full(
     member
 }
 
+/// Lets a member apply its own publication, which ends its start.
+fn catch_up(member: &mut Member) {
+    let mut out = Output::default();
+    member.applier.tick(member.now, &mut out);
+    member.entry(raft::EntryType::Normal, out.proposals.remove(0));
+}
+
 fn no_space(action: AlarmAction, member_id: u64) -> pb::AlarmRequest {
     pb::AlarmRequest { action: action.into(), member_id, alarm: pb::AlarmType::Nospace.into() }
 }
@@ -79,7 +86,9 @@ fn only_voters_and_plain_learners_raise_the_alarm_at_their_quota() {
         (2, LearnerSpace::FallsBehind, RETENTION, true),
     ] {
         for op in [OpRef::Put(&put), OpRef::LeaseGrant(&grant)] {
-            let out = full(learner, space, retention).apply_as((b"", 0), op);
+            let mut member = full(learner, space, retention);
+            catch_up(&mut member);
+            let out = member.apply_as((b"", 0), op);
             assert_eq!(proposed_alarms(&out).len(), usize::from(raises), "{learner} {space:?}");
             assert_eq!(out.replies[0].result.is_err(), raises, "{learner} {space:?}");
         }

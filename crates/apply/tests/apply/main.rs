@@ -1,5 +1,6 @@
 //! Tests of the applier with a real backend on an in-memory disk.
 
+mod catch_up;
 mod defragment;
 mod deletion;
 mod entries;
