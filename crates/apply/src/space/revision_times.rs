@@ -92,3 +92,54 @@ impl RevisionTimes {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+    const CLUSTER: u64 = 7;
+
+    fn started() -> RevisionTimes {
+        let mut times = RevisionTimes::default();
+        times.configure(48 * HOUR, 6 * HOUR);
+        times
+    }
+
+    /// One revision is written in each hour.
+    #[test]
+    fn daily_restarts_change_no_age() {
+        let mut steady = started();
+        let mut restarted = started();
+        for hour in 0..200 {
+            let uptime = hour % 23 * HOUR;
+            if uptime.is_zero() {
+                let record = restarted.save(CLUSTER, 23 * HOUR);
+                restarted = started();
+                assert!(restarted.resume(&record, CLUSTER, hour.into(), uptime));
+            }
+            steady.note(hour * HOUR, hour.into());
+            restarted.note(uptime, hour.into());
+            assert_eq!(restarted.expired(uptime), steady.expired(hour * HOUR));
+        }
+        assert_eq!(steady.expired(199 * HOUR), Some(150));
+    }
+
+    #[test]
+    fn a_record_that_is_damaged_or_of_other_data_expires_nothing() {
+        let mut times = started();
+        times.note(Duration::ZERO, 10);
+        let record = times.save(CLUSTER, 48 * HOUR);
+        let expired = |record: &[u8], cluster_id, revision| {
+            let mut times = started();
+            times.resume(record, cluster_id, revision, Duration::ZERO);
+            times.expired(Duration::ZERO)
+        };
+        assert_eq!(expired(&record, CLUSTER, 10), Some(10));
+        assert_eq!(expired(&record, CLUSTER + 1, 10), None);
+        assert_eq!(expired(&record, CLUSTER, 9), None);
+        for length in 0..record.len() {
+            assert_eq!(expired(&record[..length], CLUSTER, 10), None);
+        }
+    }
+}

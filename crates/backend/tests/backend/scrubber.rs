@@ -76,3 +76,66 @@ fn without_an_interval_only_a_failed_read_starts_a_pass() {
     scrubber.step(&file, HOUR, |_| ());
     assert_eq!((scrubber.damaged_pages(), scrubber.passes()), (2, 0));
 }
+
+#[test]
+fn a_pass_that_is_longer_than_the_uptime_goes_on_after_each_restart() {
+    let file = filled(&MemDisk::new()).view();
+    let mut record: Option<Vec<u8>> = None;
+    let mut bytes = 0;
+    let restarts = (0..10).find(|_| {
+        let mut scrubber = Scrubber::new(HOUR / 60, Duration::ZERO);
+        if let Some(record) = &record {
+            assert!(
+                (0..record.len()).all(|length| !scrubber.resume(&record[..length], Duration::ZERO))
+            );
+            assert!(scrubber.resume(record, Duration::ZERO));
+        }
+        run(&mut scrubber, &file, 0..3);
+        record = scrubber.progress();
+        bytes += scrubber.bytes();
+        scrubber.passes() == 1
+    });
+    assert!(restarts > Some(1) && bytes > 2000 * 900, "{restarts:?} {bytes}");
+    assert_eq!(record, None);
+}
+
+#[test]
+fn a_restart_does_not_skip_known_damage() {
+    let disk = MemDisk::new();
+    let file = filled(&disk).view();
+    damage(&disk, &[20]);
+    let mut scrubber = Scrubber::new(HOUR, Duration::ZERO);
+    assert_eq!(run(&mut scrubber, &file, 0..62), [20]);
+    assert_eq!((scrubber.passes(), scrubber.progress()), (0, None));
+}
+
+#[test]
+fn a_slow_disk_does_not_make_a_pass_longer_than_the_interval() {
+    let file = filled(&MemDisk::new()).view();
+    let mut scrubber = Scrubber::new(Duration::from_secs(16), Duration::ZERO);
+    for second in [4, 8, 12, 16] {
+        scrubber.step(&file, Duration::from_secs(second), |_| ());
+    }
+    assert_eq!(scrubber.passes(), 1);
+}
+
+#[test]
+fn a_pass_reaches_the_last_bucket_although_clients_write_faster_than_it_reads() {
+    let (mut backend, mut committer) =
+        Backend::open(MemDisk::new(), Path::new(PATH), Options::default()).expect("open");
+    backend.put(Bucket::Meta, b"large", Bytes::from(vec![1; 4 << 20]));
+    let mut scrubber = Scrubber::new(HOUR, Duration::ZERO);
+    let mut revision = 0_i64;
+    for second in 60..68 {
+        for _ in 0..500 {
+            revision += 1;
+            backend.put(Bucket::Key, &revision.to_be_bytes(), Bytes::from(vec![1; 900]));
+        }
+        let done = committer.commit(backend.freeze().expect("rows")).expect("commit");
+        backend.handle_committed(done);
+        scrubber.set_revision(revision);
+        scrubber.step(&committer.view(), Duration::from_secs(second), |hole| panic!("{hole:?}"));
+    }
+    assert_eq!(scrubber.passes(), 1);
+    assert!(scrubber.bytes() > (4 << 20) + 500 * 900);
+}
