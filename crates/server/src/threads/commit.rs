@@ -8,7 +8,7 @@ use std::time::Duration;
 use backend::{Backend, Batch, CommitStep, Committed, Committer};
 use metrics::Metrics;
 use platform::{Clock, Disk, OsClock, Yielder};
-use tracing::{error, info};
+use tracing::{error, info, warn};
 use wal::snap::Snapshotter;
 
 use super::reclaim::{OldFile, Reclaimer};
@@ -214,6 +214,10 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
                     "incoming-leader-snapshot-term" = incoming.term,
                     "applied snapshot"
                 );
+                // A member that lives on the leader's snapshots takes none of its own, which would remove these.
+                if let Err(err) = self.snapshotter.release_dbs(incoming.index) {
+                    warn!(error = %err, "failed to remove the databases of earlier snapshots");
+                }
                 backend
             }
             Err(err) => self.on_damage.backend_failed("failed to open snapshot backend", &err),
