@@ -16,10 +16,11 @@ use harness::Outcome;
 use harness::burst::Request;
 use harness::server::{Member, Server};
 use harness::tools::Tools;
+use harness::usage::cpu_seconds;
 
 use self::clients::Clients;
 use crate::rounds::Setup;
-use crate::{Side, cpu_seconds, digits, median};
+use crate::{Side, digits, median};
 
 /// The most that each may add, as a fraction.
 const HOT_SPOTS_MAX: f64 = 0.01;

@@ -1,25 +1,23 @@
 //! A new cluster for one run, which leaves no process and no data behind.
 
 use std::fs;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use client::{Client, Config, Tls};
-use harness::Cluster;
 use harness::certificates::Certificates;
 use harness::grpc::Address;
 use harness::network::UniformNetwork;
 use harness::process::KillOnDrop;
 use harness::server::{Member, Server};
+use harness::usage::cpu_seconds;
+use harness::{Cluster, guard};
 use rustix::process::{Pid, Signal, kill_process};
+use workload::PATIENCE;
 
+use crate::Side;
 use crate::rounds::Result;
-use crate::{Side, cpu_seconds};
 
-/// The longest wait for a request. It is longer than the servers' own limit, so their answer is what counts.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// The largest quota that etcd recommends, and the interval of progress notifications that kubeadm sets.
 const FLAGS: [&str; 2] =
     ["--quota-backend-bytes=8589934592", "--watch-progress-notify-interval=5s"];
@@ -199,14 +197,4 @@ fn new_members(side: &Side, work: &Path, count: usize) -> Vec<Member> {
     let member =
         |number| Member::named(&format!("n{number}"), work.join(format!("{}-{number}", side.name)));
     (1..=count).map(member).collect()
-}
-
-/// Starts a shell that kills a member when its input closes, which happens if this program dies by a signal or a panic.
-/// Nothing is dropped then, and a stopped member does not react to Ctrl-C. The shell has a process group of its own, so
-/// Ctrl-C does not reach it.
-fn guard(pid: u32) -> Result<KillOnDrop> {
-    let mut shell = Command::new("sh");
-    shell.args(["-c", &format!("read -r line; kill -KILL {pid}")]).process_group(0);
-    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-    Ok(KillOnDrop(shell.spawn().map_err(|err| format!("cannot run sh: {err}"))?))
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use harness::server::{Member, Server};
 use harness::tools::Tools;
+use harness::usage::anonymous_memory;
 
-use crate::{Side, anonymous_memory, benchmark, median, read_report};
+use crate::{Side, benchmark, median, read_report};
 
 const KEY_BYTES: u64 = 32;
 const VALUE_BYTES: u64 = 256;

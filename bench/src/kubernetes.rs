@@ -1,27 +1,20 @@
 //! `--only kubernetes`: what three members cost, and how fast they answer, under the load of a Kubernetes cluster.
 //!
-//! `resource` says what is stored, and `schedule` what is asked when. `control_plane` sends it as API servers do, `cache`
-//! is their watches, and `write_log` checks those against the writes. `floor` measures the least that the writes could cost.
+//! The load comes from the crate `workload`. `floor` measures the least that the writes could cost.
 
-mod cache;
-mod control_plane;
 mod floor;
-mod resource;
-mod schedule;
 mod tail;
-mod write_log;
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;
-use std::str::FromStr;
 use std::time::Duration;
 
 use client::Client;
 use harness::Outcome;
+use harness::usage::cpu_seconds;
+use workload::{API_SERVERS, Action, COMPACTION_KEY, ControlPlane, PERIODS, schedule};
 
-use self::control_plane::{COMPACTION_KEY, ControlPlane};
 use self::floor::Floor;
-use self::schedule::{API_SERVERS, Action, schedule};
 use self::tail::Tail;
 pub(crate) use self::tail::TooSlow;
 use crate::cluster::MeasuredCluster;
@@ -29,35 +22,13 @@ use crate::memory::Sampler;
 use crate::pace::{block_on, on_schedule};
 use crate::rounds::{Figure, Result, Setup, figure};
 use crate::steady::percentiles;
-use crate::{Row, Side, cpu_seconds, device, settle};
+use crate::{Row, Side, device, settle};
 
 /// The sizes of a cluster for which there is a load. The largest stays below the quota.
 pub(crate) const NODES: RangeInclusive<u64> = 100..=100_000;
 const SEED: u64 = 1;
 /// The load lasts this many times as long as the floor, whose work is the same at all times.
 const FLOOR_SHORTER: u32 = 4;
-
-/// The release of Kubernetes whose requests are sent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Release {
-    /// Gets and failed transactions read their objects from the server, and watches ask for previous values.
-    V1_37,
-    /// The API servers read objects from their caches, and watches do not ask for previous values.
-    #[default]
-    V1_38,
-}
-
-impl FromStr for Release {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
-        match text {
-            "1.37" => Ok(Self::V1_37),
-            "1.38" => Ok(Self::V1_38),
-            _ => Err("give --kubernetes 1.37 or 1.38"),
-        }
-    }
-}
 
 /// The result of one run.
 pub(crate) struct Run {
@@ -160,7 +131,9 @@ fn drive_within(
     let planned = requests.iter().filter(|(_, (_, action))| matches!(action, Action::Write(..)));
     let tail = Rc::new(Tail::new(planned.count(), p99_max));
     block_on(async {
-        let plane = ControlPlane::start(cluster, setup.kubernetes, nodes, setup.duration);
+        eprintln!("bench:   storing the objects, and starting {API_SERVERS} API servers");
+        let connect = async |server| cluster.connect(server % cluster.len()).await;
+        let plane = ControlPlane::start(connect, setup.kubernetes, nodes, setup.duration / PERIODS);
         let plane = Rc::new(plane.await?);
         settle();
         let written_before = device::written_bytes(&setup.work)?;
@@ -245,7 +218,7 @@ mod tests {
             rounds: 3,
             nodes: 100,
             duration: Duration::from_millis(40),
-            kubernetes: Release::default(),
+            kubernetes: workload::Release::default(),
             large_bytes: 0,
             leases: 0,
         };

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use client::{Client, Put};
 use harness::Outcome;
 use tokio::task::JoinSet;
+use workload::Values;
 
 use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure, our_medians};
-use crate::values::Values;
 use crate::{Row, Side, kubernetes};
 
 const PREFIX: &str = "/ballast/";

@@ -13,8 +13,9 @@ use harness::grpc::{Address, Channel, Failure};
 use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout};
+use workload::PATIENCE;
 
-use crate::cluster::{MeasuredCluster, PATIENCE};
+use crate::cluster::MeasuredCluster;
 use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
 use crate::{Row, Side};

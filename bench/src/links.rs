@@ -10,13 +10,15 @@ use api::service::Rpc;
 use bytes::Bytes;
 use harness::Outcome;
 use harness::grpc::{Channel, Failure, Stream, lock_request};
+use harness::usage::cpu_seconds;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use workload::PATIENCE;
 
-use crate::cluster::{MeasuredCluster, PATIENCE};
+use crate::cluster::MeasuredCluster;
 use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
-use crate::{Row, Side, cpu_seconds};
+use crate::{Row, Side};
 
 const MEMBERS: usize = 3;
 /// etcd's default heartbeat interval and election timeout suit all of them.

@@ -17,7 +17,6 @@ mod kubernetes;
 mod large;
 mod leases;
 mod links;
-mod list;
 mod memory;
 mod neighbours;
 mod nodes;
@@ -30,7 +29,6 @@ mod scale;
 mod steady;
 mod tls;
 mod upkeep;
-mod values;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -43,6 +41,7 @@ use std::time::{Duration, Instant};
 use harness::process;
 use harness::server::{Member, Server};
 use harness::tools::{self, Tools};
+use harness::usage::cpu_seconds;
 use harness::{Cluster, Outcome};
 use lexopt::prelude::{Long, ValueExt as _};
 
@@ -96,7 +95,7 @@ struct Options {
     etcd: Option<PathBuf>,
     rounds: Option<u64>,
     nodes: Option<u64>,
-    kubernetes: kubernetes::Release,
+    kubernetes: workload::Release,
     seconds: Option<u64>,
     gigabytes: Option<u64>,
     leases: Option<u64>,
@@ -565,28 +564,6 @@ fn median(values: &mut [f64]) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
-/// User and system time that a process has used so far, in seconds. `/proc` has it only in steps of 10 ms, or without the
-/// threads that have ended.
-fn cpu_seconds(pid: u32) -> Result<f64, String> {
-    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.cast_signed()));
-    let time = clock.and_then(nix::time::clock_gettime);
-    let time = time.map_err(|e| format!("the CPU time of process {pid}: {e}"))?;
-    Ok(Duration::from(time).as_secs_f64())
-}
-
-fn anonymous_memory(pid: u32) -> Result<f64, String> {
-    status_bytes(pid, "RssAnon:")
-}
-
-/// The size in the line of a process's status that begins with `name`.
-fn status_bytes(pid: u32, name: &str) -> Result<f64, String> {
-    let path = format!("/proc/{pid}/status");
-    let text = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix(name));
-    let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-    kilobytes.map(|kb| kb * 1024.0).ok_or_else(|| format!("{path}: no line {name}"))
-}
-
 fn print_table(rows: &[Row]) {
     let print = |what: &str, [etcd, ours, ratio]: [&str; 3], [of_etcd, of_ours]: [&str; 2]| {
         let line = format!("{what:<62} {etcd:>12} {ours:>12}  {ratio:<9}  {of_etcd:<16} {of_ours}");
@@ -676,8 +653,8 @@ fn digits(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::kubernetes::Release;
     use super::{names, parse, read_report};
+    use workload::Release;
 
     #[test]
     fn the_newest_release_of_kubernetes_is_modelled_unless_another_is_named() {

@@ -4,8 +4,9 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use harness::usage::status_bytes;
+
 use crate::rounds::{Figure, Result, figure};
-use crate::status_bytes;
 
 const INTERVAL: Duration = Duration::from_millis(50);
 /// The lines of `/proc/PID/status`, and their names in the table. Anonymous memory is the heap and the stacks. RSS adds

@@ -8,6 +8,7 @@ use client::{Client, Get, OpResponse, Put, SortOrder, SortTarget};
 use harness::Outcome;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+use workload::Values;
 
 use crate::Row;
 use crate::cluster::MeasuredCluster;
@@ -16,7 +17,6 @@ use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
 use crate::steady::{self, Summary};
 use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
-use crate::values::Values;
 
 const LARGE_BYTES: usize = 1_000_000;
 /// The modest client goes on for this long after a deletion, since the member may finish its work after the response.

@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 use client::Put;
 use harness::Outcome;
 use tokio::time::timeout;
+use workload::list;
 
+use crate::Row;
 use crate::cluster::MeasuredCluster;
 use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
 use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
-use crate::{Row, list};
 
 /// A list is given up after this time. If each page counts the remaining keys, a million keys take many minutes.
 const TIME_LIMIT: Duration = Duration::from_secs(120);

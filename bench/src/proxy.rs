@@ -5,9 +5,10 @@ use std::time::Duration;
 use harness::GrpcProxy;
 use harness::server::{Member, Server};
 use harness::tools::Tools;
+use harness::usage::cpu_seconds;
 
 use crate::{Comparison, LINEARIZABLE_RANGE, Load, PUT, RANGE, Row, WATCH};
-use crate::{benchmark, cpu_seconds, load, read_report};
+use crate::{benchmark, load, read_report};
 
 /// The most CPU time of our proxy, as a fraction of that of etcd's.
 const CPU_MAX: f64 = 1.0 / 3.0;

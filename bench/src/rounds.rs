@@ -4,7 +4,8 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::kubernetes::Release;
+use workload::Release;
+
 use crate::{Row, Side, cell, median};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;

@@ -10,9 +10,9 @@ use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
 use client::{Client, Code};
+use workload::list;
 
 use crate::cluster::MeasuredCluster;
-use crate::list;
 use crate::pace::{block_on, on_schedule};
 use crate::rounds::Result;
 use crate::upkeep::{VALUE, connect, key};

@@ -28,6 +28,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   peers               a member of ours in a cluster with etcd: streams, snapshots and leadership both ways
   suite [...]         etcd's own tests, with etcdctl, against clusters of ours and of ours and 3.6
   faults [...]        members as processes, against kills, pauses, cut and slow links, and failing disks
+  soak --for DURATION a cluster under load and faults for a long time: nothing may be lost, stop or keep growing
   twins [...]         the same story on etcd, on ours and on both mixtures, over long links and on slow disks
   kube [...]          Kubernetes' storage tests and API server on members of ours; their build takes many minutes
   robustness [...]    etcd's robustness suite against our server built with failpoints

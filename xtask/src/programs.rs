@@ -15,7 +15,7 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
     let args = match task {
         // These packages have the names of their tasks.
         "cases" | "chart" | "conformance" | "dist" | "faults" | "kube" | "manual" | "peers"
-        | "raft-scripts" | "robustness" | "suite" | "twins" => {
+        | "raft-scripts" | "robustness" | "soak" | "suite" | "twins" => {
             cargo.args(["--package", task]);
             args
         }

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 
 use harness::process;
 use harness::server::{Member, Server, http_post, initial_cluster};
+use harness::usage::anonymous_memory;
 use rustix::fs::{Advice, fadvise};
 
 use super::{Result, with_client};
-use crate::{anonymous_memory, median};
+use crate::median;
 
 /// With the default pause of 10 ms between its steps, a compaction would measure little but the pauses.
 const FLAGS: [&str; 2] = ["--quota-backend-bytes=-1", "--compaction-sleep-interval=1ms"];

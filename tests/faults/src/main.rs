@@ -9,7 +9,6 @@
 
 mod access;
 mod calls;
-mod chart;
 mod cluster;
 mod disk;
 mod flood;
@@ -248,7 +247,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
                 let manner = |text: &str| Manner::parse(text).ok_or("plain, tls or users");
                 options.manner = Some(args.value()?.parse_with(manner)?);
             }
-            Long("chart") => options.chart_flags = chart::default_flags()?,
+            Long("chart") => options.chart_flags = harness::chart::default_flags()?,
             Long("seconds") => options.seconds = args.value()?.parse()?,
             Long("seed") => options.seed = args.value()?.parse()?,
             Long("times") => options.times = args.value()?.parse()?,

@@ -10,9 +10,11 @@
 
 pub mod burst;
 pub mod certificates;
+pub mod chart;
 mod cluster;
 pub mod go_test;
 pub mod grpc;
+mod guard;
 pub mod injection;
 pub mod network;
 mod outcome;
@@ -24,10 +26,12 @@ mod repository;
 pub mod seaweed;
 pub mod server;
 pub mod tools;
+pub mod usage;
 
 use std::process::ExitCode;
 
 pub use cluster::{Cluster, Node};
+pub use guard::guard;
 pub use outcome::Outcome;
 pub use parallel::{run_both, run_parallel};
 pub use proxy::GrpcProxy;

@@ -185,6 +185,11 @@ impl Tools {
         Ok(())
     }
 
+    /// Builds the Go client of the soak test.
+    pub fn soak_client(&self) -> Result<PathBuf, String> {
+        self.build("go", "soakclient", "./cmd/soakclient")
+    }
+
     /// Builds h2spec.
     pub fn h2spec(&self) -> Result<PathBuf, String> {
         self.build("http2", "h2spec", "github.com/summerwind/h2spec/cmd/h2spec")

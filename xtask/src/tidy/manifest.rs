@@ -18,6 +18,7 @@ const RANKS: &[&[&str]] = &[
     &["benchmark", "etcd", "etcdctl", "etcdutl", "raftexample"],
     &["testkit"],
     &["harness"],
+    &["workload"],
     &[
         "bench",
         "cases",
@@ -33,6 +34,7 @@ const RANKS: &[&[&str]] = &[
         "raft-scripts",
         "released",
         "robustness",
+        "soak",
         "suite",
         "twins",
         "xtask",

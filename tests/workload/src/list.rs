@@ -2,13 +2,13 @@
 
 use client::{Client, KeyValue, prefix_end};
 
-use crate::rounds::Result;
+use crate::Result;
 
 const PAGE_KEYS: i64 = 500;
 
 /// Calls `visit` for each key with this prefix. Later pages name the revision of the first. The keys must ascend, and each
 /// page must have the exact count of the keys that remain.
-pub(crate) async fn in_pages(
+pub async fn in_pages(
     client: &Client,
     prefix: &str,
     mut visit: impl FnMut(&KeyValue) -> Result,

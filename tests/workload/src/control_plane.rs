@@ -11,28 +11,27 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout, timeout_at};
 
-use super::cache::Cache;
-use super::resource::{Object, Resource};
-use super::schedule::{API_SERVERS, Action, Change, PERIODS, Request};
-use super::write_log::{Entry, WriteLog};
-use super::{Release, SEED};
-use crate::cluster::{MeasuredCluster, PATIENCE};
-use crate::list;
-use crate::rounds::Result;
+use crate::cache::Cache;
+use crate::resource::{Object, Resource};
+use crate::schedule::{API_SERVERS, Action, Change, Request};
 use crate::values::Values;
+use crate::write_log::{Entry, WriteLog};
+use crate::{PATIENCE, Release, Result, list};
 
-pub(super) const COMPACTION_KEY: &str = "compact_rev_key";
+pub const COMPACTION_KEY: &str = "compact_rev_key";
+const SEED: u64 = 1;
 const EVENTS_PER_LEASE: u32 = 1000;
 /// The number of puts that are under way at once while the first objects are stored.
 const PUTS_AT_ONCE: usize = 64;
 
 /// What has become of a request.
-pub(super) struct Answer {
+#[derive(Debug)]
+pub struct Answer {
     /// For a write, the time since it was due. A failure counts as [`PATIENCE`], so that refusing is never fast.
-    pub(super) write_took: Option<Duration>,
+    pub write_took: Option<Duration>,
     /// The same for a get.
-    pub(super) get_took: Option<Duration>,
-    pub(super) error: Option<String>,
+    pub get_took: Option<Duration>,
+    pub error: Option<String>,
 }
 
 struct ApiServer {
@@ -67,7 +66,8 @@ struct Compactions {
     done: i64,
 }
 
-pub(super) struct ControlPlane {
+#[expect(missing_debug_implementations, reason = "it holds every object and write")]
+pub struct ControlPlane {
     servers: Vec<ApiServer>,
     values: Rc<Values>,
     period: Duration,
@@ -84,8 +84,7 @@ pub(super) struct ControlPlane {
 
 impl ApiServer {
     async fn start(
-        cluster: &MeasuredCluster,
-        at: usize,
+        connect: impl AsyncFn() -> Result<Client>,
         release: Release,
         nodes: u64,
         values: &Rc<Values>,
@@ -93,18 +92,31 @@ impl ApiServer {
         let mut clients = BTreeMap::new();
         let mut caches = BTreeMap::new();
         for resource in Resource::all() {
-            let client = cluster.connect(at).await?;
+            let client = connect().await?;
             if resource.is_cached() {
-                let count = resource.stored(nodes);
+                let count = Some(resource.stored(nodes));
                 let cache = Cache::start(&client, release, resource, count, Rc::clone(values));
                 caches.insert(resource, timeout(PATIENCE, cache).await??);
             }
             clients.insert(resource, client);
         }
-        let compactor = cluster.connect(at).await?;
+        let compactor = connect().await?;
         let mut rounds = compactor.watch(COMPACTION_KEY).await?;
         spawn_local(async move { while rounds.next().await.is_some() {} });
         Ok(Self { release, clients, caches, compactor, event_lease: Mutex::default() })
+    }
+
+    /// Lists and watches again where a watch has ended.
+    async fn renew_caches(&mut self, values: &Rc<Values>) -> Result {
+        for (resource, cache) in &mut self.caches {
+            if cache.has_ended() {
+                let client = &self.clients[resource];
+                let renewed =
+                    Cache::start(client, self.release, *resource, None, Rc::clone(values));
+                *cache = timeout(PATIENCE, renewed).await??;
+            }
+        }
+        Ok(())
     }
 
     /// The cache from which single objects of a resource are read, if they are.
@@ -131,17 +143,18 @@ impl ApiServer {
 }
 
 impl ControlPlane {
-    /// Stores the first objects, and starts the API servers for a run of this duration.
-    pub(super) async fn start(
-        cluster: &MeasuredCluster,
+    /// Stores the first objects, and starts the API servers. `connect` opens a connection for the API server with this
+    /// number. Events last for two periods.
+    pub async fn start(
+        connect: impl AsyncFn(usize) -> Result<Client>,
         release: Release,
         nodes: u64,
-        duration: Duration,
+        period: Duration,
     ) -> Result<Self> {
         let mut plane = Self {
             servers: Vec::new(),
             values: Rc::new(Values::new(SEED)),
-            period: duration / PERIODS,
+            period,
             objects: RefCell::default(),
             write_logs: Resource::all().map(|resource| (resource, RefCell::default())).collect(),
             compactions: Mutex::default(),
@@ -150,11 +163,10 @@ impl ControlPlane {
             expiring: Cell::default(),
             wrong: RefCell::default(),
         };
-        plane.store(&cluster.connect(0).await?, nodes).await?;
-        eprintln!("bench:   starting {API_SERVERS} API servers");
-        for member in 0..API_SERVERS {
-            let at = member % cluster.len();
-            let server = ApiServer::start(cluster, at, release, nodes, &plane.values).await?;
+        plane.store(&connect(0).await?, nodes).await?;
+        for number in 0..API_SERVERS {
+            let connect = async || connect(number).await;
+            let server = ApiServer::start(connect, release, nodes, &plane.values).await?;
             plane.servers.push(server);
         }
         Ok(plane)
@@ -166,7 +178,6 @@ impl ControlPlane {
         let stored = |it: Resource| (0..it.stored(nodes)).map(move |number| it.object(number));
         let mut objects: Vec<_> = Resource::all().flat_map(stored).collect();
         fastrand::Rng::with_seed(SEED).shuffle(&mut objects);
-        eprintln!("bench:   storing {} objects", objects.len());
         let mut running = JoinSet::<Result>::new();
         for object in objects {
             if running.len() == PUTS_AT_ONCE {
@@ -192,11 +203,11 @@ impl ControlPlane {
     }
 
     /// The bytes of the values in all acknowledged writes of the run.
-    pub(super) fn value_bytes(&self) -> usize {
+    pub fn value_bytes(&self) -> usize {
         self.value_bytes.get()
     }
 
-    pub(super) async fn perform(self: Rc<Self>, due: Instant, (server, action): Request) -> Answer {
+    pub async fn perform(self: Rc<Self>, due: Instant, (server, action): Request) -> Answer {
         let acting = Box::pin(self.act(&self.servers[server], action, due));
         let result = timeout_at((due + PATIENCE).into(), acting).await;
         let error = result.unwrap_or_else(|elapsed| Err(elapsed.into())).err();
@@ -272,6 +283,10 @@ impl ControlPlane {
                 (Some(cache), None) => self.read_cached(client, cache, object, revision).await?,
                 (None, Some(OpResponse::Get(found))) => {
                     found.kvs.first().map_or(0, |found| found.mod_revision)
+                }
+                // A creation finds an object that a failed write has left behind.
+                (None, None) if change == Change::Create => {
+                    self.read_stored(client, object).await?
                 }
                 _ => return Err("a transaction has neither written nor read its object".into()),
             };
@@ -366,7 +381,7 @@ impl ControlPlane {
     }
 
     /// Gives the watches time to get the last writes. [`Self::verify`] reports those that have not.
-    pub(super) async fn await_watches(&self) {
+    pub async fn await_watches(&self) {
         let all = async {
             for (cache, write_log) in self.caches() {
                 let last = write_log.borrow().last_revision();
@@ -377,7 +392,7 @@ impl ControlPlane {
     }
 
     /// Returns the lag of each event, and whether the server has done all its work.
-    pub(super) async fn verify(&self) -> (Vec<Duration>, std::result::Result<(), String>) {
+    pub async fn verify(&self) -> (Vec<Duration>, std::result::Result<(), String>) {
         let mut lags = Vec::new();
         let mut verified = self.wrong.take().map_or(Ok(()), Err);
         for (cache, write_log) in self.caches() {
@@ -387,6 +402,28 @@ impl ControlPlane {
             verified = self.check_removals().await.map_err(|err| err.to_string());
         }
         (lags, verified)
+    }
+
+    /// Checks the answers and events of one round of an endless run, and forgets them, so that memory stays bounded.
+    pub async fn finish_round(&mut self) -> Result {
+        if let Some(wrong) = self.wrong.take() {
+            return Err(wrong.into());
+        }
+        for (resource, write_log) in &mut self.write_logs {
+            let write_log = write_log.get_mut();
+            let mut slowest = i64::MAX;
+            for cache in self.servers.iter().filter_map(|server| server.caches.get(resource)) {
+                let explain = |why| format!("a watch of {}: {why}", resource.prefix());
+                slowest = slowest.min(cache.check_round(write_log).map_err(explain)?);
+            }
+            *write_log = write_log.between(slowest, i64::MAX);
+        }
+        self.objects.get_mut().retain(|object, _| object.resource != Resource::Events);
+        for server in &mut self.servers {
+            // Its member may be down. A watch that is not renewed in the next rounds either counts as stuck.
+            let _ = server.renew_caches(&self.values).await;
+        }
+        Ok(())
     }
 
     /// Checks that compacted revisions are gone, and that events expire.

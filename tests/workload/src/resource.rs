@@ -1,12 +1,12 @@
 //! What a Kubernetes cluster stores: its resources, and the keys and sizes of their objects.
 
 /// The number of resources beside the four that have names here.
-pub(super) const OTHERS: u64 = 60;
+pub(crate) const OTHERS: u64 = 60;
 const PODS_IN_NAMESPACE: u64 = 3000;
 
 /// A kind of object. Each API server has a connection for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Resource {
+pub enum Resource {
     Leases,
     Nodes,
     Pods,
@@ -16,23 +16,23 @@ pub(super) enum Resource {
 
 /// One key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Object {
-    pub(super) resource: Resource,
-    pub(super) number: u64,
+pub struct Object {
+    pub(crate) resource: Resource,
+    pub(crate) number: u64,
 }
 
 impl Resource {
-    pub(super) fn all() -> impl Iterator<Item = Self> {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
         let named = [Self::Leases, Self::Nodes, Self::Pods, Self::Events];
         named.into_iter().chain((0..OTHERS).map(Self::Other))
     }
 
     /// Whether the API servers watch it.
-    pub(super) fn is_cached(self) -> bool {
+    pub(crate) fn is_cached(self) -> bool {
         self != Self::Events
     }
 
-    pub(super) fn prefix(self) -> String {
+    pub(crate) fn prefix(self) -> String {
         match self {
             Self::Leases => "/registry/leases/".to_owned(),
             Self::Nodes => "/registry/minions/".to_owned(),
@@ -42,7 +42,7 @@ impl Resource {
         }
     }
 
-    pub(super) fn value_bytes(self) -> usize {
+    pub(crate) fn value_bytes(self) -> usize {
         match self {
             Self::Leases => 500,
             Self::Nodes => 20_000,
@@ -54,7 +54,7 @@ impl Resource {
 
     /// The number of objects at the start. A real cluster has 10 to 30 pods for each node, 90 to 180 events and 3 to 16
     /// other objects. With fewer, a run is ready within seconds, and three members fit on a small machine.
-    pub(super) fn stored(self, nodes: u64) -> u64 {
+    pub(crate) fn stored(self, nodes: u64) -> u64 {
         match self {
             Self::Leases | Self::Nodes | Self::Pods => nodes,
             Self::Events => 3 * nodes,
@@ -62,13 +62,13 @@ impl Resource {
         }
     }
 
-    pub(super) fn object(self, number: u64) -> Object {
+    pub(crate) fn object(self, number: u64) -> Object {
         Object { resource: self, number }
     }
 }
 
 impl Object {
-    pub(super) fn key(self) -> String {
+    pub(crate) fn key(self) -> String {
         let prefix = self.resource.prefix();
         // Multiplying by an odd number scatters the names, and keeps them distinct.
         let name = self.number.wrapping_mul(0x9e37_79b9_7f4a_7c15);

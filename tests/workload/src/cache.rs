@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::error::Error;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -10,17 +11,19 @@ use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::{timeout, timeout_at};
 
-use super::Release;
-use super::resource::Resource;
-use super::write_log::{Entry, WriteLog};
-use crate::rounds::Result;
+use crate::Release;
+use crate::Result;
+use crate::resource::Resource;
 use crate::values::Values;
+use crate::write_log::{Entry, WriteLog};
 
 /// While reads wait for a cache, it asks for progress at most this often. They wait for at most the limit.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_LIMIT: Duration = Duration::from_secs(3);
+/// A watch is stuck if it gets neither an event nor a progress notification in more rounds than this.
+const SILENT_ROUNDS_MAX: u32 = 5;
 
-pub(super) struct Cache {
+pub(crate) struct Cache {
     resource: Resource,
     has_previous_values: bool,
     values: Rc<Values>,
@@ -31,17 +34,26 @@ pub(super) struct Cache {
     /// When the next progress request may be sent. All reads share the requests.
     next_request: Cell<Instant>,
     events: RefCell<Vec<Entry>>,
-    /// Why the watch has ended.
-    error: RefCell<Option<String>>,
+    /// The revision after which `events` begins.
+    checked: Cell<i64>,
+    /// The number of rounds in a row in which the watch has got nothing.
+    silent_rounds: Cell<u32>,
+    end: RefCell<Option<End>>,
+}
+
+/// Why a watch has ended, and up to which revision it is complete.
+struct End {
+    error: Box<dyn Error>,
+    revision: i64,
 }
 
 impl Cache {
-    /// Streams all objects, which must be `count`, and watches from there on.
-    pub(super) async fn start(
+    /// Streams all objects, which must be `count` if that is known, and watches from there on.
+    pub(crate) async fn start(
         client: &Client,
         release: Release,
         resource: Resource,
-        count: u64,
+        count: Option<u64>,
         values: Rc<Values>,
     ) -> Result<Rc<Self>> {
         let prefix = resource.prefix();
@@ -54,7 +66,9 @@ impl Cache {
             listed += part.kvs.len() as u64;
             objects.extend(part.kvs.iter().map(|it| (it.key.to_vec(), it.mod_revision)));
         }
-        if listed != count {
+        if let Some(count) = count
+            && listed != count
+        {
             return Err(format!("{prefix} has {listed} of {count} objects").into());
         }
         let watch = client.watch(prefix).prefix().start_revision(revision + 1).progress_notify();
@@ -69,14 +83,16 @@ impl Cache {
             objects: RefCell::new(objects),
             next_request: Cell::new(Instant::now()),
             events: RefCell::default(),
-            error: RefCell::default(),
+            checked: Cell::new(revision),
+            silent_rounds: Cell::default(),
+            end: RefCell::default(),
         });
         let follower = Rc::clone(&cache);
         spawn_local(async move {
             let error = follower.follow(watcher).await.err();
-            follower.error.replace(error.map(|err| err.to_string()));
             // The watch will get nothing more, so no read needs to wait for it.
-            follower.revision.send_replace(i64::MAX);
+            let revision = follower.revision.send_replace(i64::MAX);
+            follower.end.replace(error.map(|error| End { error, revision }));
         });
         Ok(cache)
     }
@@ -117,12 +133,12 @@ impl Cache {
         Ok(Entry { revision: new.mod_revision, stamp, time })
     }
 
-    pub(super) async fn reach(&self, revision: i64) {
+    pub(crate) async fn reach(&self, revision: i64) {
         let _ = self.revision.subscribe().wait_for(|known| *known >= revision).await;
     }
 
     /// Learns the current revision with a linearizable get of a key that does not exist.
-    pub(super) async fn current_revision(&self, client: &Client) -> Result<i64> {
+    pub(crate) async fn current_revision(&self, client: &Client) -> Result<i64> {
         let current = client.get(self.resource.prefix()).limit(1).await?;
         Ok(current.header.unwrap_or_default().revision)
     }
@@ -143,27 +159,48 @@ impl Cache {
     }
 
     /// A consistent list: learns the current revision, and waits until the watch has reached it.
-    pub(super) async fn catch_up(&self, client: &Client) -> Result {
+    pub(crate) async fn catch_up(&self, client: &Client) -> Result {
         let revision = self.current_revision(client).await?;
         self.wait_for(client, revision).await
     }
 
     /// The `mod_revision` of an object at this revision or a later one, or 0 if it does not exist. Returns `None` if the
     /// watch does not get that far in time.
-    pub(super) async fn look_up(&self, client: &Client, key: &str, revision: i64) -> Option<i64> {
+    pub(crate) async fn look_up(&self, client: &Client, key: &str, revision: i64) -> Option<i64> {
         self.wait_for(client, revision).await.ok()?;
         let found = self.objects.borrow().get(key.as_bytes()).copied().unwrap_or(0);
-        self.error.borrow().is_none().then_some(found)
+        (!self.has_ended()).then_some(found)
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.end.borrow().is_some()
+    }
+
+    /// Checks the events since the last call, forgets them, and returns the revision that the watch has reached. A member
+    /// may have ended the watch with an error, but nothing may be missing before that.
+    pub(crate) fn check_round(&self, write_log: &WriteLog) -> Result<i64> {
+        let reached = match &*self.end.borrow() {
+            None => *self.revision.borrow(),
+            Some(end) if end.error.is::<client::Error>() => end.revision,
+            Some(end) => return Err(end.error.to_string().into()),
+        };
+        let checked = self.checked.replace(reached);
+        self.silent_rounds.set(if reached == checked { self.silent_rounds.get() + 1 } else { 0 });
+        if self.silent_rounds.get() > SILENT_ROUNDS_MAX {
+            return Err(format!("it is stuck at revision {reached}").into());
+        }
+        write_log.between(checked, reached).check(&self.events.take(), &mut Vec::new())?;
+        Ok(reached)
     }
 
     /// See [`WriteLog::check`].
-    pub(super) fn check(
+    pub(crate) fn check(
         &self,
         write_log: &WriteLog,
         lags: &mut Vec<Duration>,
     ) -> std::result::Result<(), String> {
         let checked = write_log.check(&self.events.borrow(), lags);
-        let result = self.error.take().map_or(checked, Err);
+        let result = self.end.take().map_or(checked, |end| Err(end.error.to_string()));
         result.map_err(|why| format!("a watch of {}: {why}", self.resource.prefix()))
     }
 }

@@ -8,12 +8,13 @@ const REPEATED_BYTES: usize = 43;
 const REACH_BYTES: usize = 300;
 
 /// A source of values. Each begins with its stamp, a number from which the rest follows.
-pub(crate) struct Values {
+#[derive(Debug)]
+pub struct Values {
     text: Vec<u8>,
 }
 
 impl Values {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut text = vec![0; REACH_BYTES];
         random.fill(&mut text);
@@ -28,12 +29,12 @@ impl Values {
     }
 
     /// A value of at least 8 bytes and at most 2 MB.
-    pub(crate) fn make(&self, stamp: u64, bytes: usize) -> Vec<u8> {
+    pub fn make(&self, stamp: u64, bytes: usize) -> Vec<u8> {
         [&stamp.to_le_bytes(), self.rest(stamp, bytes)].concat()
     }
 
     /// The stamp of a value, if the value is whole and has the expected length.
-    pub(crate) fn stamp_of(&self, value: &[u8], bytes: usize) -> Option<u64> {
+    pub fn stamp_of(&self, value: &[u8], bytes: usize) -> Option<u64> {
         let (stamp, rest) = value.split_first_chunk()?;
         let stamp = u64::from_le_bytes(*stamp);
         (rest == self.rest(stamp, bytes)).then_some(stamp)

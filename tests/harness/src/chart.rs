@@ -13,11 +13,11 @@ const PLACEMENT: [&str; 7] = [
     "--initial-advertise-peer-urls=",
 ];
 
-/// Renders the chart with `helm`, and returns the server's arguments except for [`PLACEMENT`].
-pub(super) fn default_flags() -> Result<Vec<String>, String> {
+/// Renders the chart with `helm`, and returns the server's arguments except for those that say where it runs.
+pub fn default_flags() -> Result<Vec<String>, String> {
     let output = Command::new("helm")
         .args(["template", "--set=image.repository=etcd", "--show-only=templates/statefulset.yaml"])
-        .arg(harness::root().join("charts/quorate"))
+        .arg(crate::root().join("charts/quorate"))
         .output()
         .map_err(|e| format!("--chart needs helm in PATH: {e}"))?;
     let manifest = String::from_utf8_lossy(&output.stdout);

@@ -1,39 +1,47 @@
 //! The writes to one resource, against which its watches are checked.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included};
 use std::time::{Duration, Instant};
 
 /// A write or its event.
 #[derive(Clone, Copy)]
-pub(super) struct Entry {
-    pub(super) revision: i64,
+pub(crate) struct Entry {
+    pub(crate) revision: i64,
     /// The stamp of the value, or `None` for a deletion.
-    pub(super) stamp: Option<u64>,
+    pub(crate) stamp: Option<u64>,
     /// When the write was due, or when the event arrived.
-    pub(super) time: Instant,
+    pub(crate) time: Instant,
 }
 
 #[derive(Default)]
-pub(super) struct WriteLog {
+pub(crate) struct WriteLog {
     acknowledged: BTreeMap<i64, Entry>,
     /// The number of writes that have failed. Each may have had an effect.
-    pub(super) uncertain: usize,
+    pub(crate) uncertain: usize,
 }
 
 impl WriteLog {
-    pub(super) fn acknowledge(&mut self, write: Entry) -> Result<(), String> {
+    pub(crate) fn acknowledge(&mut self, write: Entry) -> Result<(), String> {
         match self.acknowledged.insert(write.revision, write) {
             None => Ok(()),
             Some(_) => Err(format!("two writes have the revision {}", write.revision)),
         }
     }
 
-    pub(super) fn last_revision(&self) -> i64 {
+    pub(crate) fn last_revision(&self) -> i64 {
         self.acknowledged.last_key_value().map_or(0, |(revision, _)| *revision)
     }
 
+    /// The writes after the revision `after`, up to `last`.
+    pub(crate) fn between(&self, after: i64, last: i64) -> Self {
+        let part = self.acknowledged.range((Excluded(after), Included(last)));
+        let acknowledged = part.map(|(revision, write)| (*revision, *write)).collect();
+        Self { acknowledged, uncertain: self.uncertain }
+    }
+
     /// Checks that a watch got each acknowledged write, once and in order, and nothing else. Adds their lags to `lags`.
-    pub(super) fn check(&self, events: &[Entry], lags: &mut Vec<Duration>) -> Result<(), String> {
+    pub(crate) fn check(&self, events: &[Entry], lags: &mut Vec<Duration>) -> Result<(), String> {
         if !events.is_sorted_by(|earlier, later| earlier.revision < later.revision) {
             return Err("events are repeated or out of order".to_owned());
         }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::resource::{OTHERS, Object, Resource};
+use crate::resource::{OTHERS, Object, Resource};
 
-pub(super) const API_SERVERS: usize = 3;
+pub const API_SERVERS: usize = 3;
 /// A run has this many periods. Each stands for five minutes of a real cluster, and has one burst and one compaction.
-pub(super) const PERIODS: u32 = 4;
+pub const PERIODS: u32 = 4;
 
 /// For each node: the seconds between renewals of its lease, reports of its status, replacements of a pod, and
 /// consistent lists.
@@ -24,7 +24,7 @@ const CONFLICTS_PER_UPDATE: f64 = 0.01;
 const BURST: f64 = 0.1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub enum Change {
     Create,
     Update,
     /// An update whose first attempt names an outdated revision.
@@ -33,7 +33,7 @@ pub(super) enum Change {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub enum Action {
     Write(Object, Change),
     Get(Object),
     ConsistentList(Resource),
@@ -43,7 +43,7 @@ pub(super) enum Action {
 }
 
 /// An action, and the API server that performs it.
-pub(super) type Request = (usize, Action);
+pub type Request = (usize, Action);
 
 struct Planner {
     random: fastrand::Rng,
@@ -52,7 +52,7 @@ struct Planner {
 }
 
 /// All requests of a run, in the order of their times.
-pub(super) fn schedule(nodes: u64, duration: Duration, seed: u64) -> Vec<(Duration, Request)> {
+pub fn schedule(nodes: u64, duration: Duration, seed: u64) -> Vec<(Duration, Request)> {
     let random = fastrand::Rng::with_seed(seed);
     let mut planner = Planner { random, seconds: duration.as_secs_f64(), requests: Vec::new() };
     planner.heartbeats(nodes);
@@ -60,6 +60,28 @@ pub(super) fn schedule(nodes: u64, duration: Duration, seed: u64) -> Vec<(Durati
     planner.lists_and_compactions(nodes);
     planner.requests.sort_by_key(|(time, _)| *time);
     planner.requests
+}
+
+/// The requests of one round of an endless run, in which each round continues with the pods and events of the one before.
+/// The names of pods come back after a while, so that failed deletions do not add up.
+pub fn schedule_round(
+    nodes: u64,
+    duration: Duration,
+    seed: u64,
+    round: u64,
+) -> Vec<(Duration, Request)> {
+    let in_a_round = (nodes as f64 / REPLACEMENT_SECONDS * duration.as_secs_f64()).ceil() as u64;
+    let replaced = round * in_a_round;
+    let mut requests = schedule(nodes, duration, seed.wrapping_add(round));
+    for (_, (_, action)) in &mut requests {
+        let (Action::Write(object, _) | Action::Get(object)) = action else { continue };
+        match object.resource {
+            Resource::Pods => object.number = (object.number + replaced) % (2 * nodes),
+            Resource::Events => object.number += replaced * EVENTS,
+            _ => {}
+        }
+    }
+    requests
 }
 
 impl Planner {
@@ -206,6 +228,23 @@ mod tests {
         };
         let count = writes(3000).filter(in_burst).count();
         assert!((239..=241).contains(&count), "{count}");
+    }
+
+    #[test]
+    fn rounds_continue_with_the_pods_of_the_round_before() {
+        let mut pods: BTreeSet<_> = (0..100).collect();
+        for (_, (_, action)) in
+            (0..10).flat_map(|round| schedule_round(100, Duration::from_secs(60), 1, round))
+        {
+            let Action::Write(Object { resource: Resource::Pods, number }, change) = action else {
+                continue;
+            };
+            assert_eq!(pods.insert(number), change == Change::Create, "{change:?} of {number}");
+            if change == Change::Delete {
+                pods.remove(&number);
+            }
+        }
+        assert_eq!(pods, (100..200).collect());
     }
 
     #[test]
