@@ -40,12 +40,16 @@ pub(crate) async fn check(store: &Store, id: TimelineId, base: &Base) -> Result 
     let mut progress = Progress::new("checking a base", base.parts());
     // One part at a time, because the backup process calls this, too.
     for index in 0..base.parts() {
-        let name = id.path(Name::Part(base.mark, index));
-        let part = store.read(&name).await?;
-        if store.encryption().can_read(&part.recipients) {
-            store.unpack::<Bytes>(&name, part).await?;
-        }
+        check_part(store, &id.path(Name::Part(base.mark, index))).await?;
         progress.advance(1);
+    }
+    Ok(())
+}
+
+pub(crate) async fn check_part(store: &Store, name: &str) -> Result {
+    let part = store.read(name).await?;
+    if store.encryption().can_read(&part.recipients) {
+        store.unpack::<Bytes>(name, part).await?;
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ impl Catalog {
     /// If the store fails, or has no such timeline. Lost objects are not errors, but [`Timeline::problems`].
     pub async fn load(store: &Store, number: Option<u64>) -> Result<Self> {
         let mut timelines = Self::load_all(store, number).await?;
-        timelines.retain(|timeline| !timeline.objects.keys().all(|name| name.is_marker()));
+        timelines.retain(|timeline| timeline.has_data);
         if timelines.is_empty() {
             return Err(nothing_found(store, number));
         }

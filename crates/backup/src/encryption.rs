@@ -195,10 +195,11 @@ pub(crate) async fn check_recipients(store: &Store) -> Result {
         return Ok(());
     }
     for id in ids.into_iter().rev() {
-        let timeline = Timeline::load(store, id).await?;
+        let timeline = Timeline::load_recent(store, id).await?;
         // The others stand in for a head that is lost.
         let base = timeline.bases.last().map(|base| Name::Base(base.mark));
-        let segment = timeline.segments().last().map(Name::Segment);
+        let segment =
+            timeline.segments().try_fold(None, |_, it| it.map(Name::Segment).map(Some))?;
         for name in [Some(Name::Head), segment, base].into_iter().flatten() {
             match store.read(&id.path(name)).await {
                 Ok(object) if object.recipients.is_empty() => return Ok(()),

@@ -3,13 +3,15 @@
 //! A *session* lasts as long as one watch stream on one member. It begins by choosing that member ([`members`]), and by
 //! checking that the cluster continues the newest timeline ([`start`]). Then four loops run side by side on one thread:
 //! [`clock`] notes when the cluster was at which revision, [`recorder`] writes segments, [`bases`] takes snapshots, and
-//! [`audit`] compares the members' hashes. So a large base holds up no revisions. [`upkeep`] and [`pages`] outlive sessions.
+//! [`audit`] compares the members' hashes. So a large base holds up no revisions. [`upkeep`], [`pages`] and the
+//! [`transfer`] of a base outlive sessions.
 
 mod audit;
 mod bases;
 mod clock;
 mod feed;
 mod heartbeat;
+mod leftovers;
 mod members;
 mod pages;
 mod patrol;
@@ -17,6 +19,7 @@ mod recorder;
 mod snapshot;
 mod start;
 mod status;
+mod transfer;
 mod upkeep;
 mod verdict;
 mod votes;
@@ -36,7 +39,7 @@ use tracing::{error, info, warn};
 use crate::catalog::timeline_ids;
 use crate::{Discontinuity, Error, Result, Retention, Store, base, location};
 use audit::Audit;
-use bases::Bases;
+use bases::{Bases, Pending};
 use clock::Clock;
 pub use members::Endpoint;
 use recorder::Recorder;
@@ -69,7 +72,7 @@ pub struct FollowOptions {
     pub idle_interval: Duration,
     /// The longest time between two comparisons of the members' hashes. With `None`, only bases are compared.
     pub hash_interval: Option<Duration>,
-    /// What the backup process keeps of its timeline. With `None`, it removes nothing.
+    /// What the backup process keeps of its history. With `None`, it removes no point.
     pub retention: Option<Retention>,
     /// The age at which segments are merged. With `None`, they stay as they are.
     pub merge_after: Option<Duration>,
@@ -101,7 +104,7 @@ pub async fn follow(
     base::scratch_file(&options.work_dir)?;
     let status = Arc::new(Status::new(options));
     let _pages = pages::serve(&options.metrics_addresses, &status).await?;
-    let writer = Writer::new(store, &status);
+    let writer = Writer::new(store, &status, options.retention);
     let context = Context { options, writer: &writer, status: &status };
     let stop = stop.shared();
     let overdue = stop.clone().then(|()| sleep(STOP_TIMEOUT));
@@ -131,11 +134,15 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
     let mut stop = pin!(stop);
     let mut backoff = Backoff::up_to(Duration::from_secs(2));
     let mut past = Past::default();
+    let mut pending = None;
     let mut reminded: Option<Instant> = None;
     loop {
         let starting = async {
             backoff.wait().await;
-            let newest = timeline_ids(context.writer.store).await?.pop();
+            let newest = match context.writer.timeline() {
+                None => timeline_ids(context.writer.store).await?.pop(),
+                own => own,
+            };
             Box::pin(Start::new(context, newest, &past)).await
         };
         let start = tokio::select! {
@@ -146,7 +153,9 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
             Ok(start) => {
                 past.discontinuity = None;
                 reminded = None;
-                match Box::pin(run_session(context, start, &past, stop.as_mut())).await? {
+                match Box::pin(run_session(context, start, &past, &mut pending, stop.as_mut()))
+                    .await?
+                {
                     Some(error) => error,
                     None => return Ok(()),
                 }
@@ -176,15 +185,20 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
 }
 
 /// Returns what has ended the session; `None` for `stop`.
-async fn run_session(
-    context: Context<'_>,
-    Start { member, mut feed, timeline, head }: Start,
+async fn run_session<'a>(
+    context: Context<'a>,
+    Start { member, mut feed, timeline, head, is_same_log }: Start,
     past: &Past,
+    pending: &mut Option<Pending<'a>>,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Error>> {
     let id = timeline.id;
     let endpoint = &member.endpoint.name;
     info!(timeline = id.number, revision = head.mark.revision, endpoint, "following the cluster");
+    if !is_same_log && let Some(outdated) = pending.take() {
+        outdated.abandon(past);
+    }
+    context.writer.enter(id, head.upkeep);
     context.status.note_start(id, head.mark, timeline.bases.last());
     let clock = Clock::new(head.mark, member.probe);
     let base_marks = watch::Sender::new(head.bases.clone());
@@ -203,7 +217,7 @@ async fn run_session(
     let end = tokio::select! {
         Err(error) = Box::pin(clock.run(context, &member.client)) => Some(error),
         Err(error) = Box::pin(recorder.run(&mut feed, past)) => Some(error),
-        Err(error) = Box::pin(bases.run(&member.client)) => Some(error),
+        Err(error) = Box::pin(bases.run(&member.client, pending)) => Some(error),
         Err(error) = Box::pin(audit.run()) => Some(error),
         () = stop => None,
     };

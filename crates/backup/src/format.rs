@@ -55,6 +55,9 @@ pub struct Base {
     /// Whether members had other hashes. Such a snapshot is stored only if the timeline has no other base.
     #[prost(bool, tag = "21")]
     pub(crate) is_disputed: bool,
+    /// The head's count of recorded bytes when the snapshot was requested.
+    #[prost(uint64, tag = "22")]
+    pub(crate) recorded_bytes: u64,
 }
 
 impl Base {
@@ -111,6 +114,7 @@ pub struct Change {
 pub(crate) struct Head {
     #[prost(message, required, tag = "1")]
     pub(crate) mark: Mark,
+    /// The recent bases, oldest first. Each earlier one is in a [`BaseList`].
     #[prost(message, repeated, tag = "2")]
     pub(crate) bases: Vec<Mark>,
     /// Why the timeline was started.
@@ -128,6 +132,37 @@ pub(crate) struct Head {
     /// A value that the cluster's [surplus](crate::lineage) has reached.
     #[prost(sint64, optional, tag = "23")]
     pub(crate) surplus: Option<i64>,
+    /// Counts the bytes of segments before compression.
+    #[prost(uint64, tag = "24")]
+    pub(crate) recorded_bytes: u64,
+    #[prost(message, required, tag = "25")]
+    pub(crate) upkeep: Upkeep,
+}
+
+/// Where the next backup process continues to prune and merge. An earlier release drops it, which costs one complete pass.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Upkeep {
+    /// Before this revision, only daily bases are left.
+    #[prost(int64, tag = "1")]
+    pub(crate) thinned_to: i64,
+    /// Before this revision, no segments are left to merge.
+    #[prost(int64, tag = "2")]
+    pub(crate) merged_to: i64,
+    /// The two ages of the process's retention, in seconds.
+    #[prost(uint64, optional, tag = "3")]
+    pub(crate) keep: Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub(crate) keep_daily: Option<u64>,
+    /// The time before which the process does not prune.
+    #[prost(int64, tag = "5")]
+    pub(crate) probation_end: Nanos,
+}
+
+/// Bases that were moved out of the head. With it, a reader still notices that one of them is lost.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct BaseList {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) bases: Vec<Mark>,
 }
 
 /// Hashes the changes of a revision, to recognize the cluster's history later. Without changes, the result is empty.

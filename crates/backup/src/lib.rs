@@ -24,6 +24,7 @@ mod host_lookup;
 mod idle;
 mod keys;
 mod lineage;
+mod listing;
 mod location;
 mod merge;
 mod name;

@@ -8,15 +8,24 @@ use crate::discontinuity::is_reason_a_fork;
 use crate::{Catalog, Timeline};
 
 impl Timeline {
+    /// Whether a prune has passed over this timeline before, and has left at most daily bases.
+    pub(crate) fn is_remnant(&self) -> bool {
+        let is_pruned = self.pruned > 0 && self.end().revision <= self.pruned;
+        self.head.is_none() && (is_pruned || !self.has_data)
+    }
+
+    /// Whether the process that began `next` could compare the cluster's log with this timeline's, and found the same history.
+    pub(crate) fn is_continued_by(&self, next: &Self) -> bool {
+        let has_surplus = |it: &Self| it.head.as_ref().is_some_and(|head| head.surplus.is_some());
+        has_surplus(self) && has_surplus(next) && !self.is_abandoned_by(next)
+    }
+
     /// Whether `next` has another history than this timeline, or nothing shows any longer that it has the same.
     pub(crate) fn is_abandoned_by(&self, next: &Self) -> bool {
-        // A prune has passed over this timeline before, and has left at most daily bases.
-        let is_remnant =
-            self.head.is_none() && self.pruned > 0 && self.end().revision <= self.pruned;
         let is_unknown = next.head.is_none() || next.id.number.abs_diff(self.id.number) != 1;
         let recorded = next.head.as_ref().and_then(|head| head.is_fork);
         let is_fork = recorded.unwrap_or_else(|| is_reason_a_fork(next.reason()));
-        !is_remnant && (is_unknown || is_fork || next.start() < self.end().revision)
+        !self.is_remnant() && (is_unknown || is_fork || next.start() < self.end().revision)
     }
 
     /// Whether the cluster has begun a new log since this timeline followed it. `surplus` is an upper bound of its present one.

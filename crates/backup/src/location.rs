@@ -11,6 +11,7 @@ use platform::{Disk, OsDisk};
 use url::{Host, Url};
 
 use crate::name::OWNER;
+use crate::store::{Bucket, Directory, Lister};
 use crate::{StoreOptions, TimelineId, host_lookup};
 
 /// How often a request to S3 is repeated before the caller sees the error.
@@ -38,6 +39,7 @@ pub(crate) struct Clients {
     pub(crate) objects: Box<dyn ObjectStore>,
     /// Adds a checksum to each write. Buckets with Object Lock demand that, and some other servers reject it.
     pub(crate) with_checksums: Option<Box<dyn ObjectStore>>,
+    pub(crate) lister: Lister,
 }
 
 pub(crate) fn open(location: &Path, options: &StoreOptions) -> Result<Clients> {
@@ -149,7 +151,8 @@ fn open_directory(path: &Path, options: &StoreOptions) -> Result<Clients> {
     path.read_dir()?;
     let files =
         LocalFileSystem::new_with_prefix(path)?.with_fsync(true).with_automatic_cleanup(true);
-    Ok(Clients { objects: Box::new(files), with_checksums: None })
+    let lister = Lister::Directory(Directory::new(path.canonicalize()?).into());
+    Ok(Clients { objects: Box::new(files), with_checksums: None, lister })
 }
 
 fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
@@ -202,11 +205,23 @@ fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
         .with_disable_bulk_delete(true)
         .with_config(Key::Client(ClientConfigKey::Timeout), timeout)
         .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() });
-    let build = |builder: AmazonS3Builder| -> Result<Box<dyn ObjectStore>> {
-        Ok(Box::new(PrefixStore::new(builder.build()?, object_store::path::Path::parse(prefix)?)))
-    };
-    let with_checksums = Some(build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?);
-    Ok(Clients { objects: build(builder)?, with_checksums })
+    let prefix = object_store::path::Path::parse(prefix)?;
+    let with_checksums = builder.clone().with_checksum_algorithm(Checksum::SHA256).build()?;
+    let client = builder.build()?;
+    Ok(Clients {
+        objects: Box::new(PrefixStore::new(client.clone(), prefix.clone())),
+        with_checksums: Some(Box::new(PrefixStore::new(with_checksums, prefix.clone()))),
+        lister: Lister::Bucket(Bucket {
+            client,
+            prefix: if prefix.as_ref().is_empty() { String::new() } else { format!("{prefix}/") },
+            lists_ranges: !is_on(&variables, "AWS_S3_EXPRESS") && !bucket.ends_with("--x-s3"),
+        }),
+    })
+}
+
+fn is_on(variables: &Variables, name: &str) -> bool {
+    let value = variables.get(name).map(|value| value.to_ascii_lowercase());
+    matches!(value.as_deref(), Some("1" | "true" | "on" | "yes" | "y"))
 }
 
 /// Returns whether there are access keys.
@@ -252,10 +267,6 @@ fn chinese_region(variables: &Variables) -> Option<&String> {
 
 /// The URL with which every request names `bucket`; `None` for Amazon S3.
 fn endpoint(bucket: &str, flag: Option<&String>, variables: &Variables) -> Result<Option<Url>> {
-    let is_on = |name| {
-        let value = variables.get(name).map(|value: &String| value.to_ascii_lowercase());
-        matches!(value.as_deref(), Some("1" | "true" | "on" | "yes" | "y"))
-    };
     let in_china = chinese_region(variables).map(|region| format!("https://s3.{region}.{CHINA}"));
     let Some(text) = chosen_endpoint(flag, variables)?.or(in_china.as_ref()) else {
         return Ok(None);
@@ -266,14 +277,14 @@ fn endpoint(bucket: &str, flag: Option<&String>, variables: &Variables) -> Resul
     }
     let mut url = parse_endpoint(text)
         .ok_or_else(|| format!("the endpoint {text:?} is not a URL like https://HOST:PORT"))?;
-    if is_on("AWS_S3_EXPRESS") {
+    if is_on(variables, "AWS_S3_EXPRESS") {
         return Err(
             "AWS_S3_EXPRESS contacts Amazon, but another endpoint is given. Unset one of them"
                 .into(),
         );
     }
     let path = url.path().trim_matches('/');
-    let is_virtual = is_on("AWS_VIRTUAL_HOSTED_STYLE_REQUEST");
+    let is_virtual = is_on(variables, "AWS_VIRTUAL_HOSTED_STYLE_REQUEST");
     // Some services are mounted at `/s3` or at a longer path. Others take the first name for the bucket.
     if !path.is_empty() && (is_virtual || (path != "s3" && !path.contains('/'))) {
         return Err(format!(

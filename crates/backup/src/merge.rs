@@ -4,6 +4,7 @@
 //! stays, so a merge may be interrupted, and may run beside a backup process, a prune or another merge. A reader that misses a
 //! segment lists the timeline again.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -11,10 +12,12 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tracing::{info, warn};
 
 use crate::block::Block;
-use crate::name::{Extent, Name};
-use crate::object::Object;
+use crate::listing::Entry;
+use crate::name::{Extent, Kind, Name};
+use crate::object::{OBJECT_BYTES_MIN, Object};
 use crate::progress::Progress;
 use crate::revisions::READ_AHEAD;
+use crate::store::Span;
 use crate::{Catalog, Encryption, Nanos, Result, Store, Timeline, TimelineId};
 
 /// The usual age at which segments are merged.
@@ -25,6 +28,8 @@ const STORED_BYTES_MAX: u64 = 4 << 20;
 const PLAIN_BYTES_MAX: u64 = 16 << 20;
 /// A segment above this size is written again only if that adds a quarter to it, which bounds the copies of a revision.
 const SMALL_BYTES: u64 = 64 << 10;
+/// How many segments are planned at a time.
+const BATCH_SEGMENTS: usize = if cfg!(test) { 32 } else { 2048 };
 
 /// What a merge has done.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,24 +61,85 @@ pub async fn merge(
         return Ok(total);
     }
     for timeline in &timelines {
-        let mut merger = Merger { store, id: timeline.id, total: &mut total };
-        let Plan { covered, runs } = Plan::new(timeline, before);
-        if dry_run {
-            total.removed += runs.iter().map(|run| run.len() as u64).sum::<u64>();
-            total.written += runs.len() as u64;
-            continue;
+        let mut from = 0;
+        while Box::pin(merge_next(store, timeline, &mut from, before, dry_run, &mut total)).await? {
         }
+    }
+    Ok(total)
+}
+
+/// Merges a batch of the segments that begin at `from` or later, and moves `from` past those that will not be merged again.
+/// Returns whether another batch follows. Of the timeline, it needs only the head.
+pub(crate) async fn merge_next(
+    store: &Store,
+    timeline: &Timeline,
+    from: &mut i64,
+    before: Nanos,
+    dry_run: bool,
+    total: &mut Merged,
+) -> Result<bool> {
+    let batch = Batch::list(store, timeline, *from, before).await?;
+    let Some(last) = batch.sizes.keys().next_back() else { return Ok(false) };
+    let Plan { covered, runs, open_from } = Plan::new(&batch, before);
+    let count = runs.iter().map(|run| run.len() as u64).sum();
+    if dry_run {
+        total.removed += count;
+        total.written += runs.len() as u64;
+    } else {
+        let mut merger = Merger { store, id: timeline.id, total };
         // This comes first, so that a store which refuses deletions does not gain a copy with each merge.
         for (cover, segments) in covered {
             merger.remove_covered(cover, &segments).await?;
         }
-        let mut progress =
-            Progress::new("merging segments", runs.iter().map(|run| run.len() as u64).sum());
+        let mut progress = Progress::new("merging segments", count);
         for run in runs {
             merger.merge_run(&run, &mut progress).await?;
         }
     }
-    Ok(total)
+    let would_repeat = open_from <= *from;
+    *from = if batch.is_full && (dry_run || would_repeat) {
+        last.first + 1
+    } else {
+        open_from.max(*from)
+    };
+    Ok(batch.is_full)
+}
+
+/// Consecutive segments that may be merged.
+#[derive(Default)]
+struct Batch {
+    sizes: BTreeMap<Extent, u64>,
+    /// The revisions of the bases among them.
+    bases: BTreeSet<i64>,
+    is_full: bool,
+}
+
+impl Batch {
+    async fn list(store: &Store, timeline: &Timeline, from: i64, before: Nanos) -> Result<Self> {
+        let id = timeline.id;
+        let pruned = timeline.load_spans(store, &[]).await?.pruned;
+        let from = from.max(pruned.saturating_add(1));
+        let end = timeline.end().revision;
+        let span =
+            Span { limit: BATCH_SEGMENTS, ..Span::new(Kind::Segment, from..=end).until(before) };
+        let segments = store.list_spans(id, &[span]).await?;
+        let mut batch = Self::default();
+        for (entry, count) in segments.entries(Name::Head).zip(1..=BATCH_SEGMENTS) {
+            // The backup process needs the fingerprint in the newest segment.
+            if let Entry { name: Name::Segment(extent), bytes: bytes @ OBJECT_BYTES_MIN.. } = entry?
+                && extent.last.revision < end
+            {
+                batch.sizes.insert(extent, bytes);
+            }
+            batch.is_full = count == BATCH_SEGMENTS;
+        }
+        if let Some(last) = batch.sizes.keys().next_back() {
+            let bases = store.list_spans(id, &[Span::new(Kind::Base, from..=last.first)]).await?;
+            let revisions = bases.entries(Name::Head).map(|entry| Ok(entry?.name.revision()));
+            batch.bases = revisions.collect::<Result<_>>()?;
+        }
+        Ok(batch)
+    }
 }
 
 #[derive(Default)]
@@ -82,14 +148,13 @@ struct Plan {
     covered: Vec<(Extent, Vec<Extent>)>,
     /// Small segments that follow each other without gap or overlap.
     runs: Vec<Vec<Extent>>,
+    /// The first revision of the last run, which later segments may extend.
+    open_from: i64,
 }
 
 impl Plan {
-    fn new(timeline: &Timeline, before: Nanos) -> Self {
-        // The backup process needs the fingerprint in the newest segment.
-        let end = timeline.end().revision;
-        let may_merge = |it: &Extent| timeline.pruned < it.last.revision && it.last.revision < end;
-        let mut segments = Vec::from_iter(timeline.segments().filter(may_merge));
+    fn new(batch: &Batch, before: Nanos) -> Self {
+        let mut segments = Vec::from_iter(batch.sizes.keys().copied());
         segments.sort_by_key(|extent| (extent.first, std::cmp::Reverse(extent.last)));
         let mut plan = Self::default();
         for extent in segments {
@@ -98,8 +163,7 @@ impl Plan {
                 _ => plan.covered.push((extent, Vec::new())),
             }
         }
-        let size =
-            |extent: &Extent| timeline.objects[&Name::Segment(*extent)].min(STORED_BYTES_MAX);
+        let size = |extent: &Extent| batch.sizes[extent].min(STORED_BYTES_MAX);
         let mut bytes = 0;
         for extent in
             plan.covered.iter().map(|(cover, _)| *cover).filter(|it| it.last.reached < before)
@@ -108,7 +172,7 @@ impl Plan {
             let continues = |last: &Extent| {
                 let revisions = last.first..=last.last.revision;
                 last.last.revision + 1 == extent.first
-                    && !timeline.bases.iter().any(|base| revisions.contains(&base.mark.revision))
+                    && batch.bases.range(revisions).next().is_none()
             };
             bytes += size(&extent);
             match plan.runs.last_mut() {
@@ -117,6 +181,7 @@ impl Plan {
                 }
                 _ => {
                     plan.runs.push(vec![extent]);
+                    plan.open_from = extent.first;
                     bytes = size(&extent);
                 }
             }

@@ -24,6 +24,11 @@ impl TimelineId {
         (id.to_string() == folder).then_some(id)
     }
 
+    /// The timeline in the full name of an object.
+    pub(crate) fn of_path(path: &str) -> Option<Self> {
+        Self::parse(path.split_once('/')?.0)
+    }
+
     /// The full name of one of the timeline's objects.
     pub(crate) fn path(self, name: Name) -> String {
         format!("{self}/{name}")
@@ -65,13 +70,116 @@ pub(crate) enum Name {
     Segment(Extent),
     /// Holds the reason why the base with this mark is known to be bad.
     Rejected(Mark),
+    /// Holds the marks of bases up to this one, which the head no longer lists.
+    BaseList(Mark),
     /// In the first format, holds the revision up to which segments were removed on purpose.
     Pruned,
     /// Names that revision. The highest counts, so a slow prune cannot undo the marker of another.
     PrunedTo(i64),
 }
 
+/// The objects of which a timeline has many.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Base,
+    Part,
+    Segment,
+    Rejected,
+    BaseList,
+    PrunedTo,
+}
+
+impl Kind {
+    /// What precedes the revision in a name.
+    pub(crate) fn prefix(self) -> &'static str {
+        match self {
+            Self::Base => "base-",
+            Self::Part => "part-",
+            Self::Segment => "segment-",
+            Self::Rejected => "rejected-",
+            Self::BaseList => "list-",
+            Self::PrunedTo => "pruned-",
+        }
+    }
+
+    /// The lowest name that begins with a revision.
+    pub(crate) fn first_name(self, revision: i64) -> Name {
+        let mark = Mark { revision, ..Mark::default() };
+        match self {
+            Self::Base => Name::Base(mark),
+            Self::Part => Name::Part(mark, 0),
+            Self::Segment => Name::Segment(Extent { first: revision, last: mark }),
+            Self::Rejected => Name::Rejected(mark),
+            Self::BaseList => Name::BaseList(mark),
+            Self::PrunedTo => Name::PrunedTo(revision),
+        }
+    }
+}
+
 impl Name {
+    pub(crate) fn kind(self) -> Option<Kind> {
+        match self {
+            Self::Head | Self::Pruned => None,
+            Self::Base(_) => Some(Kind::Base),
+            Self::Part(..) => Some(Kind::Part),
+            Self::Segment(_) => Some(Kind::Segment),
+            Self::Rejected(_) => Some(Kind::Rejected),
+            Self::BaseList(_) => Some(Kind::BaseList),
+            Self::PrunedTo(_) => Some(Kind::PrunedTo),
+        }
+    }
+
+    /// The mark in the name, with zeros for what it lacks.
+    pub(crate) fn mark(self) -> Mark {
+        match self {
+            Self::Head | Self::Pruned => Mark::default(),
+            Self::Base(mark)
+            | Self::Part(mark, _)
+            | Self::Rejected(mark)
+            | Self::BaseList(mark) => mark,
+            Self::Segment(extent) => extent.last,
+            Self::PrunedTo(revision) => Mark { revision, ..Mark::default() },
+        }
+    }
+
+    /// The revision with which the name begins.
+    pub(crate) fn revision(self) -> i64 {
+        if let Self::Segment(extent) = self { extent.first } else { self.mark().revision }
+    }
+
+    /// A form with a fixed size, for scratch files.
+    pub(crate) fn to_numbers(self) -> [i64; 5] {
+        let (variant, extra) = match self {
+            Self::Head => (1, 0),
+            Self::Base(_) => (2, 0),
+            Self::Part(_, index) => (3, index.cast_signed()),
+            Self::Segment(extent) => (4, extent.first),
+            Self::Rejected(_) => (5, 0),
+            Self::BaseList(_) => (6, 0),
+            Self::Pruned => (7, 0),
+            Self::PrunedTo(_) => (8, 0),
+        };
+        let Mark { revision, reached, until } = self.mark();
+        [variant, extra, revision, reached, until]
+    }
+
+    pub(crate) fn from_numbers(
+        [variant, extra, revision, reached, until]: [i64; 5],
+    ) -> Option<Self> {
+        let mark = Mark { revision, reached, until };
+        Some(match variant {
+            1 => Self::Head,
+            2 => Self::Base(mark),
+            3 => Self::Part(mark, extra.cast_unsigned()),
+            4 => Self::Segment(Extent { first: extra, last: mark }),
+            5 => Self::Rejected(mark),
+            6 => Self::BaseList(mark),
+            7 => Self::Pruned,
+            8 => Self::PrunedTo(revision),
+            _ => return None,
+        })
+    }
+
     /// Parses the full name of an object.
     pub(crate) fn of_path(path: &str) -> Option<Self> {
         Self::parse(path.split_once('/')?.1)
@@ -96,6 +204,9 @@ impl Name {
             ("rejected", &[revision, reached, until]) => {
                 Self::Rejected(Mark { revision, reached, until })
             }
+            ("list", &[revision, reached, until]) => {
+                Self::BaseList(Mark { revision, reached, until })
+            }
             ("base", &[revision, reached, until]) => Self::Base(Mark { revision, reached, until }),
             ("part", &[revision, reached, until, index]) => {
                 Self::Part(Mark { revision, reached, until }, index.unsigned_abs())
@@ -117,6 +228,7 @@ impl Display for Name {
             Self::Pruned => f.write_str("pruned"),
             Self::PrunedTo(revision) => write!(f, "pruned-{revision:012}"),
             Self::Rejected(mark) => write!(f, "rejected-{}", text(mark)),
+            Self::BaseList(mark) => write!(f, "list-{}", text(mark)),
             Self::Base(mark) => write!(f, "base-{}", text(mark)),
             Self::Part(mark, index) => write!(f, "part-{}-{index:06}", text(mark)),
             Self::Segment(Extent { first, last }) => {

@@ -6,18 +6,24 @@
 //!
 //! A timeline whose history the next one does not continue has an anchor of its own, until the operator drops it.
 
+mod expiry;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
+use tokio::task::coop::consume_budget;
 
-use crate::name::Name;
+use crate::listing::Entry;
+use crate::name::{Kind, Name};
 use crate::object::Object;
 use crate::progress::Progress;
+use crate::revisions::READ_AHEAD;
+use crate::store::Span;
 use crate::time::{before, between};
-use crate::{
-    Base, Catalog, Error, Mark, Nanos, Result, Store, Timeline, TimelineId, base, timeline,
-};
+use crate::{Base, Catalog, Error, Mark, Nanos, Result, Store, Timeline, TimelineId, base};
+pub(crate) use expiry::Expiry;
 
 const DAY: Nanos = 24 * 3600 * 1_000_000_000;
 /// If a store has had no write for longer than this, its backup process has stopped, or the clock is wrong.
@@ -76,8 +82,7 @@ pub async fn prune(
         attempts += 1;
         let timelines = Catalog::load_all(store, timeline).await?;
         let now = trusted_time(&timelines, now);
-        let mut plans = Vec::new();
-        let mut kept = Vec::new();
+        let mut plans = Plans::default();
         let mut spared = Vec::new();
         for cluster in BTreeSet::from_iter(timelines.iter().map(|timeline| timeline.id.cluster)) {
             let own = Vec::from_iter(timelines.iter().filter(|it| it.id.cluster == cluster));
@@ -88,7 +93,7 @@ pub async fn prune(
                 !dropped.contains(&number) && spared.iter().any(|(spared, _)| *spared == number)
             };
             for history in own.split_inclusive(is_spared) {
-                plan_history(history, retention, now, &mut plans, &mut kept);
+                plans.add_history(history, retention, now).await?;
             }
         }
         let is_unknown = |number: &&u64| spared.iter().all(|(spared, _)| spared != *number);
@@ -99,20 +104,20 @@ pub async fn prune(
             )));
         }
         spared.retain(|(number, _)| !dropped.contains(number));
-        match check_all(store, &kept).await {
-            Ok(()) => return Ok(Pruned { spared, ..execute_all(store, &plans, dry_run).await? }),
+        match plans.check(store).await {
+            Ok(()) => return Ok(Pruned { spared, ..plans.execute(store, dry_run).await? }),
             Err(Error::Missing(_)) if attempts < ATTEMPTS_MAX => {
                 tracing::warn!(
                     "another prune has removed a base that this one wanted to keep; starting over"
                 );
             }
-            Err(error) => {
-                return Err(Error::Refused(format!(
-                    "nothing was removed, since the base to keep is unreadable: {error}"
-                )));
-            }
+            Err(error) => return Err(unreadable(&error)),
         }
     }
+}
+
+fn unreadable(error: &Error) -> Error {
+    Error::Refused(format!("nothing was removed, since the base to keep is unreadable: {error}"))
 }
 
 /// The time from which ages count: `now`, unless that is far beyond the end of the backup.
@@ -127,68 +132,83 @@ fn trusted_time(timelines: &[Timeline], now: Nanos) -> Nanos {
     end
 }
 
-/// Adds the plans for the timelines of one history, and the bases that stay in place of those which go.
-fn plan_history<'a>(
-    timelines: &[&'a Timeline],
-    retention: Retention,
-    now: Nanos,
-    plans: &mut Vec<Plan<'a>>,
-    kept: &mut Vec<(TimelineId, &'a Base)>,
-) {
-    let cutoff = before(now, retention.everything);
-    let all = timelines.iter().flat_map(|&it| it.bases.iter().map(move |base| (it, base)));
-    let trusted = all.filter(|(it, base)| base.is_trusted() && !it.is_rejected(base));
-    let bases = Vec::from_iter(trusted.map(|(it, base)| (it.id, base)));
-    let Some(&(anchor_id, anchor)) = bases.iter().rfind(|(_, base)| base.mark.reached <= cutoff)
-    else {
-        return;
-    };
-    let daily =
-        first_of_each_day(bases.iter().map(|(_, base)| base.mark), before(now, retention.daily));
-    // After the clock was set back, an earlier timeline may have later times.
-    let expired = timelines.iter().filter(|it| it.id < anchor_id && it.end().until < cutoff);
-    let mut own: Vec<Plan<'_>> = expired.map(|it| Plan::new(it, None, &daily)).collect();
-    let anchored = timelines.iter().find(|it| it.id == anchor_id);
-    own.extend(anchored.map(|it| Plan::new(it, Some(anchor.mark), &daily)));
-    own.retain(|plan| !plan.remove.is_empty());
-    if own.is_empty() {
-        return;
-    }
-    let removed = own.iter().flat_map(|plan| &plan.remove);
-    let days = BTreeSet::from_iter(removed.filter_map(|name| match name {
-        Name::Base(mark) => Some(mark.reached / DAY),
-        _ => None,
-    }));
-    let replaces_removed =
-        |mark: Mark| daily.contains(&mark) && days.contains(&(mark.reached / DAY));
-    kept.extend(
-        bases.iter().filter(|(_, base)| base.mark == anchor.mark || replaces_removed(base.mark)),
-    );
-    plans.append(&mut own);
+/// A base that stays in place of others.
+#[derive(Clone, Copy)]
+struct Kept<'a> {
+    id: TimelineId,
+    base: &'a Base,
 }
 
-async fn check_all(store: &Store, bases: &[(TimelineId, &Base)]) -> Result {
-    for (id, base) in bases {
-        base::check(store, *id, base).await?;
-    }
-    Ok(())
+#[derive(Default)]
+struct Plans<'a> {
+    plans: Vec<Plan<'a>>,
+    kept: Vec<Kept<'a>>,
 }
 
-async fn execute_all(store: &Store, plans: &[Plan<'_>], dry_run: bool) -> Result<Pruned> {
-    let mut total = Pruned::default();
-    for plan in plans {
-        for bytes in plan.remove.iter().filter_map(|name| plan.timeline.objects.get(name)) {
-            total.objects += 1;
-            total.bytes = total.bytes.saturating_add(*bytes);
+impl<'a> Plans<'a> {
+    /// Adds the plans for the timelines of one history, and returns its anchor.
+    async fn add_history(
+        &mut self,
+        timelines: &[&'a Timeline],
+        retention: Retention,
+        now: Nanos,
+    ) -> Result<Option<Kept<'a>>> {
+        let cutoff = before(now, retention.everything);
+        let all = timelines.iter().flat_map(|&it| it.bases.iter().map(move |base| (it, base)));
+        let trusted = all.filter(|(it, base)| base.is_trusted() && !it.is_rejected(base));
+        let bases = Vec::from_iter(trusted.map(|(it, base)| Kept { id: it.id, base }));
+        let Some(&anchor) = bases.iter().rfind(|it| it.base.mark.reached <= cutoff) else {
+            return Ok(None);
+        };
+        let daily =
+            first_of_each_day(bases.iter().map(|it| it.base.mark), before(now, retention.daily));
+        let mut own = Vec::new();
+        for timeline in timelines {
+            // After the clock was set back, an earlier timeline may have later times.
+            if timeline.id < anchor.id && timeline.end().until < cutoff {
+                own.push(Plan::new(timeline, None, &daily).await?);
+            } else if timeline.id == anchor.id {
+                own.push(Plan::new(timeline, Some(anchor.base.mark), &daily).await?);
+            }
         }
-        if plan.remove.contains(&Name::Pruned) {
-            total.timelines.push(plan.timeline.id.number);
+        own.retain(|plan| plan.objects > 0 || plan.removes_all);
+        if !own.is_empty() {
+            let days =
+                BTreeSet::from_iter(own.iter().flat_map(Plan::bases).map(|it| it.reached / DAY));
+            let replaces_removed =
+                |mark: Mark| days.contains(&(mark.reached / DAY)) && daily.contains(&mark);
+            let is_kept =
+                |it: &&Kept<'_>| it.base.mark == anchor.base.mark || replaces_removed(it.base.mark);
+            self.kept.extend(bases.iter().filter(is_kept));
+            self.plans.append(&mut own);
+        }
+        Ok(Some(anchor))
+    }
+
+    async fn check(&self, store: &Store) -> Result {
+        for Kept { id, base } in &self.kept {
+            base::check(store, *id, base).await?;
+        }
+        Ok(())
+    }
+
+    async fn execute(&self, store: &Store, dry_run: bool) -> Result<Pruned> {
+        let mut total = Pruned::default();
+        for plan in &self.plans {
+            total.objects += plan.objects;
+            total.bytes = total.bytes.saturating_add(plan.bytes);
+            if plan.removes_all {
+                total.timelines.push(plan.timeline.id.number);
+            }
+            if !dry_run {
+                Box::pin(plan.execute(store)).await?;
+            }
         }
         if !dry_run {
-            plan.execute(store).await?;
+            store.remove_temporary_files().await?;
         }
+        Ok(total)
     }
-    Ok(total)
 }
 
 fn first_of_each_day(bases: impl Iterator<Item = Mark>, since: Nanos) -> Vec<Mark> {
@@ -204,58 +224,95 @@ struct Plan<'a> {
     timeline: &'a Timeline,
     /// The revision up to which segments go.
     revision: i64,
-    remove: Vec<Name>,
+    /// Without an anchor, only daily bases stay.
+    anchor: Option<Mark>,
+    daily: BTreeSet<Mark>,
+    /// Whether no base stays, so that the markers go, too.
+    removes_all: bool,
+    objects: u64,
+    bytes: u64,
 }
 
 impl<'a> Plan<'a> {
-    /// Without an anchor, only daily bases stay.
-    fn new(timeline: &'a Timeline, anchor: Option<Mark>, daily: &[Mark]) -> Self {
+    async fn new(timeline: &'a Timeline, anchor: Option<Mark>, daily: &[Mark]) -> Result<Self> {
         let revision = anchor.unwrap_or_else(|| timeline.end()).revision.max(timeline.pruned);
-        let keeps =
-            |mark: &Mark| anchor.is_some_and(|anchor| *mark >= anchor) || daily.contains(mark);
-        let is_removed = |name: &Name| match name {
-            Name::Head => anchor.is_none(),
-            Name::Base(mark) | Name::Part(mark, _) | Name::Rejected(mark) => !keeps(mark),
-            Name::Segment(extent) => extent.last.revision <= revision,
-            Name::Pruned | Name::PrunedTo(_) => false,
-        };
-        let mut remove: Vec<Name> = timeline.objects.keys().copied().filter(is_removed).collect();
-        if !timeline.bases.iter().any(|base| keeps(&base.mark)) {
-            remove.extend([Name::Pruned, Name::PrunedTo(revision)]);
+        let daily =
+            BTreeSet::from_iter(daily.iter().copied().filter(|it| timeline.described.contains(it)));
+        let removes_all = anchor.is_none() && daily.is_empty();
+        let mut plan =
+            Self { timeline, revision, anchor, daily, removes_all, objects: 0, bytes: 0 };
+        for entry in timeline.objects.entries(Name::Head) {
+            let Entry { name, bytes } = entry?;
+            if plan.removes(name) || (removes_all && name.is_marker()) {
+                plan.objects += 1;
+                plan.bytes = plan.bytes.saturating_add(bytes);
+            }
+            consume_budget().await;
         }
-        Self { timeline, revision, remove }
+        Ok(plan)
+    }
+
+    fn removes(&self, name: Name) -> bool {
+        match name {
+            Name::Head => self.anchor.is_none(),
+            Name::Base(mark) | Name::Part(mark, _) | Name::Rejected(mark) => {
+                self.anchor.is_none_or(|anchor| mark < anchor) && !self.daily.contains(&mark)
+            }
+            Name::Segment(extent) => extent.last.revision <= self.revision,
+            Name::BaseList(mark) => self.anchor.is_none() || mark.revision <= self.revision,
+            Name::Pruned | Name::PrunedTo(_) => false,
+        }
+    }
+
+    /// The bases that go.
+    fn bases(&self) -> impl Iterator<Item = Mark> {
+        self.timeline.described.iter().copied().filter(|mark| self.removes(Name::Base(*mark)))
     }
 
     async fn execute(&self, store: &Store) -> Result {
         let id = self.timeline.id;
-        let (markers, data): (Vec<Name>, Vec<Name>) =
-            self.remove.iter().partition(|name| name.is_marker());
         let mut marked = self.write_marker(store).await;
-        let mut progress = Progress::new("removing objects", data.len() as u64);
-        for name in &data {
-            store.delete(&id.path(*name)).await?;
-            // A full store accepts the marker only after some deletions.
-            if marked.is_err() {
-                marked = self.write_marker(store).await;
+        let mut progress = Progress::new("removing objects", self.objects);
+        let mut batch: Vec<Name> = Vec::new();
+        let mut entries = self.timeline.objects.entries(Name::Head);
+        loop {
+            consume_budget().await;
+            let next = entries.next().transpose()?.map(|entry| entry.name);
+            // Objects of one kind do not refer to each other, so they may go in any order.
+            if let Some(first) = batch.first()
+                && (batch.len() == READ_AHEAD || next.is_none_or(|it| it.kind() != first.kind()))
+            {
+                progress.advance(batch.len());
+                let deletions = stream::iter(batch.drain(..)).map(|name| delete(store, id, name));
+                deletions.buffer_unordered(READ_AHEAD).try_collect::<()>().await?;
+                // A full store accepts the marker only after some deletions.
+                if marked.is_err() {
+                    marked = self.write_marker(store).await;
+                }
             }
-            progress.advance(1);
+            let Some(name) = next else { break };
+            if self.removes(name) {
+                batch.push(name);
+            }
         }
         marked?;
-        let left = timeline::list(store, id).await?;
-        // A merge beside this prune may write a segment again.
-        let is_undeleted =
-            |name: &&Name| left.contains_key(name) && !matches!(name, Name::Segment(_));
-        if let Some(name) = data.iter().find(is_undeleted) {
-            return Err(Error::Undeleted(
-                id.path(*name),
-                "the store confirms it, but keeps the object".to_owned(),
-            ));
+        self.remove_markers(store).await
+    }
+
+    /// Removes the markers that are outdated, or all if nothing else is left.
+    async fn remove_markers(&self, store: &Store) -> Result {
+        let id = self.timeline.id;
+        if self.removes_all {
+            store.delete(&id.path(Name::Pruned)).await?;
         }
-        let outdated = left
-            .range(Name::PrunedTo(0)..Name::PrunedTo(self.revision.max(0)))
-            .map(|(name, _)| *name);
-        for name in outdated.chain(markers) {
-            store.delete(&id.path(name)).await?;
+        for marker in store.list_spans(id, &[Span::all(Kind::PrunedTo)]).await?.entries(Name::Head)
+        {
+            let name = marker?.name;
+            if name.revision() < self.revision
+                || (self.removes_all && name.revision() == self.revision)
+            {
+                store.delete(&id.path(name)).await?;
+            }
         }
         Ok(())
     }
@@ -276,6 +333,19 @@ impl<'a> Plan<'a> {
         }
         Ok(())
     }
+}
+
+/// Deletes an object, and checks that it is gone. A merge beside the prune may write a segment again.
+async fn delete(store: &Store, id: TimelineId, name: Name) -> Result {
+    let path = id.path(name);
+    store.delete(&path).await?;
+    if !matches!(name, Name::Segment(_)) && store.exists(&path).await? {
+        return Err(Error::Undeleted(
+            path,
+            "the store confirms it, but keeps the object".to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

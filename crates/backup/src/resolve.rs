@@ -149,15 +149,18 @@ fn timeline_at(catalog: &Catalog, time: Nanos) -> Result<&Timeline> {
 
 /// Takes the bounds from the listing, and narrows them with the segments in which they lie.
 async fn bounds_at(store: &Store, timeline: &Timeline, time: Nanos) -> Result<Bounds> {
-    let mut marks: Vec<Mark> = timeline.marks().collect();
+    let mut marks = nearest_marks(timeline, time)?;
+    marks.extend(timeline.marks());
     marks.extend(timeline.presumed_mark(time));
     let rough = Bounds::of(&marks, time);
     if rough.doubt.is_zero() {
         return Ok(rough);
     }
     for extent in timeline.segments() {
+        let extent = extent?;
         let has = |revision| (extent.first..=extent.last.revision).contains(&revision);
         if has(rough.low.saturating_add(1)) || rough.high.is_some_and(has) {
+            marks.push(extent.last);
             for it in read_segment(store, timeline.id, extent).await?.revisions {
                 // Both times hold for the revision and for the one before it.
                 let mark = |revision| Mark { revision, reached: it.latest, until: it.earliest };
@@ -166,6 +169,29 @@ async fn bounds_at(store: &Store, timeline: &Timeline, time: Nanos) -> Result<Bo
         }
     }
     Ok(Bounds::of(&marks, time))
+}
+
+/// The marks that decide the [`Bounds`] of a time.
+fn nearest_marks(timeline: &Timeline, time: Nanos) -> Result<Vec<Mark>> {
+    let mut low = Mark::default();
+    let mut high: Option<Mark> = None;
+    for mark in timeline.all_marks() {
+        let mark = mark?;
+        if mark.reached <= time {
+            low = low.max(mark);
+        }
+        if mark.until >= time && high.is_none_or(|high| mark < high) {
+            high = Some(mark);
+        }
+    }
+    let mut latest = low;
+    for mark in timeline.all_marks() {
+        let mark = mark?;
+        if mark.revision <= low.revision && mark.until > latest.until {
+            latest = mark;
+        }
+    }
+    Ok([low, latest].into_iter().chain(high).collect())
 }
 
 /// The revisions between which the cluster was at a time.

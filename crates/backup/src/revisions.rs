@@ -9,7 +9,8 @@ use crate::format::{Segment, fingerprint};
 use crate::name::{Extent, Name};
 use crate::object::{Object, parse};
 use crate::progress::Progress;
-use crate::{Error, Nanos, Result, Revision, Store, Timeline, TimelineId, timeline};
+use crate::timeline::segments_in;
+use crate::{Error, Nanos, Result, Revision, Store, Timeline, TimelineId};
 
 /// How many objects are requested at a time, to hide the latency of a remote store.
 pub(crate) const READ_AHEAD: usize = 4;
@@ -18,7 +19,7 @@ pub(crate) const READ_AHEAD: usize = 4;
 pub struct Revisions<'a> {
     store: &'a Store,
     timeline: &'a Timeline,
-    segments: BoxStream<'a, (Extent, Result<Segment>)>,
+    segments: BoxStream<'a, Result<(Extent, Result<Segment>)>>,
     /// The segments that were missing or damaged.
     lost: BTreeSet<Extent>,
     next: i64,
@@ -32,19 +33,29 @@ impl<'a> Revisions<'a> {
     pub fn new(store: &'a Store, timeline: &'a Timeline, range: RangeInclusive<i64>) -> Self {
         let (next, last) = range.into_inner();
         let needed = needed(timeline.segments(), next, last);
-        let progress = Progress::new("reading segments", needed.len() as u64);
+        let progress =
+            Progress::new("reading revisions", last.saturating_sub(next).unsigned_abs() + 1);
         let segments = read_ahead(store, timeline.id, needed);
         Self { store, timeline, segments, lost: BTreeSet::new(), next, last, progress }
     }
 
     /// A range that includes all kept revisions which may have been made in a period.
-    #[must_use]
-    pub fn around(timeline: &Timeline, period: &RangeInclusive<Nanos>) -> RangeInclusive<i64> {
-        let earlier = timeline.marks().filter(|mark| mark.reached < *period.start());
-        let later = timeline.marks().filter(|mark| mark.until > *period.end());
-        let start = earlier.map(|mark| mark.revision).fold(timeline.start(), i64::max);
-        start.saturating_add(1)
-            ..=later.map(|mark| mark.revision).fold(timeline.end().revision, i64::min)
+    pub fn around(
+        timeline: &Timeline,
+        period: &RangeInclusive<Nanos>,
+    ) -> Result<RangeInclusive<i64>> {
+        let mut start = timeline.start();
+        let mut end = timeline.end().revision;
+        for mark in timeline.all_marks() {
+            let mark = mark?;
+            if mark.reached < *period.start() {
+                start = start.max(mark.revision);
+            }
+            if mark.until > *period.end() {
+                end = end.min(mark.revision);
+            }
+        }
+        Ok(start.saturating_add(1)..=end)
     }
 
     /// Returns the next revisions, or `None` after the last.
@@ -60,7 +71,7 @@ impl<'a> Revisions<'a> {
             return Ok(None);
         }
         let mut segment = loop {
-            match self.segments.next().await {
+            match self.segments.next().await.transpose()? {
                 None => return Err(self.timeline.hole(self.next..=self.last)),
                 Some((extent, Err(error))) if error.is_loss() => {
                     self.find_replacement(extent, error).await?
@@ -73,16 +84,18 @@ impl<'a> Revisions<'a> {
             return Err(self.timeline.hole(self.next..=first.number - 1));
         }
         self.next = segment.revisions.last().map_or(self.next, |last| last.number + 1);
-        self.progress.advance(1);
+        self.progress.advance(segment.revisions.len());
         Ok(Some(segment))
     }
 
     /// Continues with the segments that the store has now, since a merge may have replaced the one that is lost.
     async fn find_replacement(&mut self, extent: Extent, loss: Error) -> Result {
         self.lost.insert(extent);
-        let current = list_segments(self.store, self.timeline.id).await?.into_iter();
-        let needed = needed(current.filter(|it| !self.lost.contains(it)), self.next, self.last);
-        if needed.first().is_none_or(|first| first.first > self.next) {
+        let lost = self.lost.clone();
+        let current = list_segments(self.store, self.timeline.id).await?;
+        let intact = current.filter(move |it| !it.as_ref().is_ok_and(|it| lost.contains(it)));
+        let mut needed = needed(intact, self.next, self.last).peekable();
+        if !matches!(needed.peek(), Some(Ok(first)) if first.first <= self.next) {
             return Err(loss);
         }
         self.segments = read_ahead(self.store, self.timeline.id, needed);
@@ -97,32 +110,38 @@ impl std::fmt::Debug for Revisions<'_> {
 }
 
 /// The segments that add a revision from `next` to `last`, in order.
-fn needed(segments: impl Iterator<Item = Extent>, mut next: i64, last: i64) -> Vec<Extent> {
-    let mut needed = Vec::new();
-    for extent in segments {
-        if extent.first <= last && next <= extent.last.revision.min(last) {
+fn needed(
+    segments: impl Iterator<Item = Result<Extent>>,
+    mut next: i64,
+    last: i64,
+) -> impl Iterator<Item = Result<Extent>> {
+    segments.filter(move |extent| {
+        let Ok(extent) = extent else { return true };
+        let is_needed = extent.first <= last && next <= extent.last.revision.min(last);
+        if is_needed {
             next = extent.last.revision + 1;
-            needed.push(extent);
         }
-    }
-    needed
+        is_needed
+    })
 }
 
 fn read_ahead(
     store: &Store,
     id: TimelineId,
-    extents: Vec<Extent>,
-) -> BoxStream<'_, (Extent, Result<Segment>)> {
-    let reads = stream::iter(extents)
-        .map(move |extent| async move { (extent, read_exact(store, id, extent).await) });
+    extents: impl Iterator<Item = Result<Extent>> + Send + 'static,
+) -> BoxStream<'_, Result<(Extent, Result<Segment>)>> {
+    let reads = stream::iter(extents).map(move |extent| async move {
+        let extent = extent?;
+        Ok((extent, read_exact(store, id, extent).await))
+    });
     reads.buffered(READ_AHEAD).boxed()
 }
 
-async fn list_segments(store: &Store, id: TimelineId) -> Result<Vec<Extent>> {
-    // The first listing may pass a merged segment before it is written, and its sources after they are removed.
-    let mut objects = timeline::list(store, id).await?;
-    objects.append(&mut timeline::list(store, id).await?);
-    Ok(Timeline { objects, ..Timeline::default() }.segments().collect())
+async fn list_segments(
+    store: &Store,
+    id: TimelineId,
+) -> Result<impl Iterator<Item = Result<Extent>> + use<>> {
+    Ok(segments_in(&store.list_twice(id).await?))
 }
 
 /// Reads the revisions of a segment, also if a merge has moved them into another since the listing.
@@ -139,13 +158,27 @@ pub(crate) async fn read_segment(store: &Store, id: TimelineId, extent: Extent) 
             }
             Err(error) if error.is_loss() => {
                 tried.push(source);
-                let mut current = list_segments(store, id).await?.into_iter();
                 source =
-                    current.find(|it| it.covers(extent) && !tried.contains(it)).ok_or(error)?;
+                    find_cover(list_segments(store, id).await?, extent, &tried)?.ok_or(error)?;
             }
             Err(error) => return Err(error),
         }
     }
+}
+
+/// The first of `segments` that has all revisions of `extent`, and was not tried.
+fn find_cover(
+    segments: impl Iterator<Item = Result<Extent>>,
+    extent: Extent,
+    tried: &[Extent],
+) -> Result<Option<Extent>> {
+    for segment in segments {
+        let segment = segment?;
+        if segment.covers(extent) && !tried.contains(&segment) {
+            return Ok(Some(segment));
+        }
+    }
+    Ok(None)
 }
 
 async fn read_exact(store: &Store, id: TimelineId, extent: Extent) -> Result<Segment> {
@@ -186,16 +219,18 @@ pub(crate) async fn check_segments(
 ) -> Result<Vec<Error>> {
     let id = timeline.id;
     let mut problems = Vec::new();
-    let mut pending = Vec::from_iter(timeline.segments());
-    let mut seen = BTreeSet::from_iter(timeline.segments());
-    while !pending.is_empty() {
-        let mut progress = Progress::new("verifying segments", pending.len() as u64);
-        let checks = pending
-            .into_iter()
-            .map(async |extent| (extent, check_segment(store, id, extent).await));
-        let mut checks = stream::iter(checks).buffered(READ_AHEAD);
+    let mut total = timeline.segments().try_fold(0, |count, it| it.map(|_| count + 1))?;
+    let mut pending = stream::iter(timeline.segments()).boxed();
+    let mut seen = BTreeSet::new();
+    loop {
+        let mut progress = Progress::new("verifying segments", total);
+        let checks = pending.map(async |extent| {
+            let extent = extent?;
+            Ok::<_, Error>((extent, check_segment(store, id, extent).await))
+        });
+        let mut checks = checks.buffered(READ_AHEAD);
         let mut missing = Vec::new();
-        while let Some((extent, result)) = checks.next().await {
+        while let Some((extent, result)) = checks.next().await.transpose()? {
             match result {
                 Err(error @ Error::Missing(_)) => missing.push((extent, error)),
                 Err(error) if error.is_loss() => problems.push(error),
@@ -209,19 +244,24 @@ pub(crate) async fn check_segments(
         // A prune may have removed them, or a merge has written others that are checked in their place.
         let current = Timeline::load(store, id).await?;
         let is_gone = current.objects.is_empty();
-        pending = Vec::new();
+        let mut covers: Vec<Extent> = Vec::new();
         for (extent, error) in missing {
-            match current.segments().find(|it| *it != extent && it.covers(extent)) {
+            let is_pruned = is_gone || extent.last.revision <= current.pruned;
+            if is_pruned || covers.last().is_some_and(|cover| cover.covers(extent)) {
+                continue;
+            }
+            match find_cover(current.segments(), extent, &[extent])? {
                 Some(cover) => {
                     let is_new = seen.insert(cover);
-                    if is_new {
-                        pending.push(cover);
+                    if is_new && !timeline.objects.contains(Name::Segment(cover))? {
+                        covers.push(cover);
                     }
                 }
-                None if is_gone || extent.last.revision <= current.pruned => {}
                 None => problems.push(error),
             }
         }
+        total = covers.len() as u64;
+        pending = stream::iter(covers).map(Ok).boxed();
     }
     Ok(problems)
 }

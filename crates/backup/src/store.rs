@@ -1,20 +1,26 @@
 //! Reads and writes the objects of a backup, in a directory or in an S3 bucket.
 
+mod directory;
+mod list;
+
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
 use object_store::{ObjectStore, ObjectStoreExt};
 use prost::Message;
 
 use crate::block::Block;
 use crate::format::{PART_BYTES, Segment, fingerprint};
+use crate::listing::Scratch;
 use crate::location::{self, Clients};
 use crate::name::Name;
 use crate::object::{Object, parse};
-use crate::{Discontinuity, Encryption, Error, Loss, Result};
+use crate::{Discontinuity, Encryption, Error, Loss, Result, TimelineId};
+pub(crate) use directory::Directory;
+pub(crate) use list::{Bucket, Lister, Span};
 
 /// The largest object, which is protobuf's limit. Only a revision that deletes millions of keys comes near it.
 const OBJECT_BYTES_MAX: u64 = 2 << 30;
@@ -43,6 +49,7 @@ pub struct Store {
     name: String,
     is_new_directory: bool,
     clients: Clients,
+    scratch: Arc<Scratch>,
     timeout: Duration,
     encryption: Arc<Encryption>,
     /// Whether the bucket has refused a write without a checksum, and accepted it with one.
@@ -64,11 +71,18 @@ impl Store {
             name,
             is_new_directory,
             clients,
+            scratch: Scratch::new(std::env::temp_dir()),
             timeout: options.timeout,
             encryption,
             needs_checksums,
             keeps_versions,
         })
+    }
+
+    /// Keeps long listings in this directory, instead of the system's temporary one.
+    #[must_use]
+    pub fn with_work_dir(self, work_dir: PathBuf) -> Self {
+        Self { scratch: Scratch::new(work_dir), ..self }
     }
 
     /// The absolute path or the URL.
@@ -139,7 +153,8 @@ impl Store {
         object: Object,
     ) -> Result<M> {
         if object.blocks.is_empty() {
-            return parse(name, object.message);
+            // A small field would otherwise keep the connection's whole buffer alive.
+            return parse(name, Bytes::copy_from_slice(&object.message));
         }
         let is_part = matches!(Name::of_path(name), Some(Name::Part(..)));
         let bytes_max = if is_part { PART_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
@@ -167,7 +182,8 @@ impl Store {
 
     pub(crate) async fn write(&self, name: &str, object: &Object) -> Result {
         let bytes = object.to_bytes(name);
-        let Clients { objects, with_checksums } = &self.clients;
+        let _note = WriteNote { store: self, name };
+        let Clients { objects, with_checksums, .. } = &self.clients;
         let Some(with_checksums) = with_checksums else {
             return self.write_with(objects, name, bytes).await;
         };
@@ -214,7 +230,7 @@ impl Store {
             Err(damage @ Error::Damaged(..)) => damage,
             result => return result,
         };
-        let reason = match self.listed_size(name).await? {
+        let reason = match Box::pin(self.listed_size(name)).await? {
             Some(size) if size > second.len() as u64 => {
                 format!("the answer was cut short after {} of {size} bytes", second.len())
             }
@@ -235,9 +251,27 @@ impl Store {
         self.request("read", name, response.bytes()).await
     }
 
+    pub(crate) async fn exists(&self, name: &str) -> Result<bool> {
+        let path = name.into();
+        Ok(self.request("read", name, if_found(self.clients.objects.get(&path))).await?.is_some())
+    }
+
     async fn listed_size(&self, name: &str) -> Result<Option<u64>> {
-        if let Some((folder, file)) = name.split_once('/') {
-            return Ok(self.list(folder).await?.into_iter().find(|it| it.0 == file).map(|it| it.1));
+        // A read ahead may be suspended while its caller lists, so it must not lock the index of a directory.
+        if matches!(self.clients.lister, Lister::Directory(_)) {
+            let path = name.into();
+            let file =
+                self.request("read", name, if_found(self.clients.objects.head(&path))).await?;
+            return Ok(file.map(|file| file.size));
+        }
+        if let Some((id, name)) = TimelineId::of_path(name).zip(Name::of_path(name)) {
+            let revisions = name.revision()..=name.revision();
+            let listing = match name.kind().filter(|_| !name.is_marker()) {
+                Some(kind) => self.list_spans(id, &[Span::new(kind, revisions)]).await?,
+                None => self.list(id).await?,
+            };
+            let entry = listing.entries(name).next().transpose()?;
+            return Ok(entry.filter(|entry| entry.name == name).map(|entry| entry.bytes));
         }
         let list =
             self.request("list", name, self.clients.objects.list_with_delimiter(None)).await?;
@@ -245,11 +279,15 @@ impl Store {
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result {
+        self.note(name, false);
         match self
             .request("delete", name, if_found(self.clients.objects.delete(&name.into())))
             .await
         {
-            Err(Error::Store { reason, .. }) => Err(Error::Undeleted(name.to_owned(), reason)),
+            Err(Error::Store { reason, .. }) => {
+                self.note(name, true);
+                Err(Error::Undeleted(name.to_owned(), reason))
+            }
             result => result.map(drop),
         }
     }
@@ -260,23 +298,34 @@ impl Store {
         Ok(list.await?.common_prefixes.into_iter().map(String::from).collect())
     }
 
-    /// The names and sizes of the objects in a folder.
-    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
-        let mut objects = self.clients.objects.list(Some(&folder.into()));
-        let mut found = Vec::new();
-        let prefix = format!("{folder}/");
-        while let Some(object) = self.request("list", folder, objects.try_next()).await? {
-            let name = object.location.as_ref().strip_prefix(&prefix);
-            found.extend(name.map(|name| (name.to_owned(), object.size)));
+    fn note(&self, name: &str, exists: bool) {
+        if let Lister::Directory(directory) = &self.clients.lister {
+            directory.note(name, exists);
         }
-        Ok(found)
     }
 
-    async fn request<T>(
+    /// Removes the temporary files that killed writers have left in the folders that were listed. A bucket has none.
+    pub(crate) async fn remove_temporary_files(&self) -> Result {
+        let Lister::Directory(directory) = &self.clients.lister else { return Ok(()) };
+        let directory = Arc::clone(directory);
+        let removing = blocking(move || directory.remove_temporary_files());
+        self.request("delete", "temporary files", removing).await
+    }
+
+    /// Runs a step of the listing of a folder.
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        id: TimelineId,
+        step: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.request("list", &id.to_string(), blocking(step)).await
+    }
+
+    async fn request<T, E: std::error::Error>(
         &self,
         verb: &str,
         name: &str,
-        request: impl Future<Output = object_store::Result<T>>,
+        request: impl Future<Output = Result<T, E>>,
     ) -> Result<T> {
         let reason = match tokio::time::timeout(self.timeout, request).await {
             Ok(Ok(response)) => return Ok(response),
@@ -285,6 +334,24 @@ impl Store {
         };
         Err(Error::Store { action: format!("{verb} {name}"), reason })
     }
+}
+
+/// Notes a write at its end. One that fails or is cancelled may have taken place, too.
+struct WriteNote<'a> {
+    store: &'a Store,
+    name: &'a str,
+}
+
+impl Drop for WriteNote<'_> {
+    fn drop(&mut self) {
+        self.store.note(self.name, true);
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> std::io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
 }
 
 async fn if_found<T>(

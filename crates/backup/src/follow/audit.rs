@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::warn;
 
 use super::Context;
@@ -23,6 +23,8 @@ use crate::{ClusterHash, Error, Result};
 
 /// A pause is this many times as long as the last audit, so that a large database is seldom hashed.
 const PAUSE_PER_COST: u32 = 1000;
+/// The same after an audit in which no member gave a hash, such as during an election.
+const RETRY_PER_COST: u32 = 10;
 /// How many hashes the head holds. Earlier points have those of their bases.
 const HASHES_MAX: usize = 12;
 /// Apart from the newest, the hashes in the head are at least this far apart.
@@ -57,14 +59,20 @@ impl<'a> Audit<'a> {
         let options = self.context.options;
         let Some(pause_max) = options.hash_interval else { return std::future::pending().await };
         let pause_min = options.flush_interval.saturating_mul(2);
-        let mut pause = pause_min;
+        // A new source is compared soon, but the start of a session postpones nothing.
+        let soon = Instant::now() + pause_min.min(pause_max);
+        let mut due = self.past.audit_due.get().map_or(soon, |due| due.min(soon));
         loop {
-            sleep(pause.min(pause_max)).await;
+            self.past.audit_due.set(Some(due));
+            sleep_until(due).await;
             let changed = self.stored.wait_for(|stored| stored.revision > self.revision);
             changed.await.map(drop).expect("the recorder outlives this loop");
             let begun = Instant::now();
+            let previous = self.revision;
             let hash = self.compare(i64::MAX).await?;
-            pause = pause_min.max(begun.elapsed().saturating_mul(PAUSE_PER_COST));
+            let factor = if self.revision == previous { RETRY_PER_COST } else { PAUSE_PER_COST };
+            let pause = pause_min.max(begun.elapsed().saturating_mul(factor));
+            due = Instant::now() + pause.min(pause_max);
             if let Some(hash) = hash {
                 // Until then, a restore of the cluster could give this revision other changes.
                 let caught_up = self.stored.wait_for(|stored| stored.revision >= hash.revision);
@@ -95,7 +103,9 @@ impl<'a> Audit<'a> {
         let ballot = Ballot::hold(options, self.source.cluster, choose, 0).await;
         // The probes report an outage.
         let Ok(Ballot { members, votes, .. }) = ballot else { return Ok(None) };
-        self.revision = choose(&members);
+        if !votes.tally().is_empty() {
+            self.revision = choose(&members);
+        }
         let (majority, dissenters) = judge(self.context, &votes);
         if dissenters.contains(&self.source.member) {
             self.past.needs_base.set(Some("segments came from a damaged member"));

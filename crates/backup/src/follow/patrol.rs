@@ -31,22 +31,27 @@ impl Patrol {
     /// Makes a round if one is due, and returns what is lost. `stored` is the newest revision that was written.
     pub(super) async fn find_loss(
         &mut self,
-        Context { options, writer, .. }: Context<'_>,
+        context: Context<'_>,
         past: &Past,
         id: TimelineId,
         base: &Base,
         stored: i64,
     ) -> Option<String> {
-        if let Some(Round { ended, revision }) = self.last {
+        let Context { options, writer, .. } = context;
+        let is_due = self.last.is_none_or(|Round { ended, revision }| {
             let min = options.flush_interval.saturating_mul(FLUSHES_MIN);
             let max = options.flush_interval.saturating_mul(FLUSHES_MAX);
             let pause = if revision == stored { options.idle_interval } else { Duration::ZERO };
-            if ended.elapsed() < pause.clamp(min, max) {
-                return None;
-            }
+            ended.elapsed() >= pause.clamp(min, max)
+        });
+        let mut found = Ok(None);
+        if is_due {
+            found = Box::pin(inspect(writer.store, id, base, stored)).await;
+            self.last = Some(Round { ended: Instant::now(), revision: stored });
         }
-        let found = Box::pin(inspect(writer.store, past, id, base, stored)).await;
-        self.last = Some(Round { ended: Instant::now(), revision: stored });
+        if matches!(found, Ok(None)) {
+            found = Box::pin(check_parts(context, past, id, base)).await;
+        }
         found.unwrap_or_else(|error| {
             warn!(%error, "cannot check that the newest revision is restorable; trying again later");
             None
@@ -56,16 +61,12 @@ impl Patrol {
 
 async fn inspect(
     store: &Store,
-    past: &Past,
     id: TimelineId,
     base: &Base,
     stored: i64,
 ) -> Result<Option<String>> {
-    let listed = Timeline::load(store, id).await?;
-    let described = listed.objects.keys().filter_map(|name| match name {
-        Name::Base(mark) => Some(*mark),
-        _ => None,
-    });
+    let listed = Timeline::load_recent(store, id).await?;
+    let described = listed.described.iter().copied();
     let has_newer = listed.expected_bases().chain(described).any(|mark| mark > base.mark);
     if has_newer || !listed.bases.contains(base) {
         return Ok(Some("the newest base is incomplete".to_owned()));
@@ -77,12 +78,31 @@ async fn inspect(
     if reach < stored {
         return Ok(Some(format!("the segment after revision {reach} is lost")));
     }
-    if past.checked_base.get() != Some(base.mark) {
-        match base::check(store, id, base).await {
+    Ok(None)
+}
+
+/// Checks the parts of a base that this process has neither written nor checked, for about a flush interval. So a large base
+/// on a slow store delays no other, and a new session continues the check.
+async fn check_parts(
+    Context { options, writer, .. }: Context<'_>,
+    past: &Past,
+    id: TimelineId,
+    base: &Base,
+) -> Result<Option<String>> {
+    let begun = Instant::now();
+    let first = match past.checked_part.get() {
+        Some(Name::Part(mark, index)) if mark == base.mark => index + 1,
+        _ => 0,
+    };
+    for part in (first..base.parts()).map(|index| Name::Part(base.mark, index)) {
+        match base::check_part(writer.store, &id.path(part)).await {
             Err(error) if error.is_loss() => return Ok(Some(error.to_string())),
             checked => checked?,
         }
-        past.checked_base.set(Some(base.mark));
+        past.checked_part.set(Some(part));
+        if begun.elapsed() >= options.flush_interval {
+            break;
+        }
     }
     Ok(None)
 }

@@ -33,7 +33,7 @@ const LOOKUPS_MAX: usize = 64;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stored {
     pub(super) revision: i64,
-    /// The size of this session's segments.
+    /// See [`Head::recorded_bytes`].
     pub(super) bytes: u64,
 }
 
@@ -73,7 +73,10 @@ impl<'a> Recorder<'a> {
             client,
             clock,
             id,
-            stored: watch::Sender::new(Stored { revision: head.mark.revision, bytes: 0 }),
+            stored: watch::Sender::new(Stored {
+                revision: head.mark.revision,
+                bytes: head.recorded_bytes,
+            }),
             head,
             segment: Segment::default(),
             segment_bytes: 0,
@@ -169,7 +172,8 @@ impl<'a> Recorder<'a> {
             let name = Name::Segment(Extent { first: first.number, last: *mark });
             self.context.writer.put(&self.id.path(name), &self.segment).await?;
             self.context.status.note_segment(*mark);
-            let bytes = self.stored.borrow().bytes + self.segment_bytes as u64;
+            let bytes = self.head.recorded_bytes.saturating_add(self.segment_bytes as u64);
+            self.head.recorded_bytes = bytes;
             self.stored.send_replace(Stored { revision: mark.revision, bytes });
             self.segment = Segment::default();
             self.segment_bytes = 0;
@@ -211,6 +215,7 @@ impl<'a> Recorder<'a> {
 
     async fn write_head(&mut self, presence: Option<Presence>) -> Result {
         self.head.presence = presence;
+        self.head.upkeep = self.context.writer.upkeep(self.id);
         self.head.bases.clone_from(&self.bases.borrow());
         self.head.hashes.clone_from(&self.hashes.borrow());
         self.context.writer.put(&self.id.path(Name::Head), &self.head).await?;

@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use platform::{Disk, OsDisk};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::clock::Probe;
@@ -16,15 +16,17 @@ use super::members::{self, Member};
 use super::{Context, FollowOptions, STALL_TIMEOUT, audit, is_fatal, stalled};
 use crate::discontinuity::write_reason;
 use crate::encryption::check_recipients;
-use crate::format::Head;
+use crate::format::{Head, Upkeep};
 use crate::idle::Presence;
-use crate::name::Name;
+use crate::name::{Extent, Name};
 use crate::revisions::last_fingerprint;
 use crate::time::between;
-use crate::{Discontinuity, Error, Mark, Result, Store, Timeline, TimelineId, prune};
+use crate::{Discontinuity, Error, Result, Store, Timeline, TimelineId, prune};
 
 /// How long the first member may be silent on a stream on which data is due.
 const PATIENCE_MIN: Duration = Duration::from_secs(10);
+/// How many routes are remembered. Each member that is replaced adds one.
+const ROUTES_MAX: usize = 64;
 
 /// What earlier sessions leave to the next.
 #[derive(Default)]
@@ -33,8 +35,10 @@ pub(super) struct Past {
     pub(super) discontinuity: Option<Discontinuity>,
     /// Why later points need another base.
     pub(super) needs_base: Cell<Option<&'static str>>,
-    /// The base that this process has written, or whose checksums it has checked.
-    pub(super) checked_base: Cell<Option<Mark>>,
+    /// The last part of a base that this process has written, or whose checksum it has checked.
+    pub(super) checked_part: Cell<Option<Name>>,
+    /// When the next comparison of the members is due.
+    pub(super) audit_due: Cell<Option<Instant>>,
     /// The routes that sessions were tried on, the most recent last.
     tried: RefCell<Vec<Route>>,
     stalls: Cell<u32>,
@@ -74,6 +78,9 @@ impl Past {
         let best = best.expect("a survey finds a member");
         tried.retain(|it| *it != route(&best));
         tried.push(route(&best));
+        if tried.len() > ROUTES_MAX {
+            tried.remove(0);
+        }
         best
     }
 }
@@ -94,6 +101,8 @@ pub(super) struct Start {
     pub(super) feed: Feed,
     pub(super) timeline: Timeline,
     pub(super) head: Head,
+    /// Whether the timeline is continued, and the cluster's log shows no sign of a restore.
+    pub(super) is_same_log: bool,
 }
 
 impl Start {
@@ -109,7 +118,7 @@ impl Start {
         members::discover(options, &mut members).await;
         let dissenters = audit::dissenters(context, &members).await;
         let previous = match newest {
-            Some(id) => Some(Timeline::load(writer.store, id).await?),
+            Some(id) => Some(Timeline::load_recent(writer.store, id).await?),
             None => None,
         };
         let has_rival =
@@ -172,9 +181,12 @@ impl Start {
         probe
             .check_follows(Probe { cluster: id.cluster, mark: timeline.end(), ..probe })
             .map_err(refuse_if_rival)?;
-        let (mut head, fingerprint) = head_of(writer.store, &timeline).await?;
         let surplus = member.surplus().await?;
-        let is_same_log = head.surplus.is_some() && !timeline.has_other_log(*surplus.end());
+        let has_surplus = timeline.head.as_ref().is_some_and(|head| head.surplus.is_some());
+        let is_same_log = has_surplus && !timeline.has_other_log(*surplus.end());
+        // The first base may take longer than a session or a process lasts.
+        let awaits_base = is_same_log && timeline.bases.is_empty() && timeline.problems.is_empty();
+        let (mut head, fingerprint) = head_of(writer.store, &timeline, awaits_base).await?;
         let last =
             LastRevision { revision: head.mark.revision, fingerprint: &fingerprint, is_same_log };
         let feed = feed_after(writer.store, source, last, past).await.map_err(refuse_if_rival)?;
@@ -182,10 +194,10 @@ impl Start {
         if let Some(stored) = timeline.head.as_ref().filter(|_| !writer.has_claimed()) {
             // The folder of the timeline may have other permissions than the store.
             writer.store.put(&id.path(Name::Head), stored).await?;
-            writer.claim(has_rival).await?;
+            writer.claim(has_rival.then_some(stored.upkeep)).await?;
             writer.put(&id.path(Name::Head), &with_presence(stored, options)).await?;
         }
-        Ok(Self { member, feed, timeline, head })
+        Ok(Self { member, feed, timeline, head, is_same_log })
     }
 
     async fn begin(
@@ -216,7 +228,9 @@ impl Start {
             LastRevision { revision: head.mark.revision, fingerprint: &[], is_same_log: true };
         let feed = feed_after(writer.store, source, last, past).await?;
         if !writer.has_claimed() {
-            writer.claim(has_rival).await?;
+            let stored = previous.as_ref().and_then(|timeline| timeline.head.as_ref());
+            let upkeep = stored.map_or_else(Upkeep::default, |head| head.upkeep);
+            writer.claim(has_rival.then_some(upkeep)).await?;
         }
         writer.put(&id.path(Name::Head), &with_presence(&head, options)).await?;
         match previous {
@@ -227,7 +241,13 @@ impl Start {
             ),
             None => info!("starting the first timeline"),
         }
-        Ok(Self { member, feed, timeline: Timeline { id, ..Timeline::default() }, head })
+        Ok(Self {
+            member,
+            feed,
+            timeline: Timeline { id, ..Timeline::default() },
+            head,
+            is_same_log: false,
+        })
     }
 }
 
@@ -298,16 +318,18 @@ async fn try_snapshot(options: &FollowOptions, members: &[Member]) -> Result {
 }
 
 /// Finds the end of a timeline, and its fingerprint. After a kill, the stored head may lack the last segment or base.
-async fn head_of(store: &Store, timeline: &Timeline) -> Result<(Head, Vec<u8>)> {
+async fn head_of(store: &Store, timeline: &Timeline, awaits_base: bool) -> Result<(Head, Vec<u8>)> {
     let mark = timeline.end();
-    let (Some(stored), Some(base)) = (&timeline.head, timeline.bases_for(mark.revision).next())
-    else {
+    let base = timeline.bases_for(mark.revision).next();
+    let is_restorable = base.is_some() || awaits_base;
+    let (Some(stored), true) = (&timeline.head, is_restorable) else {
         let problem = timeline.problems.last().map(Error::to_string);
         return Err(problem.map_or(Discontinuity::NoBase, Discontinuity::Lost).into());
     };
-    let fingerprint = match timeline.segments().find(|extent| extent.last.revision == mark.revision)
-    {
-        None => base.fingerprint.clone(),
+    let is_earlier =
+        |it: &Result<Extent>| it.as_ref().is_ok_and(|it| it.last.revision < mark.revision);
+    let fingerprint = match timeline.segments().find(|it| !is_earlier(it)).transpose()? {
+        None => base.map(|base| base.fingerprint.clone()).unwrap_or_default(),
         Some(extent) => match last_fingerprint(store, timeline.id, extent).await {
             Err(error) if error.is_loss() => {
                 return Err(Discontinuity::Lost(error.to_string()).into());
@@ -316,8 +338,11 @@ async fn head_of(store: &Store, timeline: &Timeline) -> Result<(Head, Vec<u8>)> 
         },
     };
     let mut bases: Vec<_> = timeline.expected_bases().collect();
-    if !bases.contains(&base.mark) {
+    if let Some(base) = base
+        && !bases.contains(&base.mark)
+    {
         bases.push(base.mark);
+        bases.sort_unstable();
     }
     Ok((Head { mark, bases, ..stored.clone() }, fingerprint))
 }

@@ -87,11 +87,14 @@ impl Status {
 
     pub(super) fn note_start(&self, timeline: TimelineId, stored: Mark, base: Option<&Base>) {
         let mut state = self.state();
+        // Only a new base ends a loss.
+        let is_same_base = state.base.as_ref() == base;
         *state = State {
             timeline: Some(timeline),
             stored,
             cluster_revision: stored.revision,
             base: base.cloned(),
+            loss: if is_same_base { state.loss.take() } else { None },
             pruned_at: state.pruned_at,
             ..State::default()
         };

@@ -12,8 +12,10 @@ use tracing::{info, warn};
 
 use super::Backoff;
 use super::status::Status;
+use crate::format::Upkeep;
 use crate::name::OWNER;
-use crate::{Error, Result, Store, format_time, now};
+use crate::time::between;
+use crate::{Error, Nanos, Result, Retention, Store, TimelineId, format_time, now};
 
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long the operator has to notice a backup process that was started by mistake, before it removes anything.
@@ -24,18 +26,27 @@ pub(super) struct Writer<'a> {
     status: &'a Status,
     identity: String,
     has_claimed: Cell<bool>,
-    probation_since: Cell<Option<Instant>>,
+    probation_end: Cell<Instant>,
+    /// The timeline to which `upkeep` belongs.
+    timeline: Cell<Option<TimelineId>>,
+    upkeep: Cell<Upkeep>,
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(store: &'a Store, status: &'a Status) -> Self {
+    pub(super) fn new(store: &'a Store, status: &'a Status, retention: Option<Retention>) -> Self {
         let identity = format!("process {}, started at {}", std::process::id(), format_time(now()));
         Self {
             store,
             status,
             identity,
             has_claimed: Cell::new(false),
-            probation_since: Cell::new(None),
+            probation_end: Cell::new(Instant::now()),
+            timeline: Cell::new(None),
+            upkeep: Cell::new(Upkeep {
+                keep: retention.map(|it| it.everything.as_secs()),
+                keep_daily: retention.map(|it| it.daily.as_secs()),
+                ..Upkeep::default()
+            }),
         }
     }
 
@@ -43,20 +54,57 @@ impl<'a> Writer<'a> {
         self.has_claimed.get()
     }
 
-    /// Whether this backup process must not prune yet, because its retention or its clock may be wrong.
-    pub(super) fn is_on_probation(&self) -> bool {
-        self.probation_since.get().is_some_and(|time| time.elapsed() < PROBATION)
+    /// Until when this backup process must not prune, because its retention or its clock may be wrong.
+    pub(super) fn probation_end(&self) -> Option<Instant> {
+        Some(self.probation_end.get()).filter(|end| *end > Instant::now())
     }
 
     pub(super) fn begin_probation(&self) {
-        self.probation_since.set(Some(Instant::now()));
+        self.extend_probation(PROBATION);
     }
 
-    /// Takes over the store. The previous owner exits when it notices that.
-    pub(super) async fn claim(&self, has_rival: bool) -> Result {
+    fn extend_probation(&self, length: Duration) {
+        self.probation_end.set(self.probation_end.get().max(Instant::now() + length));
+        let end = now().saturating_add(length.as_nanos().try_into().unwrap_or(Nanos::MAX));
+        self.upkeep.update(|it| Upkeep { probation_end: end.max(it.probation_end), ..it });
+    }
+
+    /// The timeline of the last session.
+    pub(super) fn timeline(&self) -> Option<TimelineId> {
+        self.timeline.get()
+    }
+
+    /// Notes the timeline of a session, and where its head says that pruning and merging continue.
+    pub(super) fn enter(&self, id: TimelineId, Upkeep { thinned_to, merged_to, .. }: Upkeep) {
+        if self.timeline.replace(Some(id)) != Some(id) {
+            self.upkeep.update(|it| Upkeep { thinned_to, merged_to, ..it });
+        }
+    }
+
+    /// What the next head of a timeline records.
+    pub(super) fn upkeep(&self, id: TimelineId) -> Upkeep {
+        if self.timeline() == Some(id) { self.upkeep.get() } else { Upkeep::default() }
+    }
+
+    pub(super) fn note_upkeep(&self, id: TimelineId, change: impl FnOnce(&mut Upkeep)) {
+        if self.timeline() == Some(id) {
+            let mut upkeep = self.upkeep.get();
+            change(&mut upkeep);
+            self.upkeep.set(upkeep);
+        }
+    }
+
+    /// Takes over the store. The previous owner exits when it notices that. `rival` is from the head of one that seems to be at work.
+    pub(super) async fn claim(&self, rival: Option<Upkeep>) -> Result {
         self.store.put(OWNER, &self.identity).await?;
         self.has_claimed.set(true);
-        if has_rival {
+        let Some(rival) = rival else { return Ok(()) };
+        let own = self.upkeep.get();
+        if own.keep.is_some() && own.keep == rival.keep && own.keep_daily == rival.keep_daily {
+            // A killed process seems to be at work, too. With a new hour for each, frequent restarts would stop all pruning.
+            self.extend_probation(between(now(), rival.probation_end).min(PROBATION));
+            warn!("taking over from a follower that was at work, with the same retention");
+        } else {
             self.begin_probation();
             warn!(
                 "taking over from a follower that was at work. Retention removes nothing for an hour; check --keep"

@@ -4,7 +4,7 @@
 //! memory does not grow with them.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 use bolt::ReadTx;
@@ -12,6 +12,10 @@ use mvcc::Rev;
 
 use crate::format::fingerprint;
 use crate::{Change, Result, Revision, base, hash, resident};
+
+const RECORD_BYTES: u64 = 24;
+/// From this many revisions on, a search is faster than reading their records.
+const SKIP_MIN: i64 = 1024;
 
 pub(super) struct DigestFile {
     /// A revision, a sub-revision and a digest for each change, in order.
@@ -53,6 +57,12 @@ impl DigestFile {
         let mut first = None;
         resident::scan(database, |row| {
             let Some(change) = row.change(database)? else { return Ok(()) };
+            // Otherwise each base would cost as much as the whole history before it.
+            let needed = row.rev.main.min(compact);
+            if next.is_some_and(|(rev, _)| needed.saturating_sub(rev.main) >= SKIP_MIN) {
+                skip_to(&mut records, needed)?;
+                next = read(&mut records)?;
+            }
             // These changes are only in the segments.
             while let Some((rev, _)) = next.filter(|(rev, _)| *rev < row.rev) {
                 if rev.main > compact {
@@ -79,6 +89,23 @@ impl DigestFile {
             next.map(|(rev, _)| rev.main).filter(|main| compact < *main && *main <= revision);
         Ok(first.or(lacking))
     }
+}
+
+/// Moves ahead to the first record of `revision` or a later one.
+fn skip_to(records: &mut BufReader<&File>, revision: i64) -> Result {
+    let mut low = records.stream_position()? / RECORD_BYTES;
+    let mut high = records.get_ref().metadata()?.len() / RECORD_BYTES;
+    while low < high {
+        let middle = low.midpoint(high);
+        records.seek(SeekFrom::Start(middle * RECORD_BYTES))?;
+        if read(records)?.is_some_and(|(rev, _)| rev.main < revision) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    records.seek(SeekFrom::Start(low * RECORD_BYTES))?;
+    Ok(())
 }
 
 fn read(records: &mut BufReader<&File>) -> Result<Option<(Rev, i64)>> {

@@ -18,7 +18,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 pub(crate) fn run(input: &Input, _: Out<'_>) -> Result {
     platform::keep_heap_trimmed();
     let options = options(&with_environment(input)?)?;
-    let session = Session::open_or_create(input)?;
+    let mut session = Session::open_or_create(input)?;
+    session.store = session.store.with_work_dir(options.work_dir.clone());
     let result = session.runtime.block_on(async {
         let mut stop = Stop::new()?;
         Box::pin(backup::follow(&session.store, &options, stop.wait())).await.map_err(explain)

@@ -58,7 +58,7 @@ fn write_history(
     };
     let since = time(from, Nanos::MIN);
     let until = time(to, Nanos::MAX);
-    let (first, last) = Revisions::around(timeline, &(since..=until)).into_inner();
+    let (first, last) = Revisions::around(timeline, &(since..=until))?.into_inner();
     let first = first.max(number(from, first));
     let last = last.min(number(to, last));
     if first > last {

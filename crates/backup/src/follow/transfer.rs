@@ -1,0 +1,145 @@
+//! Finds a member with a good snapshot, and uploads that as the parts of a base.
+//!
+//! A transfer is suspended between sessions. So it lists nothing, which could keep the index of a directory locked.
+
+use std::fs::File;
+use std::io::{Read, Seek};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::members::{self, Member};
+use super::status::Failure;
+use super::verdict::{self, Verdict};
+use super::{Backoff, Context, is_fatal, snapshot};
+use crate::format::PART_BYTES;
+use crate::hash::RecordedHash;
+use crate::name::Name;
+use crate::progress::Progress;
+use crate::{Base, Result, TimelineId};
+
+/// The longest pause between two failed attempts.
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(600);
+
+pub(super) struct Transfer<'a> {
+    pub(super) context: Context<'a>,
+    pub(super) id: TimelineId,
+    /// Whether the timeline has no base.
+    pub(super) is_first: bool,
+    pub(super) recorded_bytes: u64,
+}
+
+#[derive(Clone)]
+pub(super) struct Transferred {
+    pub(super) base: Base,
+    /// How long a member took to send the snapshot.
+    pub(super) cost: Duration,
+}
+
+impl Transfer<'_> {
+    pub(super) async fn run(self) -> Result<Transferred> {
+        let writer = self.context.writer;
+        let (file, base, cost) = Box::pin(self.fetch_from_any()).await?;
+        let base = Base {
+            recorded_bytes: self.recorded_bytes,
+            ..writer.store.encryption().describe(base)
+        };
+        self.upload(&file, &base).await?;
+        Ok(Transferred { base, cost })
+    }
+
+    /// Asks the members in turn until one sends a snapshot that the others confirm. Also returns how long that one took.
+    ///
+    /// After the first round, a snapshot that cannot be compared will do. A contradicted one will do only for a timeline
+    /// without a base: otherwise the earlier base and the segments restore every point, and are more likely to be right.
+    async fn fetch_from_any(&self) -> Result<(File, Base, Duration)> {
+        let Context { options, status, writer } = self.context;
+        let mut backoff = Backoff::up_to(PAUSE_MAX);
+        let mut accepts_unknown = false;
+        let mut had_only_ties = false;
+        loop {
+            let Ok(mut members) = members::survey(options, &[self.id.cluster]).await else {
+                // The probes report an outage.
+                sleep(options.flush_interval).await;
+                continue;
+            };
+            members::discover(options, &mut members).await;
+            let mut has_majority = false;
+            let mut has_tie = false;
+            for member in members {
+                let begun = Instant::now();
+                let endpoint = &member.endpoint.name;
+                let (file, mut base, verdict) = match self.fetch_from(&member).await {
+                    Ok(fetched) => fetched,
+                    Err(error) if is_fatal(&error) => return Err(error),
+                    Err(error) => {
+                        status.count(Failure::Base);
+                        warn!(endpoint, %error, "cannot take a base; trying again");
+                        continue;
+                    }
+                };
+                match verdict {
+                    Verdict::Confirmed(hash) => {
+                        base.hash = Some(RecordedHash::seal(writer.store, hash).await?)
+                    }
+                    Verdict::Unknown if accepts_unknown => {
+                        warn!(
+                            endpoint,
+                            "storing a base that could not be compared with other members"
+                        );
+                    }
+                    Verdict::Unknown => {
+                        accepts_unknown = true;
+                        continue;
+                    }
+                    Verdict::Contradicted { hashes, is_tie } => {
+                        status.count(Failure::Dispute);
+                        base.is_disputed = is_tie && had_only_ties && self.is_first;
+                        has_tie |= is_tie;
+                        has_majority |= !is_tie;
+                        let message = match base.is_disputed {
+                            true => {
+                                "storing a base that members contradict, since the timeline has no other"
+                            }
+                            false => {
+                                "not storing a snapshot that members contradict; revisions are still recorded"
+                            }
+                        };
+                        warn!(endpoint, hashes, "{message}. Replace the member that is damaged");
+                        if !base.is_disputed {
+                            continue;
+                        }
+                    }
+                }
+                return Ok((file, base, begun.elapsed()));
+            }
+            had_only_ties = has_tie && !has_majority;
+            backoff.wait().await;
+        }
+    }
+
+    async fn fetch_from(&self, member: &Member) -> Result<(File, Base, Verdict)> {
+        let options = self.context.options;
+        let (file, base) =
+            snapshot::fetch(&member.client, self.id.cluster, &options.work_dir).await?;
+        let verdict = verdict::of(options, self.id.cluster, &file, base.mark.revision).await?;
+        Ok((file, base, verdict))
+    }
+
+    async fn upload(&self, mut file: &File, base: &Base) -> Result {
+        let mut progress = Progress::new("storing a base", base.bytes);
+        file.rewind()?;
+        for index in 0..base.parts() {
+            let mut part = Vec::with_capacity(PART_BYTES as usize);
+            let length = file.take(PART_BYTES).read_to_end(&mut part)?;
+            self.context
+                .writer
+                .put(&self.id.path(Name::Part(base.mark, index)), &Bytes::from(part))
+                .await?;
+            progress.advance(length);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,224 @@
+//! Finds ranges of names in a directory, which the file system can only list whole.
+//!
+//! A large folder is scanned once into a sorted *index*, which then follows the writes and deletions of this process. Each name
+//! from the index is checked in the file system. If one is gone, another process has pruned or merged, and a new scan follows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, ReadDir};
+use std::io::{self, ErrorKind};
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::{Span, Store};
+use crate::listing::{Entry, Listing, PAGE_ENTRIES, Sorter};
+use crate::name::{Name, OWNER};
+use crate::{Result, TimelineId};
+
+/// How many folders have an index. The backup process works on its own timeline, and on the oldest ones.
+const INDEXES_MAX: usize = 4;
+/// How many changes of a folder may wait for the next listing. After more, it is scanned again.
+const CHANGES_MAX: usize = 8192;
+/// How many temporary files are remembered for removal.
+const TEMPORARY_FILES_MAX: usize = 4096;
+/// The age from which a temporary file belongs to no write that is still running.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
+
+#[derive(Debug)]
+pub(crate) struct Directory {
+    root: PathBuf,
+    /// The most recently used comes last.
+    indexes: tokio::sync::Mutex<Vec<Index>>,
+    /// Has a lock of its own, so that no write waits for a scan.
+    notes: Mutex<Notes>,
+}
+
+#[derive(Debug)]
+struct Index {
+    id: TimelineId,
+    names: Listing,
+}
+
+#[derive(Debug, Default)]
+struct Notes {
+    /// For each valid index, the names that have changed since it was last used, and whether they exist.
+    changes: BTreeMap<TimelineId, BTreeMap<Name, bool>>,
+    temporary_files: BTreeSet<PathBuf>,
+}
+
+/// A page of a span.
+pub(super) struct Found {
+    pub(super) entries: Vec<Entry>,
+    /// The name after which the span may go on.
+    pub(super) last: Option<Name>,
+    /// Whether another process has removed a name.
+    pub(super) is_outdated: bool,
+}
+
+impl Directory {
+    pub(crate) fn new(root: PathBuf) -> Self {
+        Self { root, indexes: tokio::sync::Mutex::default(), notes: Mutex::default() }
+    }
+
+    fn notes(&self) -> MutexGuard<'_, Notes> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes a write or a deletion of this process.
+    pub(super) fn note(&self, path: &str, exists: bool) {
+        let Some((id, name)) = TimelineId::of_path(path).zip(Name::of_path(path)) else { return };
+        let mut notes = self.notes();
+        let Some(changes) = notes.changes.get_mut(&id) else { return };
+        changes.insert(name, exists);
+        if changes.len() > CHANGES_MAX {
+            notes.changes.remove(&id);
+        }
+    }
+
+    /// Drops the index of a folder that is small, or must be scanned. Returns whether the next look-up scans it.
+    pub(super) async fn prepare(&self, id: TimelineId, must_scan: bool) -> bool {
+        let mut indexes = self.indexes.lock().await;
+        indexes.retain(|index| index.id != id || (index.names.is_long() && !must_scan));
+        indexes.iter().all(|index| index.id != id)
+    }
+
+    pub(super) async fn look_up(
+        self: &Arc<Self>,
+        store: &Store,
+        id: TimelineId,
+        start: Bound<Name>,
+        span: Option<&Span>,
+    ) -> Result<Found> {
+        let page = self.with_index(store, id, |names| names.page(start)).await?;
+        let names = page.iter().map(|entry| entry.name);
+        let names =
+            Vec::from_iter(names.take_while(|it| span.is_none_or(|span| span.contains(*it))));
+        let last = if names.len() == page.len() { names.last().copied() } else { None };
+        // `verify` adds these beside a backup process, and removes nothing.
+        let rejections = names.iter().filter_map(|name| match name {
+            Name::Base(mark) => Some(Name::Rejected(*mark)),
+            _ => None,
+        });
+        let candidates = Vec::from_iter(names.iter().copied().chain(rejections));
+        let folder = self.root.join(id.to_string());
+        let entries = store.on_disk(id, move || existing(&folder, candidates)).await?;
+        let mut is_outdated = false;
+        let present = BTreeSet::from_iter(entries.iter().map(|entry| entry.name));
+        for name in names.into_iter().filter(|name| !present.contains(name)) {
+            is_outdated = is_outdated || self.with_index(store, id, |it| it.contains(name)).await?;
+        }
+        Ok(Found { entries, last, is_outdated })
+    }
+
+    async fn with_index<T>(
+        self: &Arc<Self>,
+        store: &Store,
+        id: TimelineId,
+        read: impl FnOnce(&Listing) -> Result<T>,
+    ) -> Result<T> {
+        let mut indexes = self.indexes.lock().await;
+        let index = indexes.iter().position(|index| index.id == id).map(|at| indexes.remove(at));
+        let changes = self.notes().changes.insert(id, BTreeMap::new());
+        let names = match index.zip(changes) {
+            Some((index, changes)) if changes.is_empty() => index.names,
+            Some((Index { mut names, .. }, changes)) => {
+                let updating = store.compute(move |_| {
+                    changes.into_iter().try_for_each(|(name, exists)| names.set(name, exists))?;
+                    Ok(names)
+                });
+                updating.await?
+            }
+            None => Box::pin(self.scan(store, id)).await?,
+        };
+        let result = read(&names)?;
+        indexes.push(Index { id, names });
+        if indexes.len() > INDEXES_MAX {
+            let newest = indexes.iter().map(|index| index.id).max();
+            let evicted = usize::from(Some(indexes[0].id) == newest);
+            self.notes().changes.remove(&indexes.remove(evicted).id);
+        }
+        Ok(result)
+    }
+
+    async fn scan(self: &Arc<Self>, store: &Store, id: TimelineId) -> Result<Listing> {
+        let folder = self.root.join(id.to_string());
+        let mut sorter = Sorter::new(&store.scratch);
+        let mut rest = store.on_disk(id, move || if_found(folder.read_dir())).await?;
+        while let Some(mut files) = rest.take() {
+            let this = Arc::clone(self);
+            let reading = move || Ok((this.read_names(&mut files)?, files));
+            let (entries, files) = store.on_disk(id, reading).await?;
+            if entries.len() == PAGE_ENTRIES {
+                rest = Some(files);
+            }
+            sorter = store.sort(sorter, entries).await?;
+        }
+        store.compute(|_| sorter.finish()).await
+    }
+
+    /// Reads the next page of names, without sizes.
+    fn read_names(&self, files: &mut ReadDir) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        while entries.len() < PAGE_ENTRIES
+            && let Some(file) = files.next().transpose()?
+        {
+            let text = file.file_name();
+            let text = text.to_string_lossy();
+            if let Some(name) = Name::parse(&text) {
+                entries.push(Entry { name, bytes: 0 });
+            } else if is_temporary(&text) {
+                let mut notes = self.notes();
+                if notes.temporary_files.len() < TEMPORARY_FILES_MAX {
+                    notes.temporary_files.insert(file.path());
+                }
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Removes the old temporary files of killed writers that scans have found.
+    pub(super) fn remove_temporary_files(&self) -> io::Result<()> {
+        let mut paths = self.notes().temporary_files.clone();
+        let of_owner = (1..=TEMPORARY_FILES_MAX).map(|it| self.root.join(format!("{OWNER}#{it}")));
+        paths.extend(of_owner.take_while(|path| path.exists()));
+        for path in paths {
+            if let Some(file) = if_found(path.symlink_metadata())? {
+                let age = file.modified()?.elapsed().unwrap_or_default();
+                if !file.is_file() || age < ABANDONED_AFTER {
+                    continue;
+                }
+                if_found(fs::remove_file(&path))?;
+                if let Some(folder) = path.parent().filter(|folder| *folder != self.root) {
+                    // This succeeds only if the file was the last of a pruned timeline.
+                    let _ = fs::remove_dir(folder);
+                }
+            }
+            self.notes().temporary_files.remove(&path);
+        }
+        Ok(())
+    }
+}
+
+/// `object_store` writes to `NAME#NUMBER`, and renames that.
+fn is_temporary(file: &str) -> bool {
+    file.split_once('#')
+        .is_some_and(|(name, number)| Name::parse(name).is_some() && number.parse::<u32>().is_ok())
+}
+
+fn existing(folder: &Path, names: Vec<Name>) -> io::Result<Vec<Entry>> {
+    let mut entries = Vec::new();
+    for name in names {
+        let file = if_found(folder.join(name.to_string()).metadata())?;
+        entries
+            .extend(file.filter(fs::Metadata::is_file).map(|it| Entry { name, bytes: it.len() }));
+    }
+    Ok(entries)
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

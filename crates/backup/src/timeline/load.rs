@@ -1,0 +1,188 @@
+//! Loads a timeline from the store: all of it for readers, and only its ends for the backup process.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use tokio::task::coop::consume_budget;
+
+use crate::format::BaseList;
+use crate::listing::{Entry, Listing};
+use crate::name::{Extent, Kind, Name};
+use crate::object::OBJECT_BYTES_MIN;
+use crate::store::Span;
+use crate::{Base, Error, Mark, Result, Store, Timeline, TimelineId};
+
+/// How often a timeline is listed while its problems keep changing.
+const LISTINGS_MAX: usize = 8;
+/// How many descriptions of bases are requested at a time.
+const DESCRIPTIONS_AHEAD: usize = 8;
+/// How many revisions before a base the search for the segment that continues it begins, attempt by attempt.
+const LOOK_BACKS: [i64; 6] = [16, 128, 1 << 10, 1 << 13, 1 << 16, 1 << 20];
+/// The head is written after each segment, so it never lags by this many revisions.
+const HEAD_LAG_MAX: i64 = 1 << 24;
+
+impl Timeline {
+    /// A listing is not atomic, and may miss both what a merge or prune removes and what it writes in its place. So a
+    /// problem counts only if two listings in a row show it.
+    pub(crate) async fn load(store: &Store, id: TimelineId) -> Result<Self> {
+        let mut previous = Vec::new();
+        for _ in 0..LISTINGS_MAX {
+            // Beside a backup process or a prune, this order makes nothing look lost: the head is written after the objects that
+            // it names, and `pruned` before objects are deleted.
+            let mut timeline = Self::load_head(store, id).await?;
+            Box::pin(timeline.add_objects(store, store.list(id).await?)).await?;
+            timeline.problems.extend(timeline.find_missing()?);
+            let problems = Vec::from_iter(timeline.problems.iter().map(Error::to_string));
+            if problems.iter().all(|problem| previous.contains(problem)) {
+                return Ok(timeline);
+            }
+            previous = problems;
+        }
+        let reason = "each listing lacks other objects".to_owned();
+        Err(Error::Store { action: format!("list {id}"), reason })
+    }
+
+    /// Loads the newest base and what follows it. Only if neither that nor the one before restores the end, it loads everything.
+    pub(crate) async fn load_recent(store: &Store, id: TimelineId) -> Result<Self> {
+        let head = Self::load_head(store, id).await?;
+        let last = head.revision_max();
+        for mark in head.head.iter().flat_map(|head| &head.bases).rev().take(2) {
+            for look_back in LOOK_BACKS {
+                let first_segment = mark.revision.saturating_sub(look_back).max(0);
+                let spans = [
+                    Span::new(Kind::Base, mark.revision..=last),
+                    Span::new(Kind::Part, mark.revision..=last),
+                    Span::new(Kind::Segment, first_segment..=last),
+                    Span::new(Kind::Rejected, mark.revision..=last),
+                ];
+                let recent = head.load_spans(store, &spans).await?;
+                if recent.bases_for(recent.end().revision).next().is_some() {
+                    return Ok(recent);
+                }
+                let has_start = recent.runs.first().is_some_and(|it| it.first <= mark.revision);
+                if has_start || first_segment == 0 || recent.bases.is_empty() {
+                    break;
+                }
+            }
+        }
+        Self::load(store, id).await
+    }
+
+    /// Loads nothing but the head.
+    pub(crate) async fn load_head(store: &Store, id: TimelineId) -> Result<Self> {
+        let mut timeline = Self { id, ..Self::default() };
+        let path = id.path(Name::Head);
+        if let Some(object) = timeline.unless_lost(store.read(&path).await)? {
+            timeline.is_first_format = object.is_first_format;
+            timeline.head = timeline.unless_lost(store.unpack(&path, object).await)?;
+        }
+        Ok(timeline)
+    }
+
+    /// A revision that no object exceeds.
+    pub(crate) fn revision_max(&self) -> i64 {
+        self.head.as_ref().map_or(i64::MAX, |head| head.mark.revision.saturating_add(HEAD_LAG_MAX))
+    }
+
+    /// Returns a timeline with this head, the markers of prunes, and only the objects in `spans`. It reports no holes.
+    pub(crate) async fn load_spans(&self, store: &Store, spans: &[Span]) -> Result<Self> {
+        let Self { id, is_first_format, .. } = *self;
+        let mut part = Self { id, head: self.head.clone(), is_first_format, ..Self::default() };
+        let objects = store.list_spans(id, &[spans, &[Span::all(Kind::PrunedTo)]].concat()).await?;
+        Box::pin(part.add_objects(store, objects)).await?;
+        Ok(part)
+    }
+
+    async fn add_objects(&mut self, store: &Store, objects: Arc<Listing>) -> Result {
+        self.objects = objects;
+        self.pruned = self.read(store, Name::Pruned).await?.unwrap_or(0);
+        // For each described base, how many parts it has before the first that is lost.
+        let mut parts = BTreeMap::new();
+        let mut truncated = Vec::new();
+        for entry in self.objects.entries(Name::Head) {
+            let Entry { name, bytes } = entry?;
+            match name {
+                Name::Base(mark) => drop(self.described.insert(mark)),
+                Name::Part(mark, _) if !self.described.contains(&mark) => {}
+                Name::Part(..) | Name::Segment(_) if bytes < OBJECT_BYTES_MIN => {
+                    truncated.push(name)
+                }
+                Name::Part(mark, index) => {
+                    let count = parts.entry(mark).or_insert(0);
+                    *count += u64::from(*count == index);
+                }
+                Name::Segment(extent) => self.add_segment(extent),
+                Name::Rejected(mark) => drop(self.rejected.insert(mark)),
+                Name::BaseList(_) => {
+                    let list: BaseList = self.read(store, name).await?.unwrap_or_default();
+                    self.listed_bases.extend(list.bases);
+                }
+                Name::PrunedTo(revision) => self.pruned = self.pruned.max(revision),
+                Name::Head | Name::Pruned => {}
+            }
+            self.has_data |= !name.is_marker() && !matches!(name, Name::BaseList(_));
+            consume_budget().await;
+        }
+        self.add_bases(store, &parts, &truncated).await?;
+        for name in truncated {
+            if !matches!(name, Name::Segment(extent) if extent.last.revision <= self.pruned) {
+                self.problems.push(Error::Damaged(self.id.path(name), "it is cut short"));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_segment(&mut self, extent: Extent) {
+        match self.runs.last_mut() {
+            Some(run) if extent.first - 1 <= run.last.revision => {
+                run.last =
+                    std::cmp::max_by_key(run.last, extent.last, |it| (it.revision, it.until));
+            }
+            _ => self.runs.push(extent),
+        }
+    }
+
+    async fn add_bases(
+        &mut self,
+        store: &Store,
+        parts: &BTreeMap<Mark, u64>,
+        truncated: &[Name],
+    ) -> Result {
+        let id = self.id;
+        let read = async |mark| store.get::<Base>(&id.path(Name::Base(mark))).await;
+        let mut reads = stream::iter(self.described.clone()).map(read).buffered(DESCRIPTIONS_AHEAD);
+        while let Some(base) = reads.next().await {
+            let Some(base) = self.unless_lost(base)? else { continue };
+            let intact = parts.get(&base.mark).copied().unwrap_or(0);
+            if intact < base.parts() {
+                let lost = Name::Part(base.mark, intact);
+                if !truncated.contains(&lost) {
+                    self.problems.push(self.missing(lost));
+                }
+                continue;
+            }
+            if self.is_rejected(&base) {
+                let reason = "`backup verify` has found wrong data in it";
+                self.problems.push(Error::Damaged(id.path(Name::Base(base.mark)), reason));
+            }
+            self.bases.push(base);
+        }
+        Ok(())
+    }
+
+    async fn read<M: Message + Default>(&mut self, store: &Store, name: Name) -> Result<Option<M>> {
+        self.unless_lost(store.get(&self.id.path(name)).await)
+    }
+
+    /// Accepts that an object is absent. Damage is noted as a problem.
+    fn unless_lost<T>(&mut self, read: Result<T>) -> Result<Option<T>> {
+        match read {
+            Err(Error::Missing(_)) => {}
+            Err(error @ Error::Damaged(..)) => self.problems.push(error),
+            result => return result.map(Some),
+        }
+        Ok(None)
+    }
+}
