@@ -209,6 +209,8 @@ impl Pair {
             Err(Error::Future) => assert!(revision > self.model.current),
             Err(error) => panic!("{error}"),
             Ok(()) => {
+                // It replaces one that waits behind the first.
+                self.compactions.truncate(1);
                 self.compactions.push(revision);
                 self.model.compact = revision;
             }

@@ -5,6 +5,7 @@ mod heal;
 mod invariants;
 mod members;
 mod pairing;
+mod replay;
 mod reserve;
 mod scripts;
 mod standby;

@@ -550,6 +550,27 @@ fn a_follower_takes_no_entries_while_its_database_is_behind() {
 }
 
 #[test]
+fn a_follower_fetches_few_committed_entries_ahead_of_apply_unless_that_has_stalled() {
+    let mut follower = member_with(Options { log_bytes: Some(1000), ..options(1, 7) });
+    let offer = |follower: &mut Replica, first| {
+        for index in first..20 {
+            let effects = step(follower, large_append(index, 99));
+            settle(follower, effects);
+        }
+    };
+    offer(&mut follower, 1);
+    assert_log_ends_at(&follower, 4);
+    step(&mut follower, Event::Applied { index: 4, conf_changes: Vec::new(), snapshot: None });
+    offer(&mut follower, 4);
+    assert_log_ends_at(&follower, 7);
+    for _ in 0..6 {
+        step(&mut follower, Event::Tick);
+    }
+    offer(&mut follower, 7);
+    assert_log_ends_at(&follower, 20);
+}
+
+#[test]
 fn a_follower_takes_no_entries_while_its_log_is_behind() {
     for appends_in_a_turn in [1, 19] {
         let mut follower = member(1, 7);

@@ -443,3 +443,15 @@ fn without_sync_a_save_writes_nothing() {
     assert_eq!(disk.operations(), before + 2);
     assert!(wal.bytes_written() > 0);
 }
+
+#[test]
+fn only_the_newest_copies_of_torn_segments_stay() {
+    let disk = disk();
+    let _wal = create(&disk, 4096);
+    let name = |number: u64| format!("{number:016x}-{number:016x}.wal.broken");
+    for number in 0..4 {
+        write_file(&disk, &dir().join(name(number)), b"torn");
+    }
+    assert_eq!(wal::purge(&disk, dir(), 2).expect("no fault"), [name(1), name(0)]);
+    assert_eq!(wal::purge(&disk, dir(), 0).expect("no fault"), [name(2)]);
+}

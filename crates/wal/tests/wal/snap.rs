@@ -195,3 +195,13 @@ fn a_database_that_cannot_fit_is_refused_before_it_is_written() {
     let Err(Error::Io { source, .. }) = snapshotter.check_room(u64::MAX) else { panic!("room") };
     assert_eq!(source.kind(), std::io::ErrorKind::StorageFull);
 }
+
+#[test]
+fn only_the_newest_broken_files_stay() {
+    let (disk, snapshotter) = setup();
+    let name = |index| format!("{}.broken", snap_name(1, index));
+    for index in 0..4 {
+        write_file(&disk, &Path::new(DIR).join(name(index)), b"torn");
+    }
+    assert_eq!(snapshotter.purge(2, 9).expect("no fault"), [name(1), name(0)]);
+}
