@@ -327,6 +327,9 @@ impl Applier {
     /// Does what is due: continues deletions and compactions, and commits a batch that is old enough. Call it at [`Applier::next_tick`].
     pub fn tick(&mut self, now: Duration, out: &mut Output) {
         self.space.policy.tick(now);
+        if let Some(budget) = &mut self.growth_budget {
+            budget.tick(now);
+        }
         if self.installing.is_some() {
             return;
         }
@@ -376,6 +379,8 @@ impl Applier {
             self.store.quotas_due_at(),
             self.space.next_tick(),
             self.next_disarm(),
+            self.growth_budget.as_ref().and_then(pacing::GrowthBudget::next_tick),
+            self.overrun.and_then(overrun::Overrun::next_tick),
         ];
         times.into_iter().flatten().min()
     }
@@ -472,7 +477,7 @@ impl Applier {
     /// waits for it.
     pub(crate) fn settle(&mut self, now: Duration, out: &mut Output) {
         if self.overrun.is_some() {
-            self.settle_overrun(out);
+            self.settle_overrun(now, out);
         }
         if self.installing.is_some() {
             // The open batch is about to be replaced, so there is no point in committing it.

@@ -14,15 +14,21 @@ use crate::{Applier, Input};
 pub struct Intake {
     /// What is left of the entries that are being handed out in parts.
     begun: VecDeque<Entry>,
-    /// The entries and snapshots that follow them.
+    /// The inputs that follow them.
     waiting: VecDeque<Input>,
+    /// Whether [`Input::Stop`] has come. Nothing waits then, so that the database gets all entries.
+    is_stopping: bool,
 }
 
 impl Intake {
-    /// Queues entries and snapshots, which must stay in order. Returns any other input, which the applier must get at once.
+    /// Queues entries, and the inputs that must follow earlier entries. Returns any other input, which the applier must get at once.
     #[must_use]
     pub fn push(&mut self, input: Input) -> Option<Input> {
-        if !matches!(input, Input::Entries(_) | Input::Install(_)) {
+        self.is_stopping |= matches!(input, Input::Stop);
+        if !matches!(
+            input,
+            Input::Entries(_) | Input::Install(_) | Input::Command { .. } | Input::Stop
+        ) {
             return Some(input);
         }
         self.waiting.push_back(input);
@@ -37,7 +43,12 @@ impl Intake {
                 other => return Some(other),
             }
         }
-        match applier.admit(self.begun.make_contiguous(), now) {
+        let admitted = if self.is_stopping {
+            self.begun.len()
+        } else {
+            applier.admit(self.begun.make_contiguous(), now)
+        };
+        match admitted {
             0 => None,
             count if count < self.begun.len() => {
                 Some(Input::Entries(self.begun.drain(..count).collect()))

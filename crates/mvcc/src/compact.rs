@@ -53,6 +53,8 @@ pub(crate) struct Compactor {
     /// The requested compactions, oldest first. Invariant: at most two.
     jobs: VecDeque<Job>,
     phase: Phase,
+    /// Whether the last step had to wait for reads.
+    has_met_reads: bool,
     /// The number of steps that have pruned the index.
     pub(crate) index_steps: u64,
 }
@@ -119,7 +121,14 @@ struct Removed {
 
 impl Compactor {
     pub(crate) fn new(scheduled: Option<i64>, finished: Option<i64>) -> Self {
-        Self { scheduled, finished, jobs: VecDeque::new(), phase: Phase::default(), index_steps: 0 }
+        Self {
+            scheduled,
+            finished,
+            jobs: VecDeque::new(),
+            phase: Phase::default(),
+            has_met_reads: false,
+            index_steps: 0,
+        }
     }
 
     /// Queues a compaction whose revision readers already see. It replaces one that waits behind the first, because
@@ -132,6 +141,10 @@ impl Compactor {
             Some(waiting) => waiting.revision = revision,
             None => self.jobs.push_back(Job { revision, compact_before, hash_counts }),
         }
+    }
+
+    pub(crate) fn awaits_reads(&self) -> bool {
+        self.has_met_reads
     }
 
     pub(crate) fn is_within_batch(&self) -> bool {
@@ -151,7 +164,11 @@ impl Compactor {
         // likely to be requested before this one has finished, and then it has no valid hash.
         loop {
             let next = match &mut self.phase {
-                Phase::Wait(grace) => grace.poll(&reader.shared).then(Phase::index),
+                Phase::Wait(grace) => {
+                    let is_over = grace.poll(&reader.shared);
+                    self.has_met_reads = !is_over;
+                    is_over.then(Phase::index)
+                }
                 Phase::Index { cursor, removed, kept } => {
                     self.index_steps += 1;
                     prune(reader, &job, cursor, removed, kept);

@@ -154,6 +154,12 @@ impl Store {
         self.compactor.is_within_batch()
     }
 
+    /// Whether the last step of a compaction has found reads that began before it, and so could do nothing.
+    #[must_use]
+    pub fn compaction_awaits_reads(&self) -> bool {
+        self.compactor.awaits_reads()
+    }
+
     /// The number of compaction steps that have pruned the index.
     #[must_use]
     pub fn index_steps(&self) -> u64 {

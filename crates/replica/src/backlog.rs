@@ -14,6 +14,8 @@ const FULL: usize = 2;
 const HELD: usize = 6;
 /// A follower that catches up fetches entries of at most `log_bytes` divided by this ahead of apply.
 const PREFETCH_PARTS: usize = 4;
+/// That holds for this many ticks after the leader's commit index has risen. Later, the quorum may be waiting for this follower.
+const PREFETCH_TICKS: u32 = 20;
 /// The fewest ticks between two warnings.
 const WARNING_TICKS: u32 = 600;
 
@@ -30,11 +32,23 @@ pub(crate) struct Backlog {
     /// The memory of the proposals that are held back.
     held: usize,
     ticks_until_warning: u32,
+    /// The highest commit index in an append, and the ticks since it came.
+    leader_commit: u64,
+    ticks_since_commit: u32,
 }
 
 impl Backlog {
     pub(crate) fn new(log_bytes: usize, base: u64) -> Self {
-        Self { log_bytes, base, totals: [0].into(), admitted: 0, held: 0, ticks_until_warning: 0 }
+        Self {
+            log_bytes,
+            base,
+            totals: [0].into(),
+            admitted: 0,
+            held: 0,
+            ticks_until_warning: 0,
+            leader_commit: 0,
+            ticks_since_commit: 0,
+        }
     }
 
     /// Records entries that extend the log, or replace its end.
@@ -73,6 +87,15 @@ impl Backlog {
         has_room
     }
 
+    /// Takes the commit index of an append. Returns whether that index has risen lately.
+    pub(crate) fn note_commit(&mut self, commit: u64) -> bool {
+        if commit > self.leader_commit {
+            self.leader_commit = commit;
+            self.ticks_since_commit = 0;
+        }
+        self.ticks_since_commit < PREFETCH_TICKS
+    }
+
     /// Whether the entries after `applied` are enough to keep apply busy until the leader sends more.
     pub(crate) fn has_prefetched(&self, applied: u64) -> bool {
         let unapplied = self.totals[self.position(u64::MAX)] - self.totals[self.position(applied)];
@@ -104,6 +127,7 @@ impl Backlog {
     }
 
     pub(crate) fn tick(&mut self) {
+        self.ticks_since_commit = self.ticks_since_commit.saturating_add(1);
         self.ticks_until_warning = self.ticks_until_warning.saturating_sub(1);
     }
 

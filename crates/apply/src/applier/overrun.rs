@@ -5,18 +5,33 @@
 //! large then, the next write raises the alarm.
 // DIFF(etcd): etcd raises the alarm at once.
 
+use std::time::Duration;
+
 use super::Applier;
 use crate::execute::NOSPACE;
 use crate::message::Output;
+use crate::quota::has_room;
 
 /// The token of the defragmentation. No command has it.
 const TOKEN: u64 = u64::MAX;
+/// The longest time by which the defragmentation delays the start. A supervisor may kill a member that does not get ready.
+const DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// What a member does whose file has reached the quota during its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overrun {
     CatchingUp,
-    Defragmenting,
+    Defragmenting {
+        serves_at: Duration,
+    },
+    /// The member serves clients, although the defragmentation has not ended.
+    Overdue,
+}
+
+impl Overrun {
+    pub(super) fn next_tick(self) -> Option<Duration> {
+        if let Self::Defragmenting { serves_at } = self { Some(serves_at) } else { None }
+    }
 }
 
 impl Applier {
@@ -26,30 +41,45 @@ impl Applier {
         if !self.has_published && has_peers {
             self.overrun = Some(Overrun::CatchingUp);
         }
-        self.overrun.is_some()
+        // A defragmentation may wait for good behind a compaction that has met a damaged page.
+        let is_stuck =
+            self.has_published && self.compaction_paused_until > self.compaction_stepped_at;
+        self.overrun.is_some() && !is_stuck
     }
 
     /// Begins the defragmentation when the member has caught up, and takes its answer.
     #[cold]
-    pub(super) fn settle_overrun(&mut self, out: &mut Output) {
+    pub(super) fn settle_overrun(&mut self, now: Duration, out: &mut Output) {
         out.answers.retain(|(token, _)| *token != TOKEN);
-        if !self.has_published || self.commits.has_defragment() {
+        if !self.has_published {
             return;
         }
-        // Under an alarm the writes have stopped already, and the operator needs this member to answer.
-        if self.overrun == Some(Overrun::CatchingUp) && !self.alarms.is_raised(NOSPACE) {
-            self.overrun = Some(Overrun::Defragmenting);
-            self.commits.defragment_automatically(TOKEN, self.store.compact_revision());
-        } else {
+        let before = self.overrun;
+        if before == Some(Overrun::CatchingUp) && self.can_make_room() {
+            self.overrun = Some(Overrun::Defragmenting { serves_at: now + DELAY_MAX });
+            if !self.commits.has_defragment() {
+                self.commits.defragment_automatically(TOKEN, self.store.compact_revision());
+            }
+        } else if before == Some(Overrun::CatchingUp) || !self.commits.has_defragment() {
             self.overrun = None;
+        } else if before.and_then(Overrun::next_tick).is_some_and(|at| now >= at) {
+            self.overrun = Some(Overrun::Overdue);
+        }
+        if self.overrun != before {
             // The owner looks at the member's readiness when this count changes.
             self.stats.cluster_changes += 1;
         }
     }
 
+    /// Under an alarm the writes have stopped already, and the operator needs this member to answer.
+    fn can_make_room(&self) -> bool {
+        let fits = has_room(self.options.settings.quota, self.backend.live_size(), 1);
+        !self.alarms.is_raised(NOSPACE) && (fits || self.is_freeing_pages())
+    }
+
     /// Whether the member must not serve clients yet, because their first write would raise NOSPACE.
     #[must_use]
     pub fn is_making_room(&self) -> bool {
-        self.overrun.is_some()
+        self.overrun.is_some_and(|overrun| overrun != Overrun::Overdue)
     }
 }

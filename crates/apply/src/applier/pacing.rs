@@ -3,6 +3,9 @@
 //! A compaction pauses between its steps, so that clients hardly notice it. While it runs, the data in use may grow by a budget.
 //! Beyond half of the budget the pauses end, and beyond all of it entries wait. A new budget begins only when all compactions
 //! are in the file. So the size of the database follows from the log, and not from how fast the entries arrive.
+//!
+//! A member that serves clients is only slowed down: after each short wait its budget grows, and it ignores the budget while a
+//! long read holds the compaction up.
 // DIFF(etcd): etcd always pauses, and lets no entry wait for a compaction.
 
 use std::time::Duration;
@@ -27,6 +30,11 @@ const SNAPSHOT_PARTS: u64 = 16;
 /// It is at most the room below the quota divided by this. The rest is for the overhead of pages, and for copy-on-write.
 const ROOM_PARTS: u64 = 8;
 
+/// On a member that serves clients, entries wait for at most this long at a time.
+const HOLD_MAX: Duration = Duration::from_millis(100);
+/// Then the data may grow by the budget divided by this, and at least by the bytes between two checks.
+const EXTENSION_PARTS: u64 = 8;
+
 /// The budget is checked after entries of at most this many bytes, or of the quota divided by [`QUOTA_PARTS`].
 const CHECK_BYTES_MAX: u64 = 256 << 10;
 const QUOTA_PARTS: u64 = 256;
@@ -40,12 +48,35 @@ pub(super) struct GrowthBudget {
     /// The bytes in use at the beginning.
     base: u64,
     bytes: u64,
+    /// How far the data may grow after each wait.
+    extension: u64,
+    hold: Hold,
     /// Whether the file had had its first commit then. Before that, free pages count as in use.
     is_measured: bool,
     /// Whether half of the budget has been spent at some time.
     is_urgent: bool,
     /// The entries that were admitted since the last step of an urgent compaction.
     pub(super) entries_since_step: usize,
+}
+
+/// Whether entries wait on a member that serves clients.
+#[derive(Clone, Copy, Debug)]
+enum Hold {
+    None,
+    Until(Duration),
+    Over,
+}
+
+impl GrowthBudget {
+    pub(super) fn next_tick(&self) -> Option<Duration> {
+        if let Hold::Until(end) = self.hold { Some(end) } else { None }
+    }
+
+    pub(super) fn tick(&mut self, now: Duration) {
+        if self.next_tick().is_some_and(|end| now >= end) {
+            self.hold = Hold::Over;
+        }
+    }
 }
 
 impl Applier {
@@ -66,12 +97,15 @@ impl Applier {
         if self.growth_budget.is_none() || self.alarms.is_raised(NOSPACE) {
             return count;
         }
-        self.admit_within_budget(count)
+        self.admit_within_budget(count, now)
+    }
+
+    fn check_bytes(&self) -> u64 {
+        CHECK_BYTES_MAX.min(self.options.settings.quota.unwrap_or(u64::MAX) / QUOTA_PARTS)
     }
 
     fn count_until_check(&self, entries: &[Entry]) -> usize {
-        let quota = self.options.settings.quota.unwrap_or(u64::MAX);
-        let limit = CHECK_BYTES_MAX.min(quota / QUOTA_PARTS);
+        let limit = self.check_bytes();
         let mut bytes = 0;
         for (position, entry) in entries.iter().enumerate() {
             bytes += entry.data.len() as u64;
@@ -92,8 +126,13 @@ impl Applier {
         self.backend.live_size() + self.backend.unwritten_bytes() as u64
     }
 
+    /// Whether a compaction is running, or not in the file yet.
+    pub(super) fn is_freeing_pages(&self) -> bool {
+        self.is_busy() || self.backend.has_unwritten_removals()
+    }
+
     fn update_growth_budget(&mut self) {
-        if !self.is_busy() && !self.backend.has_unwritten_removals() {
+        if !self.is_freeing_pages() {
             self.growth_budget = None;
             return;
         }
@@ -113,20 +152,31 @@ impl Applier {
             base,
             bytes,
             is_measured,
+            extension: (bytes / EXTENSION_PARTS).max(self.check_bytes()),
+            hold: Hold::None,
             is_urgent: false,
             entries_since_step: 0,
         });
     }
 
-    fn admit_within_budget(&mut self, count: usize) -> usize {
+    fn admit_within_budget(&mut self, count: usize, now: Duration) -> usize {
         let used = self.used_bytes();
         let can_step = self.is_busy() && !self.is_deleting() && !self.is_compaction_ahead_of_file();
         let Some(budget) = &mut self.growth_budget else { return count };
         let growth = used.saturating_sub(budget.base);
         budget.is_urgent |= growth > budget.bytes / 2;
         if growth > budget.bytes {
-            return 0;
+            match budget.hold {
+                Hold::None if self.has_published => {
+                    budget.hold = Hold::Until(now + HOLD_MAX);
+                    return 0;
+                }
+                Hold::None | Hold::Until(_) => return 0,
+                Hold::Over if self.store.compaction_awaits_reads() => return count,
+                Hold::Over => budget.bytes = growth + budget.extension,
+            }
         }
+        budget.hold = Hold::None;
         if !budget.is_urgent || !can_step {
             return count;
         }

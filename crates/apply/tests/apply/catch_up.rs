@@ -236,7 +236,7 @@ fn a_start_keeps_few_rows_in_memory() {
 }
 
 #[test]
-fn entries_wait_for_a_long_read_that_holds_up_the_compaction() {
+fn a_start_waits_for_a_long_read_that_holds_up_the_compaction() {
     let quota = tight_quota(LARGE);
     let mut member = Follower::new(Some(quota));
     let read = member.applier.reader().pin();
@@ -277,6 +277,33 @@ fn the_entries_after_a_snapshot_stay_below_the_quota() {
 }
 
 #[test]
+fn a_serving_member_goes_on_beside_a_long_read_and_a_stalled_disk() {
+    for is_read in [true, false] {
+        let mut member = Follower::new(None);
+        member.publish();
+        member.finish();
+        member.commit_time = Duration::from_secs(3600);
+        let _read = is_read.then(|| member.applier.reader().pin());
+        member.receive(LARGE.repeat(2));
+        assert!(!member.intake.is_empty());
+        let turns = if is_read { 101 } else { 500 };
+        (0..turns).for_each(|_| member.turn());
+        assert!(member.intake.is_empty(), "{is_read}");
+    }
+}
+
+#[test]
+fn commands_and_a_stop_follow_the_entries_that_wait() {
+    let mut member = Follower::new(None);
+    member.receive(LARGE.repeat(2));
+    member.handle(Input::Command { token: 1, command: apply::Command::HashTables });
+    assert!(member.out.answers.is_empty());
+    member.handle(Input::Stop);
+    assert_eq!(member.applier.applied_index(), member.last_index);
+    assert_eq!(member.out.answers.len(), 1);
+}
+
+#[test]
 fn modest_writes_do_not_wait_for_a_compaction() {
     let mut member = Follower { commit_time: SLOW_COMMIT, ..Follower::new(None) };
     member.publish();
@@ -302,9 +329,15 @@ fn a_member_that_has_missed_a_defragmentation_repeats_it_instead_of_raising_the_
         member.receive(vec![put(0, 1)]);
         member.publish();
         member.finish();
-        assert!(member.applier.is_making_room());
-        member.receive(vec![put(0, 1)]);
-        member.defragment();
+        if is_compacted {
+            assert!(member.applier.is_making_room());
+            member.receive(vec![put(0, 1)]);
+            member.now += Duration::from_secs(30);
+            member.turn();
+            assert!(!member.applier.is_making_room(), "a long copy does not keep it from serving");
+            member.finish();
+            member.defragment();
+        }
         assert!(!member.applier.is_making_room());
         assert!(member.out.proposals.is_empty() && member.out.answers.is_empty());
 

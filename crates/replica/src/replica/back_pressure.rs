@@ -34,8 +34,9 @@ impl Replica {
                 if entries.is_empty() && is_stalled {
                     return false;
                 }
-                // No write waits for a further copy of committed entries, so they need not wait for apply in memory.
+                // While the leader commits without this member, the entries that it has missed need not wait for apply in memory.
                 if entries.last().map_or(message.index, |last| last.index) < message.commit
+                    && backlog.note_commit(message.commit)
                     && self.applying.is_working()
                     && backlog.has_prefetched(applied)
                 {

@@ -237,7 +237,13 @@ impl ApplyStage {
         while !self.intake.is_empty() {
             let now = self.clock.monotonic();
             let Some(input) = self.intake.pop(&mut self.applier, now) else { return };
+            let was_making_room = self.applier.is_making_room();
             self.handle(input, now, out);
+            if !was_making_room && self.applier.is_making_room() {
+                warn!(
+                    "the database has reached its quota while catching up; if that can help, it is defragmented before clients are served"
+                );
+            }
         }
     }
 
