@@ -22,7 +22,7 @@ readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
 readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring})
-readonly PART_SUITES=(known-bugs faults faults-chart cases remedies manual peers runner raft-scripts)
+readonly PART_SUITES=(known-bugs faults faults-chart soak cases remedies manual peers runner raft-scripts)
 readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 
@@ -441,6 +441,13 @@ step_faults_chart() {
     install_for_tests
     install_helm
     "$debug/faults" --chart
+}
+
+step soak 20m 'eight minutes of load, churn and faults, in which nothing may keep growing' --needs 'build release' --totals 'soak: ' \
+    --waits --ignores "$DOCUMENTS $(other_tests tests/soak tests/workload)"
+step_soak() {
+    install_helm
+    "$debug/soak" --for 8m --chart --seed "$seed"
 }
 
 # Up to 28 members run at once, and their times are compared.
