@@ -11,7 +11,6 @@ mod bases;
 mod clock;
 mod feed;
 mod heartbeat;
-mod leftovers;
 mod members;
 mod pages;
 mod patrol;
@@ -72,7 +71,7 @@ pub struct FollowOptions {
     pub idle_interval: Duration,
     /// The longest time between two comparisons of the members' hashes. With `None`, only bases are compared.
     pub hash_interval: Option<Duration>,
-    /// What the backup process keeps of its history. With `None`, it removes no point.
+    /// What the backup process keeps of its timeline. With `None`, it removes no point.
     pub retention: Option<Retention>,
     /// The age at which segments are merged. With `None`, they stay as they are.
     pub merge_after: Option<Duration>,
@@ -197,6 +196,9 @@ async fn run_session<'a>(
     info!(timeline = id.number, revision = head.mark.revision, endpoint, "following the cluster");
     if !is_same_log && let Some(outdated) = pending.take() {
         outdated.abandon(past);
+    }
+    if let Some(pending) = pending {
+        pending.limit_to(head.mark.revision);
     }
     context.writer.enter(id, head.upkeep);
     context.status.note_start(id, head.mark, timeline.bases.last());

@@ -23,6 +23,7 @@ mod hash;
 mod host_lookup;
 mod idle;
 mod keys;
+mod leftovers;
 mod lineage;
 mod listing;
 mod location;

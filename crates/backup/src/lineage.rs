@@ -9,15 +9,9 @@ use crate::{Catalog, Timeline};
 
 impl Timeline {
     /// Whether a prune has passed over this timeline before, and has left at most daily bases.
-    pub(crate) fn is_remnant(&self) -> bool {
+    fn is_remnant(&self) -> bool {
         let is_pruned = self.pruned > 0 && self.end().revision <= self.pruned;
         self.head.is_none() && (is_pruned || !self.has_data)
-    }
-
-    /// Whether the process that began `next` could compare the cluster's log with this timeline's, and found the same history.
-    pub(crate) fn is_continued_by(&self, next: &Self) -> bool {
-        let has_surplus = |it: &Self| it.head.as_ref().is_some_and(|head| head.surplus.is_some());
-        has_surplus(self) && has_surplus(next) && !self.is_abandoned_by(next)
     }
 
     /// Whether `next` has another history than this timeline, or nothing shows any longer that it has the same.

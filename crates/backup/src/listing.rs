@@ -287,3 +287,31 @@ fn merge(mut runs: Vec<Listing>, scratch: &Arc<Scratch>) -> Result<Listing> {
     merged.push_page(page);
     Ok(merged)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_sorted_and_changed_with_and_without_a_scratch_file() -> Result {
+        let dir = tempfile::tempdir()?;
+        for work_dir in [dir.path().to_owned(), dir.path().join("missing")] {
+            let scratch = Scratch::new(work_dir);
+            let mut sorter = Sorter::new(&scratch);
+            let shuffled = (0..5000).map(|it| Name::PrunedTo(it * 7919 % 3000));
+            sorter.extend(shuffled.map(|name| Entry { name, bytes: 0 }))?;
+            let mut listing = sorter.finish()?;
+            let file_bytes = scratch.space().bytes;
+            for oldest in 0..100 {
+                listing.set(Name::PrunedTo(oldest), false)?;
+                listing.set(Name::PrunedTo(oldest + 3000), true)?;
+            }
+            assert_eq!(scratch.space().bytes, file_bytes);
+            let is_in_file = listing.pages.iter().all(|it| matches!(it.content, Content::File(_)));
+            assert_eq!(is_in_file, scratch.work_dir.exists());
+            let entries = Arc::new(listing).entries(Name::Head).collect::<Result<Vec<_>>>()?;
+            assert!(entries.iter().map(|entry| entry.name.revision()).eq(100..3100));
+        }
+        Ok(())
+    }
+}

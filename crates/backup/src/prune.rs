@@ -23,7 +23,7 @@ use crate::revisions::READ_AHEAD;
 use crate::store::Span;
 use crate::time::{before, between};
 use crate::{Base, Catalog, Error, Mark, Nanos, Result, Store, Timeline, TimelineId, base};
-pub(crate) use expiry::Expiry;
+pub(crate) use expiry::expire;
 
 const DAY: Nanos = 24 * 3600 * 1_000_000_000;
 /// If a store has had no write for longer than this, its backup process has stopped, or the clock is wrong.
@@ -152,7 +152,7 @@ impl<'a> Plans<'a> {
         timelines: &[&'a Timeline],
         retention: Retention,
         now: Nanos,
-    ) -> Result<Option<Kept<'a>>> {
+    ) -> Result<Option<Mark>> {
         let cutoff = before(now, retention.everything);
         let all = timelines.iter().flat_map(|&it| it.bases.iter().map(move |base| (it, base)));
         let trusted = all.filter(|(it, base)| base.is_trusted() && !it.is_rejected(base));
@@ -182,7 +182,7 @@ impl<'a> Plans<'a> {
             self.kept.extend(bases.iter().filter(is_kept));
             self.plans.append(&mut own);
         }
-        Ok(Some(anchor))
+        Ok(Some(anchor.base.mark))
     }
 
     async fn check(&self, store: &Store) -> Result {

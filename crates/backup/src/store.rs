@@ -2,6 +2,8 @@
 
 mod directory;
 mod list;
+#[cfg(test)]
+mod tests;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -56,6 +58,8 @@ pub struct Store {
     needs_checksums: AtomicBool,
     /// Whether the bucket keeps versions, once a read has shown it.
     keeps_versions: OnceLock<bool>,
+    #[cfg(test)]
+    cost: std::sync::Mutex<tests::Cost>,
 }
 
 impl Store {
@@ -76,6 +80,8 @@ impl Store {
             encryption,
             needs_checksums,
             keeps_versions,
+            #[cfg(test)]
+            cost: std::sync::Mutex::default(),
         })
     }
 
@@ -182,6 +188,8 @@ impl Store {
 
     pub(crate) async fn write(&self, name: &str, object: &Object) -> Result {
         let bytes = object.to_bytes(name);
+        #[cfg(test)]
+        self.cost().add_bytes(bytes.len() as u64);
         let _note = WriteNote { store: self, name };
         let Clients { objects, with_checksums, .. } = &self.clients;
         let Some(with_checksums) = with_checksums else {
@@ -248,6 +256,8 @@ impl Store {
         if response.meta.size > OBJECT_BYTES_MAX {
             return Err(Error::Damaged(name.to_owned(), "it is too large"));
         }
+        #[cfg(test)]
+        self.cost().add_bytes(response.meta.size);
         self.request("read", name, response.bytes()).await
     }
 
@@ -327,6 +337,8 @@ impl Store {
         name: &str,
         request: impl Future<Output = Result<T, E>>,
     ) -> Result<T> {
+        #[cfg(test)]
+        self.cost().add_request(verb);
         let reason = match tokio::time::timeout(self.timeout, request).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => describe(&error),

@@ -81,7 +81,7 @@ impl Timeline {
         written.filter(|mark| mark.revision > self.pruned)
     }
 
-    fn missing(&self, name: Name) -> Error {
+    pub(crate) fn missing(&self, name: Name) -> Error {
         Error::Missing(Loss::Object(self.id.path(name)))
     }
 

@@ -1,6 +1,8 @@
 //! Decides when a timeline needs another base, and adds it to the timeline once its parts are stored.
 
+use std::cell::Cell;
 use std::convert::Infallible;
+use std::rc::Rc;
 
 use client::Client;
 use futures_util::future::{FutureExt, LocalBoxFuture};
@@ -8,15 +10,15 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::Context;
 use super::patrol::Patrol;
 use super::recorder::Stored;
 use super::start::Past;
 use super::transfer::{PAUSE_MAX, Transfer, Transferred};
-use super::{Context, leftovers};
 use crate::format::BaseList;
 use crate::name::{Kind, Name};
 use crate::time::between;
-use crate::{Base, Mark, Nanos, Result, Timeline, TimelineId, now};
+use crate::{Base, Mark, Nanos, Result, Timeline, TimelineId, leftovers, now};
 
 /// A base is due when the segments after the last one are larger than it, and than this. That bounds the time of a restore
 /// and the size of the restored database.
@@ -30,9 +32,17 @@ pub(super) struct Pending<'a> {
     transfer: LocalBoxFuture<'a, Result<Transferred>>,
     /// The request in [`Past::needs_base`] that it fulfils.
     request: Option<&'static str>,
+    /// See [`Transfer::revision_max`].
+    revision_max: Rc<Cell<i64>>,
 }
 
 impl Pending<'_> {
+    /// Notes the revision up to which a new session has checked the history. After it, a cluster that was forced or restored
+    /// may have other changes than the snapshot.
+    pub(super) fn limit_to(&self, revision: i64) {
+        self.revision_max.update(|max| max.min(revision));
+    }
+
     pub(super) fn abandon(self, past: &Past) {
         past.needs_base.set(past.needs_base.get().or(self.request));
     }
@@ -98,23 +108,30 @@ impl<'a, 'session> Bases<'a, 'session> {
             {
                 info!(reason, "taking a base");
                 self.remove_leftovers().await;
+                let revision_max = Rc::new(Cell::new(i64::MAX));
                 let transfer = Transfer {
+                    revision_max: Rc::clone(&revision_max),
                     context: self.context,
                     id: self.id,
                     is_first: self.newest.is_none(),
                     recorded_bytes: self.stored.borrow().bytes,
                 };
                 let transfer = transfer.run().boxed_local();
-                *pending = Some(Pending { transfer, request: self.past.needs_base.take() });
+                *pending =
+                    Some(Pending { transfer, revision_max, request: self.past.needs_base.take() });
             }
-            if let Some(Pending { transfer, .. }) = pending {
+            if let Some(Pending { transfer, revision_max, .. }) = pending {
                 let transferred = match transfer.as_mut().await {
-                    Ok(transferred) => transferred,
-                    Err(error) => {
+                    Ok(done) if done.base.mark.revision <= revision_max.get() => done,
+                    result => {
                         if let Some(failed) = pending.take() {
                             failed.abandon(self.past);
                         }
-                        return Err(error);
+                        result?;
+                        warn!(
+                            "dropping a snapshot that was ahead of the segments when the session ended"
+                        );
+                        continue;
                     }
                 };
                 // The session may end before the description is written.

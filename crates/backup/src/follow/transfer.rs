@@ -2,8 +2,10 @@
 //!
 //! A transfer is suspended between sessions. So it lists nothing, which could keep the index of a directory locked.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{Read, Seek};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +31,8 @@ pub(super) struct Transfer<'a> {
     /// Whether the timeline has no base.
     pub(super) is_first: bool,
     pub(super) recorded_bytes: u64,
+    /// The highest revision at which the present snapshot is known to belong to the timeline. Each new session lowers it.
+    pub(super) revision_max: Rc<Cell<i64>>,
 }
 
 #[derive(Clone)]
@@ -122,6 +126,7 @@ impl Transfer<'_> {
 
     async fn fetch_from(&self, member: &Member) -> Result<(File, Base, Verdict)> {
         let options = self.context.options;
+        self.revision_max.set(i64::MAX);
         let (file, base) =
             snapshot::fetch(&member.client, self.id.cluster, &options.work_dir).await?;
         let verdict = verdict::of(options, self.id.cluster, &file, base.mark.revision).await?;
@@ -132,6 +137,10 @@ impl Transfer<'_> {
         let mut progress = Progress::new("storing a base", base.bytes);
         file.rewind()?;
         for index in 0..base.parts() {
+            if base.mark.revision > self.revision_max.get() {
+                // The caller abandons this base.
+                break;
+            }
             let mut part = Vec::with_capacity(PART_BYTES as usize);
             let length = file.take(PART_BYTES).read_to_end(&mut part)?;
             self.context

@@ -2,6 +2,9 @@
 //!
 //! Both run at the start of the process and then on their own schedules, so that the backlog of one does not delay the other.
 //! The head records how far they have got, and the next process continues there.
+//!
+//! Only the backup process's own timeline is touched. A new timeline may be that of an emptied cluster, and then an earlier one is the
+//! only copy of the data. The backup process cannot always tell, so it leaves earlier timelines to the operator.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -11,8 +14,9 @@ use tracing::{info, warn};
 
 use super::Context;
 use super::status::Failure;
+use crate::catalog::timeline_ids;
 use crate::merge::merge_next;
-use crate::prune::Expiry;
+use crate::prune::expire;
 use crate::time::{SteadyClock, before};
 use crate::{Merged, Result, Timeline, TimelineId, now};
 
@@ -53,27 +57,23 @@ async fn keep_pruning(context: Context<'_>) -> Infallible {
     let Some(retention) = options.retention else { return std::future::pending().await };
     let clock = SteadyClock::start();
     let mut due = Instant::now();
-    let mut expiry: Option<Expiry> = None;
+    let mut last_pruned = None;
     loop {
         let id = next_run(context, &mut due).await;
         if let Some(end) = writer.probation_end() {
             due = end;
             continue;
         }
-        let pruning = async {
-            let expiry = match &mut expiry {
-                Some(expiry) if expiry.id() == id => expiry,
-                other => {
-                    let thinned_to = writer.upkeep(id).thinned_to;
-                    other.insert(Expiry::new(writer.store, id, retention, thinned_to).await?)
-                }
-            };
-            let pruned = expiry.prune(writer.store, clock.now()).await;
-            writer.note_upkeep(id, |upkeep| upkeep.thinned_to = expiry.thinned_to());
-            pruned
-        };
-        match Box::pin(pruning).await {
+        let is_first = last_pruned.replace(id) != Some(id);
+        if is_first && timeline_ids(writer.store).await.is_ok_and(|ids| ids.len() > 1) {
+            warn!(
+                "retention keeps the earlier timelines. Once you know that the cluster has its data, remove them with `backup prune`"
+            );
+        }
+        let mut thinned_to = writer.upkeep(id).thinned_to;
+        match Box::pin(expire(writer.store, id, retention, clock.now(), &mut thinned_to)).await {
             Ok(pruned) => {
+                writer.note_upkeep(id, |upkeep| upkeep.thinned_to = thinned_to);
                 status.note_prune(&pruned);
                 if pruned.objects > 0 {
                     let size = gotext::size(pruned.bytes);

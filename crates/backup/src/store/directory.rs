@@ -16,8 +16,8 @@ use crate::listing::{Entry, Listing, PAGE_ENTRIES, Sorter};
 use crate::name::{Name, OWNER};
 use crate::{Result, TimelineId};
 
-/// How many folders have an index. The backup process works on its own timeline, and on the oldest ones.
-const INDEXES_MAX: usize = 4;
+/// How many folders have an index. A prune may still work on a timeline that the backup process has left.
+const INDEXES_MAX: usize = 2;
 /// How many changes of a folder may wait for the next listing. After more, it is scanned again.
 const CHANGES_MAX: usize = 8192;
 /// How many temporary files are remembered for removal.
@@ -134,9 +134,7 @@ impl Directory {
         let result = read(&names)?;
         indexes.push(Index { id, names });
         if indexes.len() > INDEXES_MAX {
-            let newest = indexes.iter().map(|index| index.id).max();
-            let evicted = usize::from(Some(indexes[0].id) == newest);
-            self.notes().changes.remove(&indexes.remove(evicted).id);
+            self.notes().changes.remove(&indexes.remove(0).id);
         }
         Ok(result)
     }

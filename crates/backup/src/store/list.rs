@@ -173,6 +173,8 @@ impl Store {
     }
 
     pub(super) async fn sort(&self, mut sorter: Sorter, entries: Vec<Entry>) -> Result<Sorter> {
+        #[cfg(test)]
+        self.cost().add_names(entries.len());
         if entries.is_empty() {
             return Ok(sorter);
         }

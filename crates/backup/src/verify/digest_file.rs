@@ -122,3 +122,30 @@ fn digest(change: &Change) -> i64 {
     let fingerprint = fingerprint(std::slice::from_ref(change));
     i64::from_le_bytes(*fingerprint.first_chunk().expect("a SHA-256"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_skip_ends_at_the_first_change_of_a_revision() -> Result {
+        let mut digests = DigestFile::new(&std::env::temp_dir())?;
+        let revision = |number| Revision {
+            number,
+            changes: vec![Change::default(); 3],
+            ..Revision::default()
+        };
+        digests.append(&[2, 3, 7, 8].map(revision))?;
+        digests.file.flush()?;
+        let mut records = BufReader::new(digests.file.get_ref());
+        records.rewind()?;
+        for (wanted, found) in [(3, Some(3)), (5, Some(7)), (9, None)] {
+            skip_to(&mut records, wanted)?;
+            assert_eq!(
+                read(&mut records)?.map(|(rev, _)| rev),
+                found.map(|main| Rev { main, sub: 0 })
+            );
+        }
+        Ok(())
+    }
+}

@@ -90,7 +90,7 @@ const FOLLOW: &[Flag] = &[
     Flag::new("idle-interval", Kind::Text, "30m", "The longest time between two writes while the cluster is idle"),
     Flag::new("hash-interval", Kind::Text, "1h", "The longest time between two comparisons of the members' hashes (0: only for bases)"),
     text("accept-cluster-id", "The id of a cluster that was restored or replaced, and continues in this store"),
-    text("keep", "Prune the backup, keeping every point of at most this age (default: keep all points)"),
+    text("keep", "Prune the follower's timeline, keeping every point of at most this age (default: keep all points)"),
     Flag::new("keep-daily", Kind::Text, "0s", "With --keep, also keep one base per day up to this age"),
     text("merge-after", "Merge small segments that are older than this (default: 1h with --keep, otherwise never)"),
     Flag::new("listen-metrics-urls", Kind::List, "[]", "URLs such as http://127.0.0.1:2383 at which /metrics and /health are served"),

@@ -1,5 +1,6 @@
 //! Tests of `etcdutl backup` with a running member. `cargo xtask conformance backup` adds times, restarts and Go's etcd.
 
+mod age;
 mod faults;
 mod follower;
 mod formats;

@@ -29,11 +29,11 @@ fn metric(address: &str, name: &str) -> f64 {
     text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).expect(name)
 }
 
-fn wait_for_metric(address: &str, name: &str, minimum: f64) {
+pub(crate) fn wait_for_metric(address: &str, name: &str, minimum: f64) {
     wait_for("true", || (metric(address, name) >= minimum).to_string());
 }
 
-fn replace_cluster(setup: &mut Setup) {
+pub(crate) fn replace_cluster(setup: &mut Setup) {
     setup.serve_with("other", |config| server::Config {
         initial_cluster_token: "other".to_owned(),
         ..config

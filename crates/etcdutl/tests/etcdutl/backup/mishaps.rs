@@ -116,7 +116,7 @@ fn a_follower_that_takes_over_does_not_prune_at_once() {
     let setup = Setup::new();
     let _first = setup.record_two_bases();
     let second = setup.follow("--keep 0s --merge-after 0s", "removes nothing for an hour");
-    // Each run of the upkeep prunes before it merges.
+    // The first prune would begin together with the first merge.
     second.logs("merged segments");
     setup.has(2);
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 
 use super::support::Setup;
@@ -28,6 +28,8 @@ pub(crate) enum Fault {
     CutShort(&'static str),
     /// Never answers a read of a segment, and counts those in [`State::held_reads`].
     HoldsSegments,
+    /// Delays the requests with this in their first line until [`MockS3::release`], and counts them in [`State::held`].
+    Holds(&'static str),
 }
 
 #[derive(Default)]
@@ -39,11 +41,17 @@ pub(crate) struct State {
     pub(crate) is_locked: bool,
     /// As with R2, only the answer to a write names a version.
     pub(crate) names_false_versions: bool,
-    objects: BTreeMap<String, Vec<u8>>,
+    pub(crate) held: usize,
+    /// The keys that were listed or requested.
+    pub(crate) touched: BTreeSet<String>,
+    pub(crate) objects: BTreeMap<String, Vec<u8>>,
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct MockS3(Arc<Mutex<State>>);
+pub(crate) struct MockS3 {
+    state: Arc<Mutex<State>>,
+    released: Arc<Condvar>,
+}
 
 impl MockS3 {
     /// Starts a server, and makes it the store of `setup`.
@@ -69,7 +77,12 @@ impl MockS3 {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("no panic")
+        self.state.lock().expect("no panic")
+    }
+
+    pub(crate) fn release(&self) {
+        self.state().fault = Fault::None;
+        self.released.notify_all();
     }
 
     fn serve(&self, mut socket: &TcpStream) -> io::Result<()> {
@@ -85,6 +98,10 @@ impl MockS3 {
             let Some(line) = head.first().filter(|_| fault != Fault::Unreachable) else {
                 return Ok(());
             };
+            if matches!(fault, Fault::Holds(text) if line.contains(text)) {
+                self.state().held += 1;
+                drop(self.released.wait_while(self.state(), |state| state.fault == fault));
+            }
             let is_locked = self.state().is_locked;
             let has_checksum = head.iter().any(|line| line.starts_with("x-amz-checksum-"));
             let (status, mut body) = if is_locked && line.starts_with("PUT") && !has_checksum {
@@ -126,6 +143,7 @@ impl State {
             return (200, self.list(&query.replace("%2F", "/")).into());
         }
         let Some(key) = words[1].strip_prefix("/bucket/") else { return (404, Vec::new()) };
+        self.touched.insert(key.to_owned());
         match (words[0], self.fault) {
             ("GET", _) => {
                 return self.objects.get(key).map_or((404, Vec::new()), |it| (200, it.clone()));
@@ -152,9 +170,25 @@ impl State {
         (200, Vec::new())
     }
 
-    fn list(&self, query: &str) -> String {
-        let prefix = query.split('&').find_map(|it| it.strip_prefix("prefix=")).unwrap_or_default();
-        let entries = self.objects.iter().filter_map(|(key, body)| {
+    fn list(&mut self, query: &str) -> String {
+        let parameter = |name| query.split('&').find_map(|it| it.strip_prefix(name));
+        let prefix = parameter("prefix=").unwrap_or_default();
+        let after =
+            parameter("continuation-token=").or(parameter("start-after=")).unwrap_or_default();
+        let mut page = Vec::from_iter(
+            self.objects.iter().filter(|(key, _)| key.starts_with(prefix) && key.as_str() > after),
+        );
+        let mut token = String::new();
+        if parameter("delimiter=").is_none() {
+            let limit = parameter("max-keys=").map_or(1000, |it| it.parse().expect("a number"));
+            if page.len() > limit {
+                page.truncate(limit);
+                token =
+                    format!("<NextContinuationToken>{}</NextContinuationToken>", page[limit - 1].0);
+            }
+            self.touched.extend(page.iter().map(|(key, _)| (*key).clone()));
+        }
+        let entries = page.into_iter().filter_map(|(key, body)| {
             Some(match key.strip_prefix(prefix)?.split_once('/') {
                 Some((folder, _)) => format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>"),
                 None => format!(
@@ -164,7 +198,7 @@ impl State {
             })
         });
         format!(
-            "<ListBucketResult>{}</ListBucketResult>",
+            "<ListBucketResult>{}{token}</ListBucketResult>",
             String::from_iter(BTreeSet::from_iter(entries))
         )
     }

@@ -1,0 +1,166 @@
+//! Buckets with years of history, and duties that must survive restarts.
+
+use std::collections::BTreeSet;
+
+use backup::Mark;
+use prost::Message;
+use sha2::{Digest, Sha256};
+use testkit::eventually;
+
+use super::follower::{pages, replace_cluster, wait_for_metric};
+use super::mock_s3::{Fault, MockS3};
+use super::support::Setup;
+
+const DAY: i64 = 24 * 3600 * 1_000_000_000;
+const PREFIX: &str = "some/prefix/";
+
+#[derive(Message)]
+struct Head {
+    #[prost(message, required, tag = "1")]
+    mark: Mark,
+    #[prost(message, repeated, tag = "2")]
+    bases: Vec<Mark>,
+}
+
+/// A bucket whose timeline has a base and a segment for each past day, as the first format wrote them.
+struct Aged {
+    setup: Setup,
+    s3: MockS3,
+    old_keys: BTreeSet<String>,
+    head_key: String,
+}
+
+impl Aged {
+    fn new(days: i64, bump: i64) -> Self {
+        let mut setup = Setup::new();
+        setup.follow("", "stored a base").stop();
+        setup.succeeds(&format!("restore --data-dir new --bump-revision {bump} --mark-compacted"));
+        setup.serve("new");
+        setup.put("k", "v");
+        let s3 = MockS3::attach(&mut setup);
+        setup.follow("", "stored a base").stop();
+        let key =
+            s3.state().objects.keys().find(|key| key.contains("/base-")).cloned().expect("a base");
+        let (folder, numbers) = key[PREFIX.len()..].split_once("/base-").expect("a name");
+        let numbers = Vec::from_iter(numbers.split('-').map(|it| it.parse().expect("a number")));
+        let mark = Mark { revision: numbers[0], reached: numbers[1], until: numbers[2] };
+        let write = |name: &str, message: Vec<u8>| {
+            let mut bytes = [&b"etcdbak1"[..], &message].concat();
+            bytes.extend(Sha256::digest([format!("{folder}/{name}").as_bytes(), &bytes].concat()));
+            let key = format!("{PREFIX}{folder}/{name}");
+            s3.state().objects.insert(key.clone(), bytes);
+            key
+        };
+        let mut head = Head { mark, bases: Vec::new() };
+        let mut old_keys = BTreeSet::new();
+        for age in (1..=days).rev() {
+            let revision = mark.revision - age;
+            let time = mark.reached - age * DAY;
+            let mut base = backup::Base::default();
+            base.mark = Mark { revision, reached: time, until: time };
+            base.bytes = 1;
+            head.bases.push(base.mark);
+            old_keys.extend([
+                write(&format!("base-{revision:012}-{time}-{time}"), base.encode_to_vec()),
+                write(&format!("part-{revision:012}-{time}-{time}-000000"), Vec::new()),
+                write(&format!("segment-{0:012}-{0:012}-{time}-{time}", revision + 1), Vec::new()),
+            ]);
+        }
+        head.bases.push(mark);
+        let head_key = write("head", head.encode_to_vec());
+        Self { setup, s3, old_keys, head_key }
+    }
+}
+
+#[test]
+fn the_follower_touches_no_more_of_an_old_bucket_than_of_a_young_one() {
+    let [young, old] = [60, 1095].map(|days| {
+        let Aged { setup, s3, old_keys, head_key } = Aged::new(days, 10_000);
+        let (listen, address) = pages(&setup);
+        let follower =
+            setup.follow(&format!("--keep 9999d --merge-after 9999d {listen}"), "following");
+        setup.put("k", "new");
+        setup.call(async |client| client.role_add("new").await);
+        follower.logs("stored a base");
+        wait_for_metric(&address, "retention_timestamp_seconds", 1.0);
+        follower.stop();
+        assert!(s3.state().objects[&head_key].len() < 1000);
+        let touched = s3.state().touched.intersection(&old_keys).count();
+        // The head no longer lists this base.
+        let lost = old_keys.first().expect("a base");
+        s3.state().objects.remove(lost);
+        if days < 100 {
+            setup.refuses("list", &lost[PREFIX.len()..]);
+        }
+        touched
+    });
+    assert!(young == old && old < 100, "{young} and {old} objects");
+}
+
+#[test]
+fn a_long_prune_holds_up_no_revision_and_no_base() {
+    // With the second, the revisions gain a digit, and their names sort in another order.
+    for bump in [10_000, 1_000_000_000_002] {
+        let Aged { setup, s3, old_keys, .. } = Aged::new(40, bump);
+        s3.state().fault = Fault::Holds("DELETE");
+        let follower = setup.follow("--keep 7d", "following");
+        eventually("a deletion", || (s3.state().held > 0).then_some(()));
+        setup.record(bump + 2..=bump + 2);
+        setup.call(async |client| client.role_add("new").await);
+        follower.logs("stored a base");
+        s3.release();
+        follower.logs("pruned the timeline");
+        assert_eq!(s3.state().objects.keys().filter(|key| old_keys.contains(*key)).count(), 3 * 7);
+        setup.succeeds("list");
+    }
+}
+
+#[test]
+fn a_slow_base_outlives_the_sessions_of_the_follower() {
+    let mut setup = Setup::new();
+    let s3 = MockS3::attach(&mut setup);
+    s3.state().fault = Fault::Holds("/part-000000000001-");
+    let follower = setup.follow("", "taking a base");
+    eventually("an upload", || (s3.state().held > 0).then_some(()));
+    for sessions in 2..=3 {
+        setup.serve("data");
+        let count = || follower.log().matches("following the cluster").count();
+        eventually("a session", || (count() >= sessions).then_some(()));
+    }
+    s3.release();
+    setup.record(2..=2);
+    assert_eq!(follower.log().matches("taking a base").count(), 1, "{}", follower.log());
+    setup.succeeds("verify --timeline 1");
+}
+
+#[test]
+fn a_takeover_with_the_same_retention_prunes_at_once() {
+    let setup = Setup::new();
+    let _first = setup.follow("--keep 7d", "stored a base");
+    setup.record(2..=3);
+    let (listen, address) = pages(&setup);
+    let _second = setup.follow(&format!("--keep 7d {listen}"), "with the same retention");
+    wait_for_metric(&address, "retention_timestamp_seconds", 1.0);
+}
+
+#[test]
+fn a_snapshot_that_is_ahead_of_the_segments_does_not_outlive_its_session() {
+    let mut setup = Setup::new();
+    let s3 = MockS3::attach(&mut setup);
+    let follower = setup.follow("", "stored a base");
+    // While the segment of revision 2 is held, the follower does not read revision 3.
+    s3.state().fault = Fault::Holds("/segment-000000000002-");
+    setup.put("k", "2");
+    eventually("a segment", || (s3.state().held > 0).then_some(()));
+    setup.put("k", "3");
+    setup.call(async |client| client.role_add("new").await);
+    let has_part = || s3.state().objects.keys().any(|key| key.contains("/part-000000000003-"));
+    eventually("a part", || has_part().then_some(()));
+    // Another cluster ends the session, which then writes its segment again.
+    replace_cluster(&mut setup);
+    eventually("the end of the session", || (s3.state().held > 1).then_some(()));
+    setup.serve("data");
+    s3.release();
+    follower.logs("dropping a snapshot");
+    follower.logs("stored a base\t{\"revision\": 3");
+}
