@@ -571,6 +571,21 @@ fn a_follower_fetches_few_committed_entries_ahead_of_apply_unless_that_has_stall
 }
 
 #[test]
+fn a_follower_fetches_all_entries_when_the_leader_commits_nothing_without_it() {
+    let mut follower = member_with(Options { log_bytes: Some(4000), ..options(1, 7) });
+    for applied in 2..=22 {
+        for index in 1..60 {
+            let effects = step(&mut follower, large_append(index, 99));
+            settle(&mut follower, effects);
+        }
+        assert_log_ends_at(&follower, if applied < 22 { applied + 10 } else { 60 });
+        let event = Event::Applied { index: applied, conf_changes: Vec::new(), snapshot: None };
+        step(&mut follower, event);
+        step(&mut follower, Event::Tick);
+    }
+}
+
+#[test]
 fn a_follower_takes_no_entries_while_its_log_is_behind() {
     for appends_in_a_turn in [1, 19] {
         let mut follower = member(1, 7);
