@@ -31,7 +31,7 @@ const STALL: Duration = Duration::from_secs(60);
 /// The flood can fill these shares of it: 1/8 each for arriving requests and unread responses, 1/16 each for waiting reads
 /// and for waiting and unwritten writes, 3/16 for writes that are held back, and 3/32 for raft's log. That is 184 MiB. The other 72 MiB must do for
 /// the program, 65,536 calls, and as many renewals.
-const MEMORY_MIB: u64 = 256;
+pub(super) const MEMORY_MIB: u64 = 256;
 /// The time to live of the leases that must last.
 const TTL: Duration = Duration::from_secs(10);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -171,7 +171,7 @@ fn names_cause(line: &str) -> bool {
 }
 
 /// Raises `peaks` to the anonymous memory of the members. It returns only if one of them has ended.
-async fn follow_memory(cluster: &Cluster, peaks: &mut [u64]) -> String {
+pub(super) async fn follow_memory(cluster: &Cluster, peaks: &mut [u64]) -> String {
     loop {
         for (server, peak) in cluster.servers().zip(peaks.iter_mut()) {
             let Some(kib) = anonymous_kib(server.pid()) else {
@@ -218,12 +218,12 @@ async fn write_modestly(channel: Channel, until: Instant) -> BTreeSet<String> {
     errors
 }
 
-async fn connect(cluster: &Cluster, member: usize) -> Result<Channel, String> {
+pub(super) async fn connect(cluster: &Cluster, member: usize) -> Result<Channel, String> {
     let address = cluster.endpoint(member);
     Box::pin(Channel::connect(&address)).await.map_err(|e| format!("m{member}: {e}"))
 }
 
-async fn call<A: Message + Default>(
+pub(super) async fn call<A: Message + Default>(
     channel: &Channel,
     rpc: Rpc,
     request: &impl Message,
@@ -232,7 +232,10 @@ async fn call<A: Message + Default>(
     answer.map_err(|_| format!("no answer after {PATIENCE:?}"))?.map_err(|e| e.to_string())
 }
 
-async fn write(channel: &Channel, request: &pb::PutRequest) -> Result<pb::PutResponse, String> {
+pub(super) async fn write(
+    channel: &Channel,
+    request: &pb::PutRequest,
+) -> Result<pb::PutResponse, String> {
     call(channel, Rpc::KvPut, request).await
 }
 
@@ -241,7 +244,7 @@ async fn grant(channel: &Channel, id: i64, ttl: Duration) -> Result<(), String> 
     call::<pb::LeaseGrantResponse>(channel, Rpc::LeaseGrant, &request).await.map(drop)
 }
 
-fn put(key: String, bytes: usize) -> pb::PutRequest {
+pub(super) fn put(key: String, bytes: usize) -> pb::PutRequest {
     pb::PutRequest { key: key.into(), value: vec![b'v'; bytes].into(), ..Default::default() }
 }
 

@@ -7,6 +7,7 @@
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
+mod absence;
 mod access;
 mod calls;
 mod cluster;
@@ -42,9 +43,10 @@ use story::{FLAGS, Report, Story};
 const USAGE: &str =
     "usage: cargo xtask faults [--ours PATH] [--story NAME]... [--access plain|tls|users] [--chart] [--times N] [--seconds N] [--seed N] [--keep]
        cargo xtask faults --judge FILE";
-/// Four further tests: the checker must judge recorded histories correctly, the time without a
-/// leader is measured, a client floods members whose disks stall, and all disks are full.
+/// Five further tests: the checker must judge recorded histories correctly, the time without a
+/// leader is measured, a client floods members whose disks stall, all disks are full, and a member returns after a long absence.
 const RECORDED: &str = "recorded";
+const ABSENCE: &str = "absence";
 const GAP: &str = "gap";
 const FLOOD: &str = "flood";
 const FULL_DISKS: &str = "all-disks-full";
@@ -67,6 +69,7 @@ struct Options {
     recorded: bool,
     gap: bool,
     flood: bool,
+    absence: bool,
     full_disks: bool,
     /// For how many seconds all disks are full.
     seconds: u64,
@@ -82,7 +85,7 @@ struct Options {
 
 impl Options {
     fn starts_members(&self) -> bool {
-        !self.kinds.is_empty() || self.gap || self.flood || self.full_disks
+        !self.kinds.is_empty() || self.gap || self.flood || self.absence || self.full_disks
     }
 }
 
@@ -132,10 +135,25 @@ fn run_all(options: &Options, outcome: &mut Outcome) -> Result<(), String> {
     if options.flood {
         flood_both(options, &ours, &work, outcome);
     }
+    if options.absence {
+        return_after_absence(options, &ours, &work, outcome);
+    }
     if options.full_disks {
         fill_all_disks(options, &ours, &work.join(FULL_DISKS), outcome)?;
     }
     Ok(())
+}
+
+fn return_after_absence(options: &Options, ours: &Path, work: &Path, outcome: &mut Outcome) {
+    for (name, absence) in absence::CASES {
+        let folder = work.join(name);
+        let result =
+            absence::run(ours, &folder, absence).map(|line| println!("faults: {name}: {line}"));
+        if result.is_ok() && !options.keep {
+            let _ = fs::remove_dir_all(&folder);
+        }
+        outcome.case(name, result.map_err(|why| format!("{why} (see {})", folder.display())));
+    }
 }
 
 fn fill_all_disks(
@@ -253,6 +271,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("times") => options.times = args.value()?.parse()?,
             Long("story") => match args.value()?.string()?.as_str() {
                 RECORDED => options.recorded = true,
+                ABSENCE => options.absence = true,
                 GAP => options.gap = true,
                 FLOOD => options.flood = true,
                 FULL_DISKS => options.full_disks = true,
@@ -266,6 +285,8 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
         options.recorded = true;
         options.gap = true;
         options.flood = true;
+        // It sets its own flags.
+        options.absence = options.chart_flags.is_empty();
         options.full_disks = true;
     }
     Ok(options)
@@ -276,7 +297,7 @@ fn find(name: &str) -> Result<Kind, String> {
     let kind = KINDS.iter().find(|kind| kind.name == name);
     kind.copied().ok_or_else(|| {
         format!(
-            "no story {name}; there are {}, {RECORDED}, {GAP}, {FLOOD}, {FULL_DISKS}",
+            "no story {name}; there are {}, {RECORDED}, {GAP}, {FLOOD}, {ABSENCE}, {FULL_DISKS}",
             names.join(", ")
         )
     })
