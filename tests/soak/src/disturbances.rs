@@ -60,9 +60,12 @@ impl Disturbances {
             self.random.shuffle(&mut self.upcoming);
         }
         let kind = self.upcoming.remove(0);
-        let leader = match kind {
-            Kind::KillLeader => self.any_except(&[members.leader()?, SURVIVOR]),
-            _ => self.any_except(&[members.leader()?]),
+        // The survivor leads about every second time, so that the leaks of both roles add up.
+        let previous = members.leader()?;
+        let leader = if previous == SURVIVOR || kind == Kind::KillLeader {
+            self.any_except(&[previous, SURVIVOR])
+        } else {
+            SURVIVOR
         };
         let target = match kind {
             Kind::KillLeader | Kind::PauseLeader => leader,

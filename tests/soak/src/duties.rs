@@ -11,6 +11,7 @@ use crate::DAY;
 use crate::members::SURVIVOR;
 use crate::metrics::Metrics;
 use crate::samples::Subject;
+use crate::trend::RUN_MIN;
 
 /// A disturbance may spoil some turns of a duty, but it has stopped if it does not happen for this many periods.
 const PERIODS_MAX: u32 = 6;
@@ -78,10 +79,11 @@ impl Turns {
         }
     }
 
-    /// A duty must never stop, and must have had a third of its turns.
+    /// A duty must never stop, and must have had a third of its turns. Only a very short run may have none.
     fn check(&self, period: Duration, run: Duration) -> Result<(), String> {
         let Self { count, longest_gap, .. } = *self;
-        if longest_gap > PERIODS_MAX * period || 3 * (count + 1) * period < run {
+        let is_rare = 3 * (count + 1) * period < run || (count == 0 && run >= RUN_MIN);
+        if is_rare || longest_gap > PERIODS_MAX * period {
             return Err(format!(
                 "it is due every {period:?}, but has happened {count} times, with a gap of {longest_gap:.0?}"
             ));

@@ -1,6 +1,7 @@
 //! Runs `conformance/go/cmd/soakclient`, which checks writes and watches, and churns connections, watches and leases.
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -48,7 +49,8 @@ impl GoClient {
 
     /// Lets the client make its last checks, and prints its totals.
     pub(crate) fn finish(mut self) -> Result {
-        drop(self.child.0.stdin.take());
+        // If the client has ended already, its log says why.
+        let _ = writeln!(self.child.0.stdin.as_ref().ok_or("it has no input")?);
         let code = wait_within(&mut self.child.0, PATIENCE, Duration::from_millis(100))?;
         let log = fs::read_to_string(&self.log)?;
         if code.ok_or("its last checks do not end")? != 0 {

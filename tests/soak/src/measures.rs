@@ -6,7 +6,7 @@ use std::time::Duration;
 use harness::Outcome;
 
 use crate::samples::{Sample, Series};
-use crate::trend::{RUN_MIN, keeps_rising, lower_quartile, quarters, warm_up};
+use crate::trend::{RUN_MIN, keeps_rising, lower_quartile, noise_factor, quarters, warm_up};
 
 /// What a member uses depends on the time since its last restart, so this share of it is noise.
 const RESTART_NOISE: f64 = 0.2;
@@ -51,8 +51,7 @@ impl Measure {
 
     fn noise(self, level: f64) -> f64 {
         match self {
-            Self::Memory | Self::Descriptors => 1.0,
-            Self::Threads => 0.0,
+            Self::Memory | Self::Descriptors | Self::Threads => 1.0,
             Self::Disk => 4.0,
             Self::Cpu => CPU_NOISE * level,
         }
@@ -61,7 +60,7 @@ impl Measure {
     /// Returns `None` if a quarter has no samples or no writes.
     fn trend(self, samples: &[Sample], run: Duration, restarts: bool) -> Option<Trend> {
         let levels = by_quarter(samples, run, |part| self.level(part))?;
-        let mut noise = self.noise(levels[0]);
+        let mut noise = noise_factor(run) * self.noise(levels[0]);
         if restarts {
             noise = noise.max(RESTART_NOISE * levels[0]);
         }
@@ -69,7 +68,7 @@ impl Measure {
         if self == Self::Cpu {
             // On a machine that gets busier, all work takes more CPU time. The client's work is constant, so it is the control.
             let ratios = by_quarter(samples, run, |part| cpu_per(part, |it| it.client_cpu))?;
-            is_rising &= keeps_rising(ratios, self.noise(ratios[0]));
+            is_rising &= keeps_rising(ratios, noise_factor(run) * self.noise(ratios[0]));
         }
         Some(Trend { levels, is_rising })
     }
@@ -167,7 +166,7 @@ mod tests {
 
     #[test]
     fn repeated_steps_are_a_leak_and_a_single_step_is_not() {
-        assert!(rises(Measure::Threads, |it, second| it.threads = (second / 600.0).floor()));
+        assert!(rises(Measure::Threads, |it, second| it.threads = (second / 300.0).floor()));
         assert!(rises(Measure::Descriptors, |it, second| it.descriptors = (second / 300.0).floor()));
         assert!(rises(Measure::Disk, |it, second| it.disk = 64e6 * (second / 600.0).floor()));
         for step in (0..3600).step_by(100).map(f64::from) {

@@ -3,8 +3,8 @@
 //
 //	soakclient [flags] ENDPOINT...
 //
-// The first endpoint is the member that is never killed. When its standard input closes, the program makes its last checks
-// and prints its totals. It exits with 1 as soon as a check fails.
+// The first endpoint is the member that is never killed. After a line on standard input, the program makes its last checks
+// and prints its totals. It exits with 1 as soon as a check fails, or its input closes.
 package main
 
 import (
@@ -12,7 +12,6 @@ import (
 	"crypto/tls"
 	"flag"
 	"fmt"
-	"io"
 	"log"
 	"os"
 	"sync"
@@ -59,8 +58,7 @@ func main() {
 	for _, it := range cycles {
 		group.Go(func() { it.repeat(running) })
 	}
-	_, err = io.Copy(io.Discard, os.Stdin)
-	check(err)
+	check(errOf(os.Stdin.Read(make([]byte, 1))))
 	stop()
 	group.Wait()
 	check(writes.finish(c))
