@@ -7,7 +7,7 @@ use crate::corruption::{LOSSES, REPLACED};
 use crate::features::Features;
 use crate::nemesis::KINDS;
 use crate::run::Options;
-use crate::{backups, healing, mistakes, space, standby};
+use crate::{backups, healing, housekeeping, mistakes, space, standby};
 
 /// The number of seeds from which on everything must have happened; `None` if the features are not left to the seeds.
 #[must_use]
@@ -63,7 +63,14 @@ pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&
         Options { is_long: true, .. } => {
             kinds.chain(LOSSES).chain([REPLACED]).chain(OTHERS).collect()
         }
-        _ => [&healing::EVENTS[..], &space::EVENTS, &standby::EVENTS, &backups::EVENTS].concat(),
+        _ => [
+            &healing::EVENTS[..],
+            &space::EVENTS,
+            &standby::EVENTS,
+            &backups::EVENTS,
+            &housekeeping::EVENTS,
+        ]
+        .concat(),
     };
     all.into_iter().filter(|name| counts.get(name).is_none_or(|count| *count == 0)).collect()
 }

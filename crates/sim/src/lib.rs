@@ -26,6 +26,7 @@ pub mod crash;
 pub mod features;
 pub mod front_door;
 pub mod healing;
+pub mod housekeeping;
 pub mod mask;
 pub mod membership;
 pub mod mistakes;

@@ -116,6 +116,13 @@ impl Report {
         self.story.extend(other.story);
         self.violations.extend(other.violations);
     }
+
+    fn append_with_counts(&mut self, other: Self) {
+        for (name, count) in &other.counts {
+            *self.counts.entry(name).or_default() += count;
+        }
+        self.append(other);
+    }
 }
 
 /// Runs a seed.
@@ -132,11 +139,10 @@ pub fn run(seed: u64, options: &Options) -> Report {
         && crate::space::has_twin(seed)
         && report.violations.is_empty()
     {
-        let twins = crate::space::twins::run(seed, options);
-        for (name, count) in &twins.counts {
-            *report.counts.entry(name).or_default() += count;
-        }
-        report.append(twins);
+        report.append_with_counts(crate::space::twins::run(seed, options));
+    }
+    if crate::housekeeping::has_story(seed) && report.violations.is_empty() {
+        report.append_with_counts(crate::housekeeping::run(seed, options));
     }
     report
 }

@@ -1,7 +1,11 @@
 //! The stages that write to the disk: the log, the database, and snapshots from other members.
 
+use std::collections::BTreeSet;
+use std::path::Path;
+
 use apply::Input;
 use backend::DefragProgress;
+use platform::Disk as _;
 use raft::Message;
 use replica::{Event, Persist};
 
@@ -19,6 +23,25 @@ impl Process {
         let recorded = self.log.log.snapshot_index();
         self.log.snapshotter.purge(self.settings.keep_files, recorded).map_err(disk_error)?;
         Ok(())
+    }
+
+    /// The index of the last snapshot that the WAL has recorded.
+    pub(crate) fn snapshot_index(&self) -> u64 {
+        self.log.log.snapshot_index()
+    }
+
+    /// If there are more WAL segments or snapshots than the member keeps: the index in the name of the first file beyond the limit.
+    pub(crate) fn surplus_files_since(&self) -> Option<u64> {
+        let first_surplus = |dir: &Path, suffix: &str| {
+            let names = self.disk.list(dir).expect("the folder can be listed");
+            let indexes = names.iter().filter_map(|name| {
+                let (_, index) = name.strip_suffix(suffix)?.split_once('-')?;
+                u64::from_str_radix(index, 16).ok()
+            });
+            indexes.collect::<BTreeSet<_>>().into_iter().nth(self.settings.keep_files)
+        };
+        let snapshot = first_surplus(&self.wal_dir.with_file_name("snap"), ".snap");
+        first_surplus(&self.wal_dir, ".wal").into_iter().chain(snapshot).min()
     }
 
     /// Receives the database of a snapshot in parts, and then its message. With `cut`, the transfer

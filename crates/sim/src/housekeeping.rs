@@ -1,0 +1,268 @@
+//! A story in which the periodic duties of the core must meet their deadlines, while writes never pause, all disks are slow, and
+//! the leader changes more often than the retention of automatic compaction.
+//!
+//! It has a world of its own, because no deadline holds among faults that stop members for any time.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::internal::OpRef;
+use apply::AutoCompaction;
+use backend::{Bucket, ConsistentIndex};
+use prost::Message as _;
+use replica::admission::WINDOW;
+use replica::{Event, INFLIGHT_MESSAGES_MAX};
+
+use crate::features::Feature;
+use crate::plan::{Distance, MS, Plan, SECOND};
+use crate::process::{Process, panic_text};
+use crate::rng::Rng;
+use crate::run::{self, Options, Report};
+use crate::trace::Trace;
+use crate::world::World;
+
+const BY_AGE: &str = "compaction by age on time";
+const BY_NUMBER: &str = "compaction by number on time";
+const LEASES: &str = "lease checkpoints on time";
+/// What must happen in a run over many seeds.
+pub const EVENTS: [&str; 3] = [BY_AGE, BY_NUMBER, LEASES];
+
+/// Each seed that is a multiple of this plays the story.
+const SEEDS_PER_STORY: u64 = 25;
+const RETENTION: u64 = 5 * SECOND;
+const KEPT_REVISIONS: i64 = 3;
+/// etcd's interval of compactions by number.
+const REVISION_INTERVAL: u64 = 300 * SECOND;
+/// The time for a duty that is due: a leader change, a replication, and a few commits.
+const WORK_TIME: u64 = 4 * SECOND;
+/// No less than the simulator's intervals of purges and of audits.
+const TIMER_INTERVAL: u64 = 5 * SECOND;
+/// A leader that lasts for this long has time to checkpoint the long lease, and to revoke the short one.
+const LEASE_TENURE: u64 = 7 * SECOND / 2;
+const LONG_LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 1, ttl: 1000 };
+const SHORT_LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 2, ttl: 1 };
+
+/// How far the cluster has come.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    index: u64,
+    revision: i64,
+}
+
+#[derive(Debug)]
+struct Story {
+    mode: AutoCompaction,
+    /// The time from one leader change to the next.
+    tenure: u64,
+    put_interval: u64,
+    /// By time.
+    progress: BTreeMap<u64, Progress>,
+}
+
+/// Whether a seed plays the story.
+pub(crate) fn has_story(seed: u64) -> bool {
+    seed.is_multiple_of(SEEDS_PER_STORY)
+}
+
+/// Plays the story of a seed.
+pub(crate) fn run(seed: u64, options: &Options) -> Report {
+    let mut rng = Rng::new(seed);
+    let mut plan = draw_plan(&mut rng);
+    plan.set_features(
+        options.features_of(seed).among(&[Feature::SelfHeal, Feature::HeldVersion]),
+        &rng,
+    );
+    let mut story = Story {
+        mode: AutoCompaction::Periodic(Duration::from_nanos(RETENTION)),
+        tenure: rng.between(SECOND, RETENTION),
+        put_interval: 50 * MS,
+        progress: BTreeMap::new(),
+    };
+    // This mode takes minutes, so it is rare and has fewer writes.
+    if seed.is_multiple_of(8 * SEEDS_PER_STORY) {
+        story.mode = AutoCompaction::Revision(KEPT_REVISIONS);
+        story.tenure = rng.between(LEASE_TENURE, 30 * SECOND);
+        story.put_interval = SECOND;
+    }
+    let mut trace = if options.tell { Trace::telling() } else { Trace::default() };
+    trace.say(0, || format!("{story:?} {plan:#?}"));
+    let mut world = World::new(plan, rng, trace);
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| story.play(&mut world))) {
+        world.observer.violation(format!("panic: {}", panic_text(&*panic)));
+    }
+    run::report(seed, world, 0)
+}
+
+fn draw_plan(rng: &mut Rng) -> Plan {
+    let mut plan = Plan::quiet(rng);
+    plan.clients = 0;
+    plan.watchers = 0;
+    plan.window = WINDOW;
+    plan.drift = 0;
+    plan.distance = Some(Distance {
+        round_trip: MS,
+        sync: rng.between(20 * MS, 150 * MS),
+        takes_batches: true,
+    });
+    let settings = &mut plan.settings;
+    settings.tick = Duration::from_millis(100);
+    settings.election_ticks = 6;
+    settings.inflight_messages = INFLIGHT_MESSAGES_MAX;
+    settings.lease_checkpoint = true;
+    // With the smaller count, the next snapshot is due before a commit has ended.
+    settings.snapshot_count = *rng.pick(&[2, 20]);
+    settings.catchup_entries = 100;
+    settings.segment_bytes = 2 << 10;
+    settings.log_bytes = None;
+    settings.quota = None;
+    plan
+}
+
+impl Story {
+    fn play(&mut self, world: &mut World) {
+        let sites = world.sites.len();
+        for site in 0..sites {
+            let settings =
+                apply::Settings { auto_compaction: Some(self.mode), ..apply::Settings::default() };
+            world.set_space(site, settings, false);
+        }
+        world.step_until(60 * SECOND, "start", |it| {
+            it.leader().is_some() && it.serving().len() == sites
+        });
+        world.distance = world.plan.distance;
+        for lease in [LONG_LEASE, SHORT_LEASE] {
+            request(world, 0, OpRef::LeaseGrant(&lease.encode_to_vec()));
+        }
+        let end = world.now + self.compaction_deadline() + 2 * RETENTION;
+        let mut transfer_at = world.now + self.tenure;
+        let mut transfers = 0;
+        let mut puts = 0;
+        while world.now < end && world.observer.violations.is_empty() {
+            if world.now >= transfer_at
+                && let Some(leader) = world.leader()
+            {
+                let next = world.sites[(leader + 1) % sites].identity.metadata.node_id;
+                world.send_event(leader, Event::TransferLeader(next));
+                transfer_at = world.now + self.tenure;
+                transfers += 1;
+            }
+            puts += 1;
+            let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+            request(world, puts % sites, OpRef::Put(&put.encode_to_vec()));
+            world.run_until(world.now + self.put_interval);
+            let progress = Progress {
+                index: world.observer.applied_index(),
+                revision: world.observer.revision(),
+            };
+            self.progress.insert(world.now, progress);
+            if let Err(what) = self.check(world, puts % sites) {
+                world.observer.violation(format!("m{} {what}", puts % sites));
+            }
+        }
+        if !world.observer.violations.is_empty() {
+            return;
+        }
+        if world.observer.revision() < puts as i64 / 2 {
+            world.observer.violation("most writes have failed during the housekeeping".to_owned());
+        }
+        if self.tenure >= LEASE_TENURE {
+            check_leases(world, transfers);
+        }
+        world.count_fault(match self.mode {
+            AutoCompaction::Periodic(_) => BY_AGE,
+            AutoCompaction::Revision(_) => BY_NUMBER,
+        });
+    }
+
+    /// The age at which a revision must be gone. A sample and a repeated proposal may each add a tenth of the interval.
+    fn compaction_deadline(&self) -> u64 {
+        match self.mode {
+            AutoCompaction::Periodic(_) => RETENTION + RETENTION * 12 / 10 + WORK_TIME,
+            AutoCompaction::Revision(_) => REVISION_INTERVAL * 11 / 10 + WORK_TIME,
+        }
+    }
+
+    /// What the cluster had reached at least `age` ago.
+    fn progress_before(&self, now: u64, age: u64) -> Progress {
+        self.progress
+            .range(..now.saturating_sub(age))
+            .next_back()
+            .map(|(_, it)| *it)
+            .unwrap_or_default()
+    }
+
+    /// Checks all deadlines of one member.
+    fn check(&self, world: &World, site: usize) -> Result<(), String> {
+        let process = world.sites[site].process.as_deref().ok_or("does not run")?;
+        self.check_compaction(process, world.now)?;
+        let settings = &world.plan.settings;
+        let index = self.progress_before(world.now, WORK_TIME).index;
+        let file = process.applier.backend().reader().snapshot();
+        let committed = ConsistentIndex::of_file(&file).expect("the file can be read").index;
+        expect_reached("backend commit", committed, index)?;
+        expect_reached("snapshot", process.snapshot_index() + settings.snapshot_count, index)?;
+        let index = self.progress_before(world.now, WORK_TIME + TIMER_INTERVAL).index;
+        if let Some(surplus_since) = process.surplus_files_since() {
+            expect_reached("purge", surplus_since + settings.snapshot_count + 1, index)?;
+        }
+        if let Some((monitor, _)) = world.sites[site].monitor() {
+            let audited_at = monitor.status().last_audit.map_or(0, |it| it.time.as_nanos() as u64);
+            expect_reached("audit", audited_at + TIMER_INTERVAL + WORK_TIME, world.now)?;
+        }
+        Ok(())
+    }
+
+    fn check_compaction(&self, process: &Process, now: u64) -> Result<(), String> {
+        let mut due = self.progress_before(now, self.compaction_deadline()).revision;
+        let allowed = match self.mode {
+            AutoCompaction::Periodic(_) => {
+                self.progress_before(now, RETENTION - 2 * self.put_interval).revision
+            }
+            AutoCompaction::Revision(kept) => {
+                due -= kept;
+                process.reader.current_revision() - kept
+            }
+        };
+        let compacted = process.reader.compact_revision();
+        if compacted > allowed.max(1) {
+            return Err(format!("has compacted to {compacted}, but must keep {allowed}"));
+        }
+        let file = process.applier.backend().reader().snapshot();
+        let mark = file
+            .get(Bucket::Meta.name(), mvcc::FINISHED_COMPACT_KEY)
+            .expect("the file can be read");
+        let finished = mark.and_then(<[u8]>::first_chunk).map_or(0, |it| u64::from_be_bytes(*it));
+        expect_reached("automatic compaction", finished, due.max(0).cast_unsigned())
+    }
+}
+
+fn expect_reached(duty: &str, reached: u64, due: u64) -> Result<(), String> {
+    if reached < due {
+        return Err(format!("is late with its {duty}: it covers {reached}, but {due} is due"));
+    }
+    Ok(())
+}
+
+/// Checks that the short lease has expired, and that most leaders have taken time off the long one.
+fn check_leases(world: &mut World, transfers: i64) {
+    let lease = world.sites[0]
+        .process
+        .as_ref()
+        .and_then(|it| it.applier.leases().table().get(LONG_LEASE.id));
+    if !lease.is_some_and(|it| (1..=it.ttl - transfers / 2).contains(&it.remaining_ttl)) {
+        world
+            .observer
+            .violation(format!("{transfers} leaders have left too few checkpoints of {lease:?}"));
+    }
+    if !world.observer.revoked.contains_key(&SHORT_LEASE.id) {
+        world.observer.violation("a short lease has not expired".to_owned());
+    }
+    world.count_fault(LEASES);
+}
+
+fn request(world: &mut World, site: usize, op: OpRef<'_>) {
+    let id = world.next_request_id(site);
+    world.admit_request(site, id, op, None);
+}
