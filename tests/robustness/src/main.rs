@@ -11,7 +11,6 @@
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
-mod lazyfs;
 mod points;
 mod report;
 
@@ -82,31 +81,20 @@ fn run(options: Options) -> Result<bool, String> {
         symlink(tools.last_release_with_gofail()?, &link)
             .map_err(|e| format!("{}: {e}", link.display()))?;
     }
-    let mut expected = SCENARIOS;
-    if let Some(program) = lazyfs::find() {
-        let link = bench.bin().join("lazyfs");
-        symlink(program, &link).map_err(|e| format!("{}: {e}", link.display()))?;
-        expected += lazyfs::SCENARIOS;
-    } else {
-        // Not among the skipped cases, which fail in CI: LazyFS cannot be installed by name.
-        println!(
-            "!! skipped: the LazyFS scenarios of robustness; put `lazyfs` on PATH to run them"
-        );
-    }
     let begun = Instant::now();
     if options.scenario.is_none() {
         points::run(&ours, &bench.work, &mut outcome)?;
         println!("points: {} passed, {} failed", outcome.passed, outcome.failed);
     }
     for round in 1..=options.rounds {
-        let mut scenarios = bench.round(&round.to_string(), options.scenario.as_deref(), None)?;
+        let mut scenarios = bench.round(&round.to_string(), options.scenario.as_deref())?;
         for scenario in &mut scenarios {
             bench.again_if_undecided(round, scenario)?;
             println!("round {round}: {scenario}");
             outcome.case(&scenario.name, scenario.verdict());
         }
-        if options.scenario.is_none() && scenarios.len() != expected {
-            let why = format!("{} scenarios instead of {expected}", scenarios.len());
+        if options.scenario.is_none() && scenarios.len() != SCENARIOS {
+            let why = format!("{} scenarios instead of {SCENARIOS}", scenarios.len());
             outcome.case(&format!("round {round}"), Err(why));
         } else if scenarios.is_empty() {
             outcome.case(&format!("round {round}"), Err("no such scenario".to_owned()));
@@ -166,10 +154,7 @@ impl Bench {
             let levels: Vec<String> =
                 scenario.name.split('/').map(|level| format!("^{level}$")).collect();
             let name = format!("{round}-{}-{attempt}", scenario.name.replace('/', "-"));
-            // The pattern of a scenario also matches its twin on LazyFS, which has one more level.
-            let twin = format!("^TestRobustness///^{}$", lazyfs::LEVEL);
-            let skip = (!scenario.name.ends_with(lazyfs::LEVEL)).then_some(twin.as_str());
-            if let Some(again) = self.round(&name, Some(&levels.join("/")), skip)?.pop() {
+            if let Some(again) = self.round(&name, Some(&levels.join("/")))?.pop() {
                 *scenario = again;
             }
         }
@@ -177,12 +162,7 @@ impl Bench {
     }
 
     /// Runs each scenario once. After a failure, the log and the suite's results stay in the work folder.
-    fn round(
-        &self,
-        round: &str,
-        scenario: Option<&str>,
-        skip: Option<&str>,
-    ) -> Result<Vec<Scenario>, String> {
+    fn round(&self, round: &str, scenario: Option<&str>) -> Result<Vec<Scenario>, String> {
         let folder = self.work.join(format!("round-{round}"));
         let temporary = folder.join("tmp");
         let results = folder.join("results");
@@ -196,20 +176,13 @@ impl Bench {
         let mut command = self.alone.command();
         command.arg(&self.suite.tests).arg("-bin-dir").arg(self.bin());
         command.args(["-test.v", "-test.run", &pattern]);
-        command.args(skip.map(|skip| format!("-test.skip={skip}")));
         command.arg(format!("-test.timeout={}s", ROUND_LIMIT.as_secs()));
         command.current_dir(&folder).env("TMPDIR", &temporary).env("RESULTS_DIR", &results);
-        let output = process::run(&mut command, b"", ROUND_LIMIT + Duration::from_secs(30));
-        lazyfs::unmount_below(&temporary)?;
-        let output = output?;
+        let output = process::run(&mut command, b"", ROUND_LIMIT + Duration::from_secs(30))?;
         let text = [output.stdout, output.stderr].concat();
         let log = folder.with_extension("log");
         fs::write(&log, &text).map_err(|e| format!("{}: {e}", log.display()))?;
-        let mut scenarios = report::read(&String::from_utf8_lossy(&text));
-        if scenario.is_some_and(|pattern| pattern.contains(lazyfs::LEVEL)) {
-            // Go also enters the twin without LazyFS, but runs nothing in it.
-            scenarios.retain(|scenario| scenario.name.ends_with(lazyfs::LEVEL));
-        }
+        let scenarios = report::read(&String::from_utf8_lossy(&text));
         let _ = fs::remove_dir_all(&temporary);
         if scenarios.iter().all(|scenario| scenario.verdict().is_ok()) && output.code == 0 {
             let _ = fs::remove_dir_all(&folder);

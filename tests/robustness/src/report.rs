@@ -4,8 +4,6 @@ use std::fmt;
 
 use harness::go_test::{Verdict, parse_result};
 
-use crate::lazyfs;
-
 /// The most lines that are shown of a failure.
 const REASONS_MAX: usize = 12;
 
@@ -79,7 +77,7 @@ impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = if self.verdict().is_ok() { "ok" } else { "FAIL" };
         let failpoint = self.failpoint.as_deref().unwrap_or("-");
-        write!(f, "{:<46} {failpoint:<44} {verdict} {}", self.name, self.seconds)
+        write!(f, "{:<40} {failpoint:<44} {verdict} {}", self.name, self.seconds)
     }
 }
 
@@ -162,14 +160,13 @@ fn result(text: &str) -> Option<(Verdict, &str, &str)> {
 
 /// The scenario of a test. For example,
 /// `TestRobustnessExploratory/EtcdHighTraffic/ClusterOfSize1/raftBeforeSave=panic` belongs to
-/// `EtcdHighTraffic/ClusterOfSize1`. A scenario on LazyFS has a third level.
+/// `EtcdHighTraffic/ClusterOfSize1`.
 fn scenario_name(test: &str) -> Option<&str> {
     let (kind, name) = test.split_once('/')?;
     match kind {
         "TestRobustnessRegression" => Some(name),
         "TestRobustnessExploratory" => {
-            let levels = if name.split('/').nth(2) == Some(lazyfs::LEVEL) { 3 } else { 2 };
-            let end = name.match_indices('/').nth(levels - 1).map_or(name.len(), |(at, _)| at);
+            let end = name.match_indices('/').nth(1).map_or(name.len(), |(at, _)| at);
             Some(&name[..end])
         }
         _ => None,
@@ -312,23 +309,6 @@ mod tests {
         let expected = "Issue1 Kill 1.00s failed\n    network.go:135: clusterRevision: 99\n    main_test.go:118: \
                         linearization: Failed";
         assert_eq!(summary(&log), [expected]);
-    }
-
-    #[test]
-    fn a_scenario_on_lazyfs_has_a_result_of_its_own() {
-        let log = format!(
-            "=== RUN   TestRobustnessExploratory/A/ClusterOfSize1
-=== RUN   TestRobustnessExploratory/A/ClusterOfSize1/Kill
-{STRUCK}=== RUN   TestRobustnessExploratory/A/ClusterOfSize1/LazyFS
-=== RUN   TestRobustnessExploratory/A/ClusterOfSize1/LazyFS/Kill
-{STRUCK}    --- PASS: TestRobustnessExploratory/A/ClusterOfSize1 (3.00s)
-    --- FAIL: TestRobustnessExploratory/A/ClusterOfSize1/LazyFS (5.00s)
-        --- FAIL: TestRobustnessExploratory/A/ClusterOfSize1/LazyFS/Kill (4.00s)
-"
-        );
-        let expected =
-            ["A/ClusterOfSize1 Kill 3.00s ok", "A/ClusterOfSize1/LazyFS Kill 4.00s failed"];
-        assert_eq!(summary(&log), expected);
     }
 
     #[test]

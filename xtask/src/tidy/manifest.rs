@@ -31,6 +31,7 @@ const RANKS: &[&[&str]] = &[
         "manual",
         "peers",
         "plain-client",
+        "power",
         "raft-scripts",
         "released",
         "robustness",

@@ -1,0 +1,57 @@
+//! The programs, the disks and the folders of one story.
+
+use std::path::PathBuf;
+
+use harness::Cluster;
+use harness::server::Member;
+
+use crate::disk::Image;
+use crate::host::{FileSystem, Host, MOUNT_POINTS};
+use crate::{Result, TIMEOUT};
+
+pub(crate) struct Programs {
+    pub(crate) etcd: PathBuf,
+    pub(crate) etcdutl: PathBuf,
+}
+
+pub(crate) struct Setup<'a> {
+    pub(crate) programs: &'a Programs,
+    pub(crate) file_system: FileSystem,
+    /// Whether `--wal-dir` is on a second disk.
+    pub(crate) has_wal_disk: bool,
+    pub(crate) folder: PathBuf,
+}
+
+impl Setup<'_> {
+    pub(crate) fn empty_images(&self) -> Result<Vec<Image>> {
+        let disks = if self.has_wal_disk { 2 } else { 1 };
+        (0..disks).map(|_| self.file_system.format(&self.folder)).collect()
+    }
+
+    pub(crate) fn boot(&self, images: &[Image]) -> Result<Host> {
+        Host::boot(&self.folder, self.file_system, images)
+    }
+
+    pub(crate) fn data_dir(&self) -> PathBuf {
+        self.folder.join(MOUNT_POINTS[0]).join("etcd")
+    }
+
+    pub(crate) fn wal_dir(&self) -> PathBuf {
+        if self.has_wal_disk {
+            self.folder.join(MOUNT_POINTS[1]).join("etcd")
+        } else {
+            self.data_dir().join("member/wal")
+        }
+    }
+
+    pub(crate) fn wal_flag(&self) -> Option<String> {
+        self.has_wal_disk.then(|| format!("--wal-dir={}", self.wal_dir().display()))
+    }
+
+    /// A cluster of one member on this host, which does not run yet.
+    pub(crate) fn cluster(&self, host: &Host, member: Member) -> Result<Cluster> {
+        let mut cluster = Cluster::new(&host.wrap(&self.programs.etcd)?, [member], TIMEOUT);
+        cluster.nodes[0].flags.extend(self.wal_flag());
+        Ok(cluster)
+    }
+}
