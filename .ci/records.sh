@@ -1,10 +1,10 @@
-# shellcheck shell=bash disable=SC2154 # .ci/run sets `logs`, `scratch`, `performed` and `ignores_of`.
+# shellcheck shell=bash disable=SC2154 # .ci/run sets `logs`, `scratch`, `seed`, `performed` and `ignores_of`.
 # The records of .ci/run. A step that has passed leaves a hash of its inputs in target/ci/NAME.passed, and counts as passed for as
 # long as the hash stays the same. The inputs of a step are:
 #
 # - the name, mode and contents of each file that git does not ignore, committed or not, except for the step's `--ignores`;
 # - what `describe_machine` prints, such as the versions of the compilers;
-# - the environment variables that configure a compiler or a test;
+# - the seed, and the environment variables that configure a compiler or a test;
 # - the programs that the step has named to `uses_program`.
 #
 # .ci/floor is no input, because the recorded number of cases is compared with it anew.
@@ -48,7 +48,7 @@ open_records() {
     files_at_start=$scratch/files-at-start
     files_now=$scratch/files-now
     list_files "$files_at_start"
-    surroundings=$(describe_machine 2>&1; describe_environment)
+    surroundings=$(describe_machine 2>&1; describe_environment; echo "seed $seed")
 }
 
 # hash_inputs NAME INDEX

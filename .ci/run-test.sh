@@ -18,6 +18,8 @@ DEFAULT=(check build partner counted beside)
 PARTS=(first second)
 PART_FIRST=(check bad)
 PART_SECOND=(counted)
+SEARCHES=(search)
+PART_SEARCH=(seeded)
 describe_machine() { cat machine; }
 step beside 1m 'ends only if an earlier step runs meanwhile' --computes
 step_beside() { exec 3>lock; flock 3; nice; [[ $(<pipe) == pass ]]; }
@@ -66,6 +68,8 @@ step interrupted 1m 'ends the run as Ctrl-C does'
 step_interrupted() { exec 3>lock; flock 3; kill -INT "$(<runner)"; sleep 600; }
 step skipping 1m 'leaves something out'
 step_skipping() { printf '%s\n' 'skipped: IPv6' 'nothing skipped: here' 'skipped: IPv6'; }
+step seeded 1m 'fails with the seed 7'
+step_seeded() { echo "drawn from $seed."; ((seed != 7)); }
 step signals 1m 'can be interrupted'
 step_signals() { ! bash -c 'kill -INT $$'; }
 STEPS
@@ -103,7 +107,12 @@ rm concluded
 expect 'tight third beside' 0 '*?3 passed, 0 failed'
 rm built
 expect 'waiter late' 0 '*== waiter*== build*== late*?3 passed, 0 failed'
-expect --parts 0 'first?second'
+expect --parts 0 'first?second?search'
+expect '--part search' 0 '*drawn from 1.*'
+expect '--seed 7 --part search' 1 '*.ci/run --seed 7 --part search*drawn from 7.*.ci/run --seed 7 seeded*'
+expect '--seed fresh seeded' 0 'The seed is *'
+record 'the step gets the printed seed' grep --quiet --fixed-strings "drawn from $(awk 'NR == 1 { print $4 }' output)" output
+expect '--seed 0 seeded' 2 'A seed is *'
 expect '--part second' 0 '?== build*== counted*?6 passed, 0 failed'
 expect '--part third' 2 'There is no part third.*'
 expect --quick 0 '*?1 passed, 0 failed'
@@ -186,6 +195,8 @@ expect --all 0 "*Commit $(git rev-parse --short HEAD):*prose *2 passed, the floo
 expect --status 0 '?Commit *?5 passed, 0 failed'
 repeats 'no change, in the default run' 'build code prose' ''
 repeats 'no change, by name' prose prose
+repeats 'a fresh seed' "$EVERY" '--seed fresh --all'
+repeats 'the return to the usual seed' "$EVERY"
 commit && repeats 'a commit of the same files' build
 touch src/code.rs && repeats 'a new time of a file' build
 touch src/other.ignored && repeats 'an ignored file' build

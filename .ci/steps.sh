@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2034 # .ci/run reads the lists.
+# shellcheck shell=bash disable=SC2034,SC2154 # .ci/run reads the lists, and sets `seed`.
 # The steps of .ci/run. They need Rust, a C compiler, Go, Python, Node and a JDK with Maven, and install the smaller tools.
 #
 # A step's time limit is about three times what it takes on a fresh machine with two cores, downloads included. A line of output
@@ -22,9 +22,13 @@ readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
 readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring})
-readonly PART_SUITES=(known-bugs faults faults-chart soak cases remedies manual peers runner raft-scripts)
-readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver)
+readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
+readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver fuzz)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
+# These parts search for hours, so only the weekly workflow has them.
+readonly SEARCHES=(soaking fuzzing)
+readonly PART_SOAKING=(toolchain soak-long)
+readonly PART_FUZZING=(toolchain power-long fuzz-long fuzz-http2)
 
 # What some steps never read. Only `tidy` and the packages read the pages of BACKGROUND.
 readonly BACKGROUND='ARCHITECTURE.md CONTRIBUTING.md docs/internals docs/reference/large-databases.md docs/reference/performance.md'
@@ -225,6 +229,7 @@ install_for_tests() {
 step tests 40m "the README's test command" --needs build --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
 step_tests() {
     install_for_tests
+    if ((seed != 1)); then export PROPTEST_RNG_SEED=$seed CHAINS_SEED=$seed RAFT_FIRST_SEED=$seed; fi
     # Many tests wait for elections and leases, so one thread for each processor would leave these idle half of the time.
     RUST_TEST_THREADS=$((2 * $(nproc))) ETCD_FRONT_DOOR_THREADS=1 cargo test --workspace --locked --no-fail-fast
 }
@@ -377,7 +382,7 @@ conformance_step() {
 run_conformance() {
     from_debian strace
     from_debian curl
-    "$debug/conformance" --all "$1"
+    "$debug/conformance" --seed "$seed" --all "$1"
 }
 
 conformance_step clients 50m 'clients in several languages, the gateway, users, TLS and HTTP/2'
@@ -432,7 +437,7 @@ step faults 15m 'kills, cut links and failing disks' --needs 'build release' --t
     --waits --ignores "$DOCUMENTS $(other_tests tests/faults crates/sim)"
 step_faults() {
     install_for_tests
-    "$debug/faults"
+    "$debug/faults" --seed "$seed"
 }
 
 step faults-chart 20m "the same faults with the Helm chart's default flags" --needs 'build release' --totals 'faults: ' \
@@ -440,7 +445,7 @@ step faults-chart 20m "the same faults with the Helm chart's default flags" --ne
 step_faults_chart() {
     install_for_tests
     install_helm
-    "$debug/faults" --chart
+    "$debug/faults" --chart --seed "$seed"
 }
 
 step soak 20m 'eight minutes of load, churn and faults, in which nothing may keep growing' --needs 'build release' --totals 'soak: ' \
@@ -450,12 +455,25 @@ step_soak() {
     "$debug/soak" --for 8m --chart --seed "$seed"
 }
 
+run_power() {
+    from_debian mkfs.ext4 e2fsprogs
+    from_debian mkfs.xfs xfsprogs
+    from_debian mkfs.btrfs btrfs-progs
+    from_debian mount
+    from_debian setpriv util-linux
+    "$debug/power" --seed "$seed" "$@"
+}
+
+step power 25m 'power cuts below ext4, XFS and Btrfs; needs root' --needs 'build release' --totals 'power: ' \
+    --waits --ignores "$DOCUMENTS $(other_tests tests/power)"
+step_power() { run_power; }
+
 # Up to 28 members run at once, and their times are compared.
 step twins 40m 'whatever etcd serves over long links and on slow disks' --needs 'build release' --totals 'twins: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/twins)"
 step_twins() {
     from_debian strace
-    "$debug/twins"
+    "$debug/twins" --seed "$seed"
 }
 
 step robustness 20m "etcd's robustness suite" --needs 'build release' --totals 'robustness: ' \
@@ -465,31 +483,31 @@ step_robustness() { "$debug/robustness" --last-release; }
 # The simulator. Each limit leaves time for its build.
 
 step sim 20m 'clusters with mixed features under random faults' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim() { cargo xtask sim --seeds 2000; }
+step_sim() { cargo xtask sim --seeds 2000 --first-seed "$seed"; }
 
 step sim-long 25m 'long runs with many calls' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim_long() { cargo xtask sim --long --seeds 400; }
+step_sim_long() { cargo xtask sim --long --seeds 400 --first-seed "$seed"; }
 
 step sim-mistakes 15m "an operator's mistakes" --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim_mistakes() { cargo xtask sim --mistakes --seeds 300; }
+step_sim_mistakes() { cargo xtask sim --mistakes --seeds 300 --first-seed "$seed"; }
 
 step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: ' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim_twice() { cargo xtask sim --twice 100 && cargo xtask sim --twice 50 --long; }
+step_sim_twice() { cargo xtask sim --twice 100 --first-seed "$seed" && cargo xtask sim --twice 50 --long --first-seed "$seed"; }
 
 # They repeat the finding as long as the simulator draws the same plan for them.
 step sim-found 15m 'seeds that have led to a fix' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_found() {
-    local seed
-    for seed in 1082 12352 12635 19242 20750 24474 34938 39022; do
-        cargo xtask sim --long --features none --seed "$seed" --no-rest
+    local found
+    for found in 1082 12352 12635 19242 20750 24474 34938 39022; do
+        cargo xtask sim --long --features none --seed "$found" --no-rest
     done
 }
 
 step sim-quiet 15m 'an hour without faults' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim_quiet() { cargo xtask sim --quiet-hour; }
+step_sim_quiet() { cargo xtask sim --quiet-hour --first-seed "$seed"; }
 
 step crash 25m 'the disk states that a power failure can leave' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_crash() { cargo xtask crash --images 100000; }
+step_crash() { cargo xtask crash --images 100000 --first-seed "$seed"; }
 
 step sim-known-bugs 30m 'the simulator finds the known bugs' --totals 'known-bugs: ' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_known_bugs() { cargo xtask known-bugs sim; }
@@ -505,3 +523,29 @@ step_semver() {
     keep_in_cache semver/releases
     cargo xtask semver
 }
+
+run_fuzz() {
+    from_debian c++ g++
+    cargo xtask fuzz parsers --seed "$seed" "$@"
+}
+
+step fuzz 20m 'the fuzz targets of the parsers compile, and each runs for some seconds' --totals 'fuzz: ' \
+    --computes --ignores "$BACKGROUND $(other_tests)"
+step_fuzz() { run_fuzz --seconds 3; }
+
+# The long searches. With its builds, each part must end within the six hours that GitHub gives a job.
+
+step soak-long 270m 'four hours of load, churn and faults' --needs 'build release' --totals 'soak: ' --busy
+step_soak_long() {
+    install_helm
+    "$debug/soak" --for 4h --chart --seed "$seed"
+}
+
+step power-long 90m 'ten times as many power cuts' --needs 'build release' --totals 'power: ' --waits
+step_power_long() { run_power --cuts 10; }
+
+step fuzz-long 170m 'ten minutes for each fuzz target' --totals 'fuzz: ' --waits
+step_fuzz_long() { run_fuzz --release --seconds 600; }
+
+step fuzz-http2 30m 'http2 against the crate h2, on generated frames' --busy
+step_fuzz_http2() { cargo xtask fuzz http2 --first-seed "$seed" --executions 10000000; }

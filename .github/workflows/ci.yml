@@ -1,5 +1,5 @@
 # Calls .ci/run, which has all the logic. Changes get the default run. The long suites run each week and on request, with a job for
-# each part of `.ci/run --all`.
+# each part of `.ci/run --all` and for each long search. Each of these jobs draws a fresh seed, and prints the command that repeats it.
 name: CI
 
 on:
@@ -42,7 +42,7 @@ jobs:
       matrix:
         part: ${{ fromJSON(needs.plan.outputs.parts) }}
     runs-on: ubuntu-latest
-    timeout-minutes: 180
+    timeout-minutes: 360
     # The steps install packages of Debian 12 as root, and tests make their own network and mount namespaces.
     container:
       image: rust:1.95.0-bookworm
@@ -74,4 +74,17 @@ jobs:
         env:
           PART: ${{ matrix.part }}
         run: |
-          if [ "$PART" = default ]; then bash .ci/run; else bash .ci/run --part "$PART"; fi
+          if [ "$PART" = default ]; then bash .ci/run; else bash .ci/run --seed fresh --part "$PART"; fi
+      - name: Keep the logs, the soak's chart, and what repeats a failure
+        if: always() && matrix.part != 'default'
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.part }}-${{ github.run_attempt }}
+          path: |
+            target/ci/*.log
+            target/soak/*/chart.svg
+            target/soak/*/samples.csv
+            target/soak/*/*.log
+            target/libfuzzer/*.input
+            target/power/**/*.img
+            target/power/**/*.log

@@ -6,6 +6,7 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
 mod cluster;
+mod fuzz;
 mod known_bugs;
 mod portable;
 mod programs;
@@ -29,6 +30,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   suite [...]         etcd's own tests, with etcdctl, against clusters of ours and of ours and 3.6
   faults [...]        members as processes, against kills, pauses, cut and slow links, and failing disks
   soak --for DURATION a cluster under load and faults for a long time: nothing may be lost, stop or keep growing
+  power [...]         power cuts below ext4, XFS and Btrfs; needs root
   twins [...]         the same story on etcd, on ours and on both mixtures, over long links and on slow disks
   kube [...]          Kubernetes' storage tests and API server on members of ours; their build takes many minutes
   robustness [...]    etcd's robustness suite against our server built with failpoints
@@ -39,6 +41,8 @@ const USAGE: &str = "usage: cargo xtask TASK
   known-bugs [...]    put past bugs back, and check that a test, the simulator or a cluster with etcd finds each
   sim [...]           whole clusters against faults, from seeds
   crash [...]         a member's disk after a power failure at each of its operations
+  fuzz parsers [--release] [--seconds N] [--seed N] [--input FILE] [TARGET...]
+                      libFuzzer on our parsers, for N seconds each
   fuzz http2 [--executions N] [--first-seed F] [--threads T] [--input HEX]
                       the same bytes to http2 and to h2, which must interpret them alike
   raft-scripts [DIR]  replay etcd's raft scripts against the crate raft";
@@ -55,6 +59,7 @@ fn main() -> ExitCode {
         "cluster" => cluster::run(&root(), rest),
         "known-bugs" => known_bugs::run(&root(), rest),
         "sim" | "crash" => sim::run(task, rest),
+        "fuzz" if rest.first().is_some_and(|what| what == "parsers") => fuzz::run(&rest[1..]),
         "help" | "--help" | "-h" => {
             println!("{USAGE}");
             Ok(true)

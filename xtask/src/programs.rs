@@ -15,7 +15,7 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
     let args = match task {
         // These packages have the names of their tasks.
         "cases" | "chart" | "conformance" | "dist" | "faults" | "kube" | "manual" | "peers"
-        | "raft-scripts" | "robustness" | "soak" | "suite" | "twins" => {
+        | "power" | "raft-scripts" | "robustness" | "soak" | "suite" | "twins" => {
             cargo.args(["--package", task]);
             args
         }
@@ -39,11 +39,7 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
                 set_profile(&mut cargo, "fuzz", QUICK_RELEASE);
                 args
             }
-            [what, ..] => {
-                let why = format!("unknown fuzz target {what}; the only target is http2");
-                return Some(Err(why));
-            }
-            [] => return Some(Err("missing fuzz target; the only target is http2".to_owned())),
+            _ => return Some(Err("usage: cargo xtask fuzz parsers|http2 [...]".to_owned())),
         },
         _ => return None,
     };

@@ -131,9 +131,9 @@ impl FromStr for ImageId {
     }
 }
 
-/// The cases, without an end: all histories with seed 1, then all with seed 2, and so on.
-pub fn cases() -> impl Iterator<Item = Case> {
-    (1..).flat_map(|seed| HISTORIES.iter().map(move |history| Case { history, seed }))
+/// The cases, without an end: all histories with the first seed, then all with the next, and so on.
+pub fn cases(first_seed: u64) -> impl Iterator<Item = Case> {
+    (first_seed..).flat_map(|seed| HISTORIES.iter().map(move |history| Case { history, seed }))
 }
 
 /// A history that was played, with what is needed to judge its images.

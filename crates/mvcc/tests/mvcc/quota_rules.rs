@@ -5,7 +5,6 @@ use mvcc::quota::{Rules, RulesError};
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, proptest};
 use proptest::sample::{Index, select};
-use proptest::test_runner::RngSeed;
 
 /// Texts, and the rules that they mean in their plain form, in the order of the prefixes.
 const MEANINGS: &[(&str, &[&str])] = &[
@@ -329,7 +328,6 @@ const INVISIBLE: &[char] = &['\u{ad}', '\u{200b}', '\u{200e}', '\u{2060}', '\u{f
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
         ..ProptestConfig::with_cases(500)
     })]

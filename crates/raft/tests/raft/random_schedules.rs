@@ -20,7 +20,7 @@ use rng::Rng;
 #[path = "../../src/rng.rs"]
 mod rng;
 
-/// Number of seeds in a normal run. `RAFT_SEEDS` sets another number, `RAFT_SEED` runs a single seed.
+/// Number of seeds in a normal run. `RAFT_SEEDS` sets another number, `RAFT_FIRST_SEED` their start, and `RAFT_SEED` runs a single seed.
 const SEEDS: u64 = 2000;
 const STEPS: u32 = 5000;
 const MEMBERS: u64 = 5;
@@ -783,9 +783,10 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 fn seeds() -> std::ops::Range<u64> {
+    let first = number("RAFT_FIRST_SEED").unwrap_or(0);
     match number("RAFT_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("RAFT_SEEDS").unwrap_or(SEEDS),
+        None => first..first + number("RAFT_SEEDS").unwrap_or(SEEDS),
     }
 }
 

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use sim::crash::{self, CrashStats, ImageId, Look};
 
-const USAGE: &str = "usage: crash [--images N] [--threads T] [--image ID]
+const USAGE: &str = "usage: crash [--images N] [--first-seed F] [--threads T] [--image ID]
   --images N       check at least N images (100000)
+  --first-seed F   start at seed F (1)
   --threads T      use T threads (2)
   --image ID       one image, as a failure names it";
 
@@ -21,6 +22,7 @@ const TOLD_MAX: usize = 20;
 #[derive(Debug)]
 struct Options {
     images: u64,
+    first_seed: u64,
     threads: usize,
     image: Option<ImageId>,
 }
@@ -46,13 +48,14 @@ fn main() -> ExitCode {
 }
 
 fn parse(arguments: &[String]) -> Result<Options, String> {
-    let mut options = Options { images: 100_000, threads: 2, image: None };
+    let mut options = Options { images: 100_000, first_seed: 1, threads: 2, image: None };
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
         let value = words.next().ok_or(format!("{word} needs a value"))?;
         let number = || value.parse().map_err(|_| format!("{value} is not a number"));
         match word.as_str() {
             "--images" => options.images = number()?,
+            "--first-seed" => options.first_seed = number()?,
             "--threads" => options.threads = number()?.max(1) as usize,
             "--image" => options.image = Some(value.parse()?),
             _ => return Err(format!("unknown option {word}")),
@@ -90,7 +93,7 @@ fn run_all(options: &Options) -> bool {
     let progress = Mutex::new(Progress::default());
     std::thread::scope(|scope| {
         for _ in 0..options.threads {
-            scope.spawn(|| while run_next(&progress, options.images) {});
+            scope.spawn(|| while run_next(&progress, options) {});
         }
     });
     let progress = progress.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -98,15 +101,17 @@ fn run_all(options: &Options) -> bool {
 }
 
 /// Runs the next case; false if there are enough images already.
-fn run_next(progress: &Mutex<Progress>, images: u64) -> bool {
+fn run_next(progress: &Mutex<Progress>, options: &Options) -> bool {
     let lock = || progress.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let case = {
         let mut progress = lock();
-        if progress.images >= images {
+        if progress.images >= options.images {
             return false;
         }
         progress.cases += 1;
-        crash::cases().nth(progress.cases - 1).expect("the sequence of cases is infinite")
+        crash::cases(options.first_seed)
+            .nth(progress.cases - 1)
+            .expect("the sequence of cases is infinite")
     };
     let stats = case.run(Look::default());
     let mut progress = lock();
