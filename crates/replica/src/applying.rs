@@ -16,7 +16,7 @@ pub(crate) struct Applying {
     batches: VecDeque<Batch>,
     /// Ticks since the start.
     now: u64,
-    /// The tick in which a batch was last finished.
+    /// The tick in which apply has last finished entries.
     progressed_at: u64,
 }
 
@@ -26,6 +26,18 @@ struct Batch {
     /// The tick in which apply got it.
     since: u64,
     response: Message,
+}
+
+impl Batch {
+    /// Splits off a response for the entries up to `applied`.
+    #[cold]
+    fn take_part(&mut self, applied: u64) -> Message {
+        let mut rest = std::mem::take(&mut self.response.entries);
+        let count = rest.partition_point(|entry| entry.index <= applied);
+        let part = Message { entries: rest.drain(..count).collect(), ..self.response.clone() };
+        self.response.entries = rest;
+        part
+    }
 }
 
 impl Applying {
@@ -46,11 +58,19 @@ impl Applying {
         }
     }
 
-    /// Takes the next response whose entries are among those up to `applied`.
+    /// Takes the next response for entries up to `applied`. Apply may stop within a batch. Raft must then hear of the applied
+    /// part, because those entries may leave the log, and raft reads all unapplied ones before a campaign.
     pub(crate) fn finish(&mut self, applied: u64) -> Option<Message> {
-        self.batches.front().filter(|batch| batch.last_index <= applied)?;
+        let batch = self.batches.front_mut()?;
+        if batch.last_index <= applied {
+            self.progressed_at = self.now;
+            return self.batches.pop_front().map(|batch| batch.response);
+        }
+        if batch.response.entries.first()?.index > applied {
+            return None;
+        }
         self.progressed_at = self.now;
-        self.batches.pop_front().map(|batch| batch.response)
+        Some(batch.take_part(applied))
     }
 
     /// Whether apply has entries, and has not stalled on them.

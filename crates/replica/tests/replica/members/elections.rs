@@ -63,3 +63,18 @@ fn an_election_that_takes_many_ticks_is_not_broken_off() {
     let events = [Event::Gone(2), Event::Peer(request)];
     assert_eq!(campaigns(&mut voter, events.into_iter().chain(ticks())), 0);
 }
+
+#[test]
+fn a_member_campaigns_after_the_applied_part_of_a_batch_has_left_its_log() {
+    for has_snapshot in [false, true] {
+        let cache_bytes = if has_snapshot { 1 << 20 } else { 0 };
+        let mut follower = member_with(Options { cache_bytes, log_bytes: None, ..options(1, 7) });
+        let entries = (2..=20).map(|index| Entry { term: 1, index, ..Entry::default() }).collect();
+        let effects = step(&mut follower, Event::Peer(Message { entries, ..append(1, 1, 20) }));
+        settle(&mut follower, effects);
+        let metadata = SnapshotMetadata { index: 10, term: 1, ..SnapshotMetadata::default() };
+        let snapshot = has_snapshot.then(|| Snapshot { metadata, ..Snapshot::default() });
+        step(&mut follower, Event::Applied { index: 10, conf_changes: Vec::new(), snapshot });
+        elect(follower);
+    }
+}
