@@ -3,7 +3,7 @@
 //! Three threads stand for the members. They pass each write on over TCP, sync it, acknowledge it, announce its commit and
 //! send one event each. They have no TLS, no database and no reads, and they batch nothing.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt as _;
@@ -84,9 +84,7 @@ fn connect(folder: &Path, writes: u32) -> io::Result<(Vec<Member>, Vec<TcpStream
 
 /// A preallocated file. It has no name, so that nothing remains of it.
 fn new_log(folder: &Path, writes: u32) -> io::Result<File> {
-    let path = folder.join(format!("floor-{}", std::process::id()));
-    let log = File::create(&path)?;
-    fs::remove_file(&path)?;
+    let log = tempfile::tempfile_in(folder)?;
     fallocate(&log, FallocateFlags::empty(), 0, u64::from(writes) * WRITE_BYTES as u64)?;
     log.sync_all()?;
     Ok(log)
