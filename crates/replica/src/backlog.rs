@@ -14,8 +14,8 @@ const FULL: usize = 2;
 const HELD: usize = 6;
 /// A follower that catches up fetches entries of at most `log_bytes` divided by this ahead of apply.
 const PREFETCH_PARTS: usize = 4;
-/// That holds for this many ticks after the leader's commit index has risen. Later, the quorum may be waiting for this follower.
-const PREFETCH_TICKS: u32 = 20;
+/// The ticks within which the others must commit an entry, such as the one that publishes a member at its start.
+const PROOF_TICKS: u32 = 20;
 /// The fewest ticks between two warnings.
 const WARNING_TICKS: u32 = 600;
 
@@ -32,9 +32,23 @@ pub(crate) struct Backlog {
     /// The memory of the proposals that are held back.
     held: usize,
     ticks_until_warning: u32,
-    /// The highest commit index in an append, and the ticks since it came.
+    catch_up: Option<CatchUp>,
+}
+
+/// What a follower whose log ends before the leader's commit index knows of the quorum.
+#[derive(Debug)]
+struct CatchUp {
+    /// The highest commit index in an append.
     leader_commit: u64,
-    ticks_since_commit: u32,
+    quorum: Quorum,
+}
+
+#[derive(Debug)]
+enum Quorum {
+    /// The commit index has not risen yet. When the ticks are over, writes may be waiting for this follower.
+    Unproven { ticks_left: u32 },
+    /// The leader has committed entries without this follower, and no peer has stopped since.
+    Proven,
 }
 
 impl Backlog {
@@ -46,8 +60,7 @@ impl Backlog {
             admitted: 0,
             held: 0,
             ticks_until_warning: 0,
-            leader_commit: 0,
-            ticks_since_commit: 0,
+            catch_up: None,
         }
     }
 
@@ -87,13 +100,21 @@ impl Backlog {
         has_room
     }
 
-    /// Takes the commit index of an append. Returns whether that index has risen lately.
+    /// Takes the commit index of an append that ends before it. Returns whether the leader can do without this follower.
     pub(crate) fn note_commit(&mut self, commit: u64) -> bool {
-        if commit > self.leader_commit {
-            self.leader_commit = commit;
-            self.ticks_since_commit = 0;
+        let quorum = Quorum::Unproven { ticks_left: PROOF_TICKS };
+        let catch_up = self.catch_up.get_or_insert(CatchUp { leader_commit: commit, quorum });
+        if commit > catch_up.leader_commit {
+            *catch_up = CatchUp { leader_commit: commit, quorum: Quorum::Proven };
         }
-        self.ticks_since_commit < PREFETCH_TICKS
+        !matches!(catch_up.quorum, Quorum::Unproven { ticks_left: 0 })
+    }
+
+    /// Notes that a peer has stopped, so the quorum may need this follower from now on.
+    pub(crate) fn note_stopped_peer(&mut self) {
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.quorum = Quorum::Unproven { ticks_left: 0 };
+        }
     }
 
     /// Whether the entries after `applied` are enough to keep apply busy until the leader sends more.
@@ -127,7 +148,11 @@ impl Backlog {
     }
 
     pub(crate) fn tick(&mut self) {
-        self.ticks_since_commit = self.ticks_since_commit.saturating_add(1);
+        let last_index = self.base + self.totals.len() as u64 - 1;
+        self.catch_up.take_if(|catch_up| catch_up.leader_commit <= last_index);
+        if let Some(CatchUp { quorum: Quorum::Unproven { ticks_left }, .. }) = &mut self.catch_up {
+            *ticks_left = ticks_left.saturating_sub(1);
+        }
         self.ticks_until_warning = self.ticks_until_warning.saturating_sub(1);
     }
 

@@ -248,6 +248,9 @@ impl Replica {
             }
             Event::Gone(id) => {
                 self.placement.miss(id);
+                if let Some(backlog) = &mut self.backlog {
+                    backlog.note_stopped_peer();
+                }
                 self.handle_gone(id);
             }
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),

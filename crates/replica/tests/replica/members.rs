@@ -550,6 +550,29 @@ fn a_follower_takes_no_entries_while_its_database_is_behind() {
 }
 
 #[test]
+fn a_follower_fetches_far_ahead_of_apply_only_if_the_quorum_may_need_it() {
+    for (commit, has_lost_peer, end) in [(100, false, 5), (100, true, 20), (99, false, 20)] {
+        let mut follower = member_with(Options { log_bytes: Some(1000), ..options(1, 7) });
+        let offer = |follower: &mut Replica, index, commit| {
+            let effects = step(follower, large_append(index, commit));
+            settle(follower, effects);
+        };
+        offer(&mut follower, 1, 99);
+        step(&mut follower, Event::Applied { index: 2, conf_changes: Vec::new(), snapshot: None });
+        // The cluster is idle for a long time.
+        for _ in 0..100 {
+            offer(&mut follower, 1, commit);
+            step(&mut follower, Event::Tick);
+        }
+        if has_lost_peer {
+            step(&mut follower, Event::Gone(3));
+        }
+        (2..20).for_each(|index| offer(&mut follower, index, commit));
+        assert_log_ends_at(&follower, end);
+    }
+}
+
+#[test]
 fn a_follower_fetches_few_committed_entries_ahead_of_apply_unless_that_has_stalled() {
     let mut follower = member_with(Options { log_bytes: Some(1000), ..options(1, 7) });
     let offer = |follower: &mut Replica, first| {
