@@ -5,7 +5,8 @@
 //! are in the file. So the size of the database follows from the log, and not from how fast the entries arrive.
 //!
 //! A member that serves clients is only slowed down: after each short wait its budget grows, and it ignores the budget while a
-//! long read holds the compaction up.
+//! long read holds the compaction up. But a follower stops halfway to its quota: it may be replaying what it has missed in a pause
+//! or a partition, and its NOSPACE would stop the writes of all members.
 // DIFF(etcd): etcd always pauses, and lets no entry wait for a compaction.
 
 use std::time::Duration;
@@ -166,6 +167,9 @@ impl Applier {
         let growth = used.saturating_sub(budget.base);
         budget.is_urgent |= growth > budget.bytes / 2;
         if growth > budget.bytes {
+            let quota = self.options.settings.quota.filter(|quota| budget.base < *quota);
+            let nears_quota =
+                quota.is_some_and(|quota| used + budget.extension > budget.base.midpoint(quota));
             match budget.hold {
                 Hold::None if self.has_published => {
                     budget.hold = Hold::Until(now + HOLD_MAX);
@@ -173,6 +177,7 @@ impl Applier {
                 }
                 Hold::None | Hold::Until(_) => return 0,
                 Hold::Over if self.store.compaction_awaits_reads() => return count,
+                Hold::Over if nears_quota && self.leads.is_none() => return 0,
                 Hold::Over => budget.bytes = growth + budget.extension,
             }
         }

@@ -200,7 +200,7 @@ fn tight_quota(round: Round) -> u64 {
 fn a_member_near_its_quota_stays_below_it() {
     for round in [LARGE, SMALL] {
         let quota = tight_quota(round);
-        for commit_time in [TURN, SLOW_COMMIT] {
+        for commit_time in [TURN, SLOW_COMMIT, 20 * SLOW_COMMIT] {
             for is_serving in [false, true] {
                 let mut member = Follower { commit_time, ..Follower::new(Some(quota)) };
                 if is_serving {
