@@ -18,6 +18,14 @@ use crate::member::empty;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
+fn request(op: OpRef<'_>) -> Bytes {
+    InternalRequestRef { op: Some(op), ..Default::default() }.encode_to_vec().into()
+}
+
+fn put() -> Bytes {
+    request(OpRef::Put(&pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec()))
+}
+
 /// A lone leader whose proposals are committed at once.
 struct Driver {
     applier: Applier,
@@ -71,9 +79,7 @@ impl Driver {
     }
 
     fn put(&mut self) {
-        let put = pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
-        let request = InternalRequestRef { op: Some(OpRef::Put(&put)), ..Default::default() };
-        self.apply(request.encode_to_vec().into());
+        self.apply(put());
     }
 
     /// Lets time pass. Returns the number of ticks that the applier has asked for.
@@ -119,6 +125,64 @@ fn automatic_compactions_come_without_requests() {
 }
 
 #[test]
+fn a_member_compacts_however_briefly_it_leads_and_never_as_a_follower() {
+    for (mode, expected) in [(AutoCompaction::Periodic(HOUR), 6), (AutoCompaction::Revision(2), 4)]
+    {
+        let mut member = Driver::new(Some(mode));
+        (0..5).for_each(|_| member.put());
+        member.handle(Input::LeaderChanged { term: 2, leader: 2 });
+        assert!(member.wait(3 * HOUR) < 100, "{mode:?}");
+        assert!(member.applier.reader().compact_revision() < 1, "{mode:?}");
+        member.handle(Input::LeaderChanged { term: 3, leader: 1 });
+        member.wait(Duration::ZERO);
+        assert_eq!(member.applier.reader().compact_revision(), expected, "{mode:?}");
+    }
+}
+
+#[test]
+fn snapshots_are_saved_although_the_next_is_due_before_each_commit_ends() {
+    let mut member = Driver::with(Options { snapshot_count: 2, ..Options::default() });
+    let mut out = Output::default();
+    for _ in 0..10 {
+        for _ in 0..5 {
+            let index = member.applier.applied_index() + 1;
+            let entry = Entry { term: 1, index, data: put(), ..Entry::default() };
+            member.applier.handle(Input::Entries(vec![entry]), member.now, &mut out);
+        }
+        let done = member.committer.commit(out.commit.take().expect("a batch")).expect("a commit");
+        member.applier.handle(Input::Committed(done), member.now, &mut out);
+        member.snapshot_index =
+            out.snapshot.take().map_or(member.snapshot_index, |it| it.metadata.index);
+        assert!(member.applier.applied_index() - member.snapshot_index <= 15);
+    }
+}
+
+#[test]
+fn a_defragmentation_becomes_due_although_compactions_never_end() {
+    let settings = Settings {
+        auto_defrag_ratio: "0.5".parse().expect("a ratio"),
+        compaction_batch_limit: 1,
+        ..Settings::default()
+    };
+    let mut member = Driver::with(Options { settings, ..Options::default() });
+    let large =
+        pb::PutRequest { key: "k".into(), value: vec![0; 20 << 20].into(), ..Default::default() };
+    member.apply(request(OpRef::Put(&large.encode_to_vec())));
+    member.wait(HOUR);
+    let becomes_due = (0..100).any(|_| {
+        (0..3).for_each(|_| member.put());
+        let revision = member.applier.reader().current_revision();
+        member.apply(request(OpRef::Compaction(
+            &pb::CompactionRequest { revision, physical: false }.encode_to_vec(),
+        )));
+        member.wait(Duration::from_millis(10));
+        assert!(member.applier.is_busy());
+        member.applier.defrag_state(member.now).need == apply::DefragNeed::Due
+    });
+    assert!(becomes_due);
+}
+
+#[test]
 fn a_tick_marks_the_end_of_the_pause_after_a_defragmentation() {
     let mut member = Driver::new(None);
     member.wait(HOUR);
@@ -137,9 +201,7 @@ fn the_alarm_of_a_member_that_the_cluster_never_had_ends_only_with_auto_free() {
             member_id: 77,
             alarm: pb::AlarmType::Nospace.into(),
         };
-        let alarm = alarm.encode_to_vec();
-        let request = InternalRequestRef { op: Some(OpRef::Alarm(&alarm)), ..Default::default() };
-        member.apply(request.encode_to_vec().into());
+        member.apply(request(OpRef::Alarm(&alarm.encode_to_vec())));
         member.wait(HOUR / 60);
         assert_eq!(member.applier.alarms().is_empty(), auto_free_retention.is_some());
     }

@@ -500,6 +500,27 @@ fn a_new_leader_counts_from_the_last_checkpoint_of_the_log() {
 }
 
 #[test]
+fn a_long_lease_loses_half_of_each_term_however_short() {
+    for seconds in [3, 10, 100, 290] {
+        let mut leader =
+            Leader::elected(vec![grant(1, 1000), checkpoint(1, 500)], Vec::new(), &[2, 3]);
+        leader.resume_apply();
+        leader.wait(seconds as f64);
+        let remaining = leader.lease(1).expect("a lease").remaining_ttl;
+        assert!((500 - seconds..=500 - seconds / 2).contains(&remaining), "{seconds}: {remaining}");
+    }
+}
+
+#[test]
+fn an_early_checkpoint_does_not_undo_a_renewal_by_the_former_leader() {
+    let mut leader =
+        Leader::elected(vec![grant(1, 1000), checkpoint(1, 50)], vec![checkpoint(1, 0)], &[2, 3]);
+    leader.wait(3.0);
+    leader.resume_apply();
+    assert_eq!(leader.lease(1).map(|lease| lease.remaining_ttl), Some(0));
+}
+
+#[test]
 fn the_last_voter_answers_what_has_waited_for_the_removed_ones() {
     let mut leader = Leader::new();
     leader.followers.clear();
