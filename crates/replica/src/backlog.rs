@@ -15,7 +15,9 @@ const HELD: usize = 6;
 /// A follower that catches up fetches entries of at most `log_bytes` divided by this ahead of apply.
 const PREFETCH_PARTS: usize = 4;
 /// The ticks within which the others must commit an entry, such as the one that publishes a member at its start.
-const PROOF_TICKS: u32 = 20;
+const FIRST_COMMIT_TICKS: u32 = 20;
+/// The same for each further entry. If a peer falls silent, writes wait this long at most, which is below the default timeout.
+const NEXT_COMMIT_TICKS: u32 = 50;
 /// The fewest ticks between two warnings.
 const WARNING_TICKS: u32 = 600;
 
@@ -40,15 +42,10 @@ pub(crate) struct Backlog {
 struct CatchUp {
     /// The highest commit index in an append.
     leader_commit: u64,
-    quorum: Quorum,
-}
-
-#[derive(Debug)]
-enum Quorum {
-    /// The commit index has not risen yet. When the ticks are over, writes may be waiting for this follower.
-    Unproven { ticks_left: u32 },
-    /// The leader has committed entries without this follower, and no peer has stopped since.
-    Proven,
+    /// When these are over without a further commit, writes may be waiting for this follower.
+    ticks_left: u32,
+    /// Whether a peer has stopped. A later commit index proves nothing then, because that peer may have helped to reach it.
+    has_lost_peer: bool,
 }
 
 impl Backlog {
@@ -102,18 +99,20 @@ impl Backlog {
 
     /// Takes the commit index of an append that ends before it. Returns whether the leader can do without this follower.
     pub(crate) fn note_commit(&mut self, commit: u64) -> bool {
-        let quorum = Quorum::Unproven { ticks_left: PROOF_TICKS };
-        let catch_up = self.catch_up.get_or_insert(CatchUp { leader_commit: commit, quorum });
+        let first =
+            CatchUp { leader_commit: commit, ticks_left: FIRST_COMMIT_TICKS, has_lost_peer: false };
+        let catch_up = self.catch_up.get_or_insert(first);
         if commit > catch_up.leader_commit {
-            *catch_up = CatchUp { leader_commit: commit, quorum: Quorum::Proven };
+            catch_up.leader_commit = commit;
+            catch_up.ticks_left = NEXT_COMMIT_TICKS;
         }
-        !matches!(catch_up.quorum, Quorum::Unproven { ticks_left: 0 })
+        catch_up.ticks_left > 0 && !catch_up.has_lost_peer
     }
 
     /// Notes that a peer has stopped, so the quorum may need this follower from now on.
     pub(crate) fn note_stopped_peer(&mut self) {
         if let Some(catch_up) = &mut self.catch_up {
-            catch_up.quorum = Quorum::Unproven { ticks_left: 0 };
+            catch_up.has_lost_peer = true;
         }
     }
 
@@ -150,8 +149,8 @@ impl Backlog {
     pub(crate) fn tick(&mut self) {
         let last_index = self.base + self.totals.len() as u64 - 1;
         self.catch_up.take_if(|catch_up| catch_up.leader_commit <= last_index);
-        if let Some(CatchUp { quorum: Quorum::Unproven { ticks_left }, .. }) = &mut self.catch_up {
-            *ticks_left = ticks_left.saturating_sub(1);
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.ticks_left = catch_up.ticks_left.saturating_sub(1);
         }
         self.ticks_until_warning = self.ticks_until_warning.saturating_sub(1);
     }

@@ -551,7 +551,9 @@ fn a_follower_takes_no_entries_while_its_database_is_behind() {
 
 #[test]
 fn a_follower_fetches_far_ahead_of_apply_only_if_the_quorum_may_need_it() {
-    for (commit, has_lost_peer, end) in [(100, false, 5), (100, true, 20), (99, false, 20)] {
+    let cases =
+        [(100, 40, false, 5), (100, 0, true, 20), (99, 40, false, 20), (100, 60, false, 20)];
+    for (commit, idle_ticks, has_lost_peer, end) in cases {
         let mut follower = member_with(Options { log_bytes: Some(1000), ..options(1, 7) });
         let offer = |follower: &mut Replica, index, commit| {
             let effects = step(follower, large_append(index, commit));
@@ -559,8 +561,7 @@ fn a_follower_fetches_far_ahead_of_apply_only_if_the_quorum_may_need_it() {
         };
         offer(&mut follower, 1, 99);
         step(&mut follower, Event::Applied { index: 2, conf_changes: Vec::new(), snapshot: None });
-        // The cluster is idle for a long time.
-        for _ in 0..100 {
+        for _ in 0..idle_ticks {
             offer(&mut follower, 1, commit);
             step(&mut follower, Event::Tick);
         }

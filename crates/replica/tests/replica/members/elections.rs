@@ -1,9 +1,9 @@
 //! The early election after a leader has gone.
 
-use raft::{Message, MessageType};
+use raft::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use replica::{Event, Options, Replica};
 
-use super::{from, member_with, options, sent, settle, step};
+use super::{append, elect, from, member_with, options, sent, settle, step};
 
 /// A follower of member 2, in term 1.
 fn follower(id: u64) -> Replica {
