@@ -14,10 +14,9 @@ const FULL: usize = 2;
 const HELD: usize = 6;
 /// A follower that catches up fetches entries of at most `log_bytes` divided by this ahead of apply.
 const PREFETCH_PARTS: usize = 4;
-/// The ticks within which the others must commit an entry, such as the one that publishes a member at its start.
-const FIRST_COMMIT_TICKS: u32 = 20;
-/// The same for each further entry. If a peer falls silent, writes wait this long at most, which is below the default timeout.
-const NEXT_COMMIT_TICKS: u32 = 50;
+/// That holds for this many ticks after the leader's commit index has risen. So if a peer falls silent, writes wait for this
+/// follower's apply at most so long, which is below their default timeout.
+const PREFETCH_TICKS: u32 = 50;
 /// The fewest ticks between two warnings.
 const WARNING_TICKS: u32 = 600;
 
@@ -37,15 +36,15 @@ pub(crate) struct Backlog {
     catch_up: Option<CatchUp>,
 }
 
-/// What a follower whose log ends before the leader's commit index knows of the quorum.
+/// What a follower whose log is behind knows of the quorum.
 #[derive(Debug)]
 struct CatchUp {
-    /// The highest commit index in an append.
-    leader_commit: u64,
+    /// The highest commit index in an append, or the end of a candidate's log.
+    target: u64,
     /// When these are over without a further commit, writes may be waiting for this follower.
     ticks_left: u32,
-    /// Whether a peer has stopped. A later commit index proves nothing then, because that peer may have helped to reach it.
-    has_lost_peer: bool,
+    /// Set when a peer stops or campaigns. A later commit index proves nothing then, since it may have been reached before.
+    may_be_needed: bool,
 }
 
 impl Backlog {
@@ -99,27 +98,35 @@ impl Backlog {
 
     /// Takes the commit index of an append that ends before it. Returns whether the leader can do without this follower.
     pub(crate) fn note_commit(&mut self, commit: u64) -> bool {
-        let first =
-            CatchUp { leader_commit: commit, ticks_left: FIRST_COMMIT_TICKS, has_lost_peer: false };
-        let catch_up = self.catch_up.get_or_insert(first);
-        if commit > catch_up.leader_commit {
-            catch_up.leader_commit = commit;
-            catch_up.ticks_left = NEXT_COMMIT_TICKS;
+        let unknown = CatchUp { target: 0, ticks_left: 0, may_be_needed: false };
+        let catch_up = self.catch_up.get_or_insert(unknown);
+        if commit > catch_up.target {
+            catch_up.target = commit;
+            catch_up.ticks_left = PREFETCH_TICKS;
         }
-        catch_up.ticks_left > 0 && !catch_up.has_lost_peer
+        catch_up.ticks_left > 0 && !catch_up.may_be_needed
+    }
+
+    /// Notes a request for a vote. The cluster may have had no quorum without this follower.
+    pub(crate) fn note_candidate(&mut self, last_index: u64) {
+        self.catch_up = Some(CatchUp { target: last_index, ticks_left: 0, may_be_needed: true });
     }
 
     /// Notes that a peer has stopped, so the quorum may need this follower from now on.
     pub(crate) fn note_stopped_peer(&mut self) {
         if let Some(catch_up) = &mut self.catch_up {
-            catch_up.has_lost_peer = true;
+            catch_up.may_be_needed = true;
         }
     }
 
     /// Whether the entries after `applied` are enough to keep apply busy until the leader sends more.
-    pub(crate) fn has_prefetched(&self, applied: u64) -> bool {
-        let unapplied = self.totals[self.position(u64::MAX)] - self.totals[self.position(applied)];
-        unapplied > (self.log_bytes / PREFETCH_PARTS) as u64
+    /// Those in the log count only while apply works, because they may be waiting for further appends.
+    pub(crate) fn has_prefetched(&self, applied: u64, is_applying: bool) -> bool {
+        let mut bytes = self.admitted as u64;
+        if is_applying {
+            bytes += self.totals[self.position(u64::MAX)] - self.totals[self.position(applied)];
+        }
+        bytes > (self.log_bytes / PREFETCH_PARTS) as u64
     }
 
     /// Forgets the admitted bytes. Raft has handed them out by now, or has refused them.
@@ -148,7 +155,7 @@ impl Backlog {
 
     pub(crate) fn tick(&mut self) {
         let last_index = self.base + self.totals.len() as u64 - 1;
-        self.catch_up.take_if(|catch_up| catch_up.leader_commit <= last_index);
+        self.catch_up.take_if(|catch_up| catch_up.target <= last_index);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.ticks_left = catch_up.ticks_left.saturating_sub(1);
         }

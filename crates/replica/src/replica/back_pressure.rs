@@ -37,8 +37,7 @@ impl Replica {
                 // While the leader commits without this member, the entries that it has missed need not wait for apply in memory.
                 if entries.last().map_or(message.index, |last| last.index) < message.commit
                     && backlog.note_commit(message.commit)
-                    && self.applying.is_working()
-                    && backlog.has_prefetched(applied)
+                    && backlog.has_prefetched(applied, self.applying.is_working())
                 {
                     return false;
                 }
@@ -58,6 +57,10 @@ impl Replica {
                 let held = entries.drain(..).filter(|entry| backlog.hold(entry.data.len()));
                 self.held.extend(held.map(|entry| Proposal { id: FORWARDED, data: entry.data }));
                 false
+            }
+            MessageType::Vote => {
+                backlog.note_candidate(message.index);
+                true
             }
             _ => true,
         }

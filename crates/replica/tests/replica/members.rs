@@ -551,9 +551,14 @@ fn a_follower_takes_no_entries_while_its_database_is_behind() {
 
 #[test]
 fn a_follower_fetches_far_ahead_of_apply_only_if_the_quorum_may_need_it() {
-    let cases =
-        [(100, 40, false, 5), (100, 0, true, 20), (99, 40, false, 20), (100, 60, false, 20)];
-    for (commit, idle_ticks, has_lost_peer, end) in cases {
+    let vote = Message { index: 99, ..from(3, MessageType::Vote, 1) };
+    let cases = [
+        (40, Event::Tick, 5),
+        (60, Event::Tick, 20),
+        (0, Event::Gone(3), 20),
+        (0, Event::Peer(vote), 20),
+    ];
+    for (idle_ticks, event, end) in cases {
         let mut follower = member_with(Options { log_bytes: Some(1000), ..options(1, 7) });
         let offer = |follower: &mut Replica, index, commit| {
             let effects = step(follower, large_append(index, commit));
@@ -562,12 +567,11 @@ fn a_follower_fetches_far_ahead_of_apply_only_if_the_quorum_may_need_it() {
         offer(&mut follower, 1, 99);
         step(&mut follower, Event::Applied { index: 2, conf_changes: Vec::new(), snapshot: None });
         for _ in 0..idle_ticks {
-            offer(&mut follower, 1, commit);
+            offer(&mut follower, 1, 99);
             step(&mut follower, Event::Tick);
         }
-        if has_lost_peer {
-            step(&mut follower, Event::Gone(3));
-        }
+        step(&mut follower, event);
+        let commit = if idle_ticks == 0 { 100 } else { 99 };
         (2..20).for_each(|index| offer(&mut follower, index, commit));
         assert_log_ends_at(&follower, end);
     }
@@ -597,12 +601,12 @@ fn a_follower_fetches_few_committed_entries_ahead_of_apply_unless_that_has_stall
 #[test]
 fn a_follower_fetches_all_entries_when_the_leader_commits_nothing_without_it() {
     let mut follower = member_with(Options { log_bytes: Some(4000), ..options(1, 7) });
-    for applied in 2..=22 {
-        for index in 1..60 {
+    for applied in 2..=52 {
+        for index in 1..75 {
             let effects = step(&mut follower, large_append(index, 99));
             settle(&mut follower, effects);
         }
-        assert_log_ends_at(&follower, if applied < 22 { applied + 10 } else { 60 });
+        assert_log_ends_at(&follower, if applied < 52 { applied + 10 } else { 75 });
         let event = Event::Applied { index: applied, conf_changes: Vec::new(), snapshot: None };
         step(&mut follower, event);
         step(&mut follower, Event::Tick);
