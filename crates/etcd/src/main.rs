@@ -128,15 +128,26 @@ async fn purge_regularly() {
     }
 }
 
-/// Runs the start of a member, and returns what it frees to the system without the usual delay. The member's new threads would
-/// otherwise take over the buffers in which the key index was sorted, and keep them however little of them they use.
-fn returning_memory_at_once<T>(start: impl FnOnce() -> T) -> T {
-    let option = mimalloc::sys::mi_option_purge_delay;
-    let delay = mimalloc::option_get(option);
-    mimalloc::option_set(option, delay.min(0));
-    let started = start();
-    mimalloc::option_set(option, delay);
-    started
+/// While it exists, freed memory returns to the system without the usual delay. That lasts until the member is ready.
+///
+/// The member's new threads would otherwise take over the buffers in which the key index was sorted, and keep them however little
+/// of them they use. And a member that catches up would hold the entries of the last seconds, which can be all that it has missed.
+struct ImmediatePurge {
+    usual_delay: std::ffi::c_long,
+}
+
+impl ImmediatePurge {
+    fn begin() -> Self {
+        let usual_delay = mimalloc::option_get(mimalloc::sys::mi_option_purge_delay);
+        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, usual_delay.min(0));
+        Self { usual_delay }
+    }
+}
+
+impl Drop for ImmediatePurge {
+    fn drop(&mut self) {
+        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, self.usual_delay);
+    }
 }
 
 /// Enables the failpoints of gofail's environment variables.
@@ -207,9 +218,8 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
         .with_extra_settings(options.extra)
         .with_pages(options::debug_pages(&options.values).with_settings(to_settings))
         .reporting_to_systemd(true);
-    let launched =
-        returning_memory_at_once(|| Member::try_launch(&options.config, notify, &launch));
-    let member = match launched {
+    let purge = ImmediatePurge::begin();
+    let member = match Member::try_launch(&options.config, notify, &launch) {
         Ok(member) => member,
         Err(err) => {
             log_failed_launch(&err, &options.config.advice_for(&err));
@@ -227,7 +237,7 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     // This thread has built the key index, and would keep the memory that it needed for that.
     mimalloc::collect(true);
     immediate_exit.disable();
-    serve(member, &event_queue)
+    serve(member, &event_queue, purge)
 }
 
 /// Opens the log, and installs the handlers for panics and signals. Returns `None` after a failure, which it has reported.
@@ -301,11 +311,15 @@ fn log_failed_launch(err: &LaunchError, advice: &str) {
 }
 
 /// Lets the member run until a signal arrives or it is removed from its cluster, and then stops it.
-fn serve(member: Member, events: &Receiver<Event>) -> ExitCode {
+fn serve(member: Member, events: &Receiver<Event>, purge: ImmediatePurge) -> ExitCode {
+    let mut purge = Some(purge);
     loop {
         match events.recv_timeout(PURGE_INTERVAL) {
             Err(RecvTimeoutError::Timeout) => mimalloc::collect(true),
-            Ok(Event::Member(MemberNotice::Ready)) => systemd::ready(),
+            Ok(Event::Member(MemberNotice::Ready)) => {
+                drop(purge.take());
+                systemd::ready();
+            }
             Ok(Event::Signal(signal)) => {
                 info!(signal = signal.name(), "received signal; shutting down");
                 systemd::stopping();
