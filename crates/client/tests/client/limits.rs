@@ -1,5 +1,8 @@
 //! How long calls may take, and what their errors say.
 
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use client::concurrency::{Election, Mutex, Observer};
@@ -231,5 +234,33 @@ fn a_candidate_whose_lease_was_revoked_does_not_lead() {
         let gone = client.session().lease(lease).await.expect("a session");
         let error = Election::new(&gone, "lead").campaign("late").await.expect_err("no lease");
         assert!(error.is(EtcdError::LeaseNotFound) || matches!(error, Error::SessionExpired));
+    });
+}
+
+#[test]
+fn a_call_that_gives_up_waiting_for_a_free_stream_leaves_nothing_behind() {
+    struct Task(tokio::sync::Notify);
+    impl Wake for Task {
+        fn wake(self: Arc<Self>) {
+            self.0.notify_one();
+        }
+    }
+    run(async {
+        let one_stream = |config| server::Config { max_concurrent_streams: 1, ..config };
+        let cluster = start_with(1, one_stream).await;
+        let client = connect_to(&cluster, 0).await;
+        let watcher = client.watch("k").await.expect("a watcher");
+        let task = Arc::new(Task(tokio::sync::Notify::new()));
+        let waker = Waker::from(Arc::clone(&task));
+        let mut context = Context::from_waker(&waker);
+        let references = Arc::strong_count(&task);
+        assert!(pin!(client.get("k").into_future()).poll(&mut context).is_pending());
+        assert_eq!(Arc::strong_count(&task), references);
+
+        let mut patient = pin!(client.get("k").into_future());
+        assert!(patient.as_mut().poll(&mut context).is_pending());
+        drop(watcher);
+        task.0.notified().await;
+        patient.await.expect("the stream is free");
     });
 }

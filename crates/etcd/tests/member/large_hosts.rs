@@ -1,11 +1,13 @@
-//! A member on a host with many processors, or with little memory.
+//! A member or a proxy on a host with many processors, or with little memory.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpStream;
 use std::thread;
 
-use testkit::etcd::{Cluster, Failure, Launch, Server, THREADS_VARIABLE};
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use testkit::etcd::{Client, Cluster, Failure, Launch, Server, THREADS_VARIABLE};
 use testkit::{Port, Scratch, eventually};
 
 use crate::auth::{add_users, enable, login};
@@ -169,4 +171,33 @@ fn a_cluster_with_little_memory_keeps_serving_large_puts() {
         cluster.put(number, "after");
     }
     assert_eq!(cluster.agree(), 4);
+}
+
+#[test]
+fn a_quiet_proxy_returns_the_memory_of_a_burst() {
+    let scratch = Scratch::new("burst");
+    let member = Launch::new(&scratch.data()).start();
+    let port = Port::reserve();
+    let mut proxy = Launch::bare(scratch.path())
+        .flags(&["grpc-proxy", "start", "--listen-addr", &port.address()])
+        .flags(&["--endpoints", &member.address])
+        .start_waiting();
+    proxy.wait_for("started gRPC proxy");
+    let kib = || {
+        let status = fs::read_to_string(format!("/proc/{}/status", proxy.pid())).expect("it lives");
+        let size = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("a size");
+        size.trim_end_matches("kB").trim().parse::<u64>().expect("a number")
+    };
+    let before = kib();
+    let client = Client::connect(&port.address());
+    let watch = |number: u32| {
+        let key = format!("{number:4000}").into();
+        let create = RequestUnion::CreateRequest(WatchCreateRequest { key, ..Default::default() });
+        client.stream("Watch/Watch", &WatchRequest { request_union: Some(create) })
+    };
+    let streams: Vec<_> = (0..500).map(watch).collect();
+    let peak = kib();
+    drop(streams);
+    drop(client);
+    eventually("less memory", || (kib() < before.midpoint(peak)).then_some(()));
 }

@@ -209,3 +209,25 @@ fn periodic_notifications_go_to_the_watchers_that_asked() {
         Ok(())
     });
 }
+
+/// The member's own interval of ten minutes begins again with each failover.
+#[test]
+fn frequent_failovers_do_not_suppress_progress_notifications() {
+    run(async |setup| {
+        let link = Link::new(&setup.member, true).await?;
+        let (_, client) = proxy(&link.address, &[]).await?;
+        let create = WatchCreateRequest { progress_notify: true, ..watch_of("k", 0) };
+        let (mut stream, _) = Watches::open(&client, None, create).await?;
+        for revision in 2..5 {
+            setup.expect_watches(1).await?;
+            link.set_up(false);
+            setup.expect_watches(0).await?;
+            setup.direct.put("other", "v").await?;
+            link.set_up(true);
+            let notification = stream.next().await?;
+            assert!(notification.events.is_empty() && !notification.canceled);
+            assert_eq!(notification.header.unwrap_or_default().revision, revision);
+        }
+        Ok(())
+    });
+}

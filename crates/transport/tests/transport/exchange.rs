@@ -153,6 +153,27 @@ fn a_removed_member_is_told() {
 }
 
 #[test]
+fn only_the_last_removed_members_keep_their_metrics() {
+    let one = Node::start(1);
+    let (_listener, url) = listen();
+    let urls = vec![url];
+    let sent = |id: u64| one.metrics.snapshot_send_success.with_label_values(&[format!("{id:x}")]);
+    one.transport.add_peer(2, &urls).expect("a URL");
+    sent(2).inc();
+    for id in 3..30 {
+        one.transport.add_peer(id, &urls).expect("a URL");
+        sent(id).inc();
+        if id % 2 == 0 {
+            one.transport.remove_peer(id);
+        } else {
+            one.transport.replace_peers(&[(2, urls.clone())], 3..=id).expect("a URL");
+        }
+    }
+    let kept: Vec<u64> = (2..30).filter(|id| sent(*id).get() > 0).collect();
+    assert_eq!(kept, [2, 22, 23, 24, 25, 26, 27, 28, 29]);
+}
+
+#[test]
 fn what_was_sent_before_a_removal_arrives() {
     let (one, two) = pair();
     let message = |index| Message { index, ..message(MessageType::HeartbeatResp, 1, 2) };
