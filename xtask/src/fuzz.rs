@@ -107,7 +107,7 @@ fn run_target(folder: &Path, target: &str, options: &Options) -> Result<bool, St
     let log = String::from_utf8_lossy(&output.stderr);
     // libFuzzer begins its lines of progress with the number of inputs, as in `#4096`.
     let (progress, messages): (Vec<&str>, Vec<&str>) =
-        log.lines().partition(|line| line.starts_with('#'));
+        log.lines().partition(|line| line.starts_with('#') && !line.starts_with("##"));
     println!("{target}, seed {}: {}", options.seed, progress.last().unwrap_or(&"one input"));
     if !output.status.success() {
         println!("{}", messages.join("\n"));
