@@ -163,9 +163,11 @@ impl Asker {
                 // The front door has checked the user, who has shown a certificate.
                 Ok(_permit) if auth_token.is_none() && requests.state.auth.read().is_enabled() => {
                     let promoting = Box::pin(own_promotions.promote(id));
-                    timeout_at(question.deadline, promoting)
-                        .await
-                        .unwrap_or_else(|_| Err(too_late(&requests)))
+                    match timeout_at(question.deadline, promoting).await {
+                        // Its read times out at about the same time, and must give the same error.
+                        Err(_) | Ok(Err(Error::Timeout)) => Err(too_late(&requests)),
+                        Ok(result) => result,
+                    }
                 }
                 Ok(_permit) => {
                     Box::pin(ask_to_promote(id, auth_token, question.deadline, &requests)).await
