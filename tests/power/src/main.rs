@@ -60,7 +60,10 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
         match arg {
             Long("ours") => options.ours = Some(args.value()?.into()),
             Long("seed") => options.seed = args.value()?.parse()?,
-            Long("cuts") => options.cuts = args.value()?.parse()?,
+            Long("cuts") => {
+                options.cuts =
+                    NonZeroUsize::new(args.value()?.parse()?).ok_or("--cuts must be at least 1")?
+            }
             Long("only") => options.only = args.value()?.string()?,
             _ => return Err(arg.unexpected()),
         }
@@ -77,8 +80,11 @@ fn run(options: &Options) -> Result<bool> {
     let programs = Programs { etcd, etcdutl };
     let work = harness::target_dir().join("power");
     let _lock = harness::lock(&work)?;
-    let command = format!("cargo xtask power --seed {} --cuts {}", options.seed, options.cuts);
-    println!("power: repeat with `{command}`");
+    let Options { seed, cuts, .. } = options;
+    let ours = options.ours.as_ref().map(|path| format!(" --ours '{}'", path.display()));
+    let command =
+        format!("cargo xtask power{} --seed {seed} --cuts {cuts}", ours.unwrap_or_default());
+    println!("power: the seed is {seed}");
 
     let begun = Instant::now();
     let mut outcome = Outcome::default();

@@ -162,7 +162,12 @@ impl Duties {
         println!("{:<40}      seen   longest gap", "housekeeping");
         for Duty { name, period, turns, .. } in &self.duties {
             println!("{name:<40}{:>10}{:>14.0?}", turns.count, turns.longest_gap);
-            outcome.case(name, turns.check(*period, run));
+            let verdict = turns.check(*period, run);
+            if turns.count == 0 && verdict.is_ok() {
+                outcome.skipped.push(format!("{name}: the run is too short"));
+            } else {
+                outcome.case(name, verdict);
+            }
         }
     }
 }

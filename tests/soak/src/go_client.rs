@@ -56,6 +56,9 @@ impl GoClient {
         if code.ok_or("its last checks do not end")? != 0 {
             return Err(last_lines(&log, 3).into());
         }
+        println!(
+            "soak: Go's client: some calls are meant to fail, by short deadlines and disturbances"
+        );
         for line in log.lines() {
             println!("soak: Go's client: {line}");
         }

@@ -20,6 +20,7 @@ mod svg;
 mod trend;
 
 use std::fs;
+use std::io;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -52,8 +53,8 @@ fn main() -> ExitCode {
 
 fn run(options: &Options) -> Result<bool> {
     let Options { duration, seed, out, .. } = options;
-    options.create_out()?;
     let programs = Programs::find(options)?;
+    options.create_out()?;
     println!("soak: --for {} --seed {seed}, in {}", gotext::std_duration(*duration), out.display());
     let certificates = Certificates::make(&out.join("certificates"))?;
     let mut members = Members::start(&programs.etcd, &certificates, options)?;
@@ -68,14 +69,25 @@ fn run(options: &Options) -> Result<bool> {
     let mut outcome = Outcome::default();
     let mut disturbances = Disturbances::new(*seed, out)?;
     let is_over = AtomicBool::new(false);
+    let chart = out.join("chart.svg");
     thread::scope(|scope| {
         let observer = scope.spawn(|| {
+            let mut next_chart = Duration::ZERO;
             while !is_over.load(Ordering::Relaxed) {
                 sampler.sample(begun.elapsed())?;
                 duties.observe(begun.elapsed())?;
+                // An interrupted run leaves a chart, too.
+                if begun.elapsed() >= next_chart {
+                    next_chart += DAY / 2;
+                    fs::write(
+                        &chart,
+                        svg::draw(sampler.series(), begun.elapsed().max(*duration))
+                            .map_err(io::Error::other)?,
+                    )?;
+                }
                 thread::sleep(samples::INTERVAL);
             }
-            std::io::Result::Ok(())
+            io::Result::Ok(())
         });
         let mut disturbed = Ok(());
         while disturbed.is_ok() && begun.elapsed() < *duration {
@@ -103,7 +115,6 @@ fn run(options: &Options) -> Result<bool> {
     drop(members);
     duties.judge(lasted, &mut outcome);
     measures::judge(sampler.series(), lasted, &mut outcome);
-    let chart = out.join("chart.svg");
     fs::write(&chart, svg::draw(sampler.series(), lasted)?)?;
     println!("soak: the chart is {}, and the seed was {seed}", chart.display());
     if outcome.success() {

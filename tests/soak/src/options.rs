@@ -47,7 +47,9 @@ pub(crate) fn parse(mut parser: lexopt::Parser) -> std::result::Result<Options, 
             Long("chart") => options.chart_flags = harness::chart::default_flags()?,
             Long("seed") => options.seed = parser.value()?.parse()?,
             Long("connections") => {
-                options.connections = parser.value()?.parse::<NonZeroU16>()?.get()
+                options.connections = NonZeroU16::new(parser.value()?.parse()?)
+                    .ok_or("--connections must be at least 1")?
+                    .get();
             }
             Long("bin") => options.bin = Some(parser.value()?.into()),
             Long("out") => options.out = parser.value()?.into(),
@@ -89,6 +91,9 @@ impl Programs {
             None => harness::our_binary(None)?,
         };
         let etcdutl = harness::our_tool("etcdutl", &etcd, options.bin.is_some())?;
+        if let Some(missing) = [&etcd, &etcdutl].into_iter().find(|path| !path.is_file()) {
+            return Err(format!("{} is missing; correct --bin", missing.display()).into());
+        }
         let mut client = etcd.with_file_name("soakclient");
         if !client.exists() {
             client = harness::tools::folders()?.soak_client()?;

@@ -77,7 +77,7 @@ fn draw_panel(svg: &mut String, measure: Measure, all: &[Series], run: Duration)
 }
 
 fn points(measure: Measure, samples: &[Sample]) -> Vec<Point> {
-    let parts = samples.chunks_exact((samples.len() / POINTS_MAX).max(SAMPLES_PER_POINT_MIN));
+    let parts = samples.chunks((samples.len() / POINTS_MAX).max(SAMPLES_PER_POINT_MIN));
     let point = |part: &[Sample]| {
         Some(Point { time: part[part.len() / 2].time, level: measure.level(part)? })
     };
