@@ -160,6 +160,13 @@ fn retention(input: &Input, tolerated: Duration) -> Result<Retention> {
     const HOUR: Duration = Duration::from_secs(3600);
     let everything = age(input, "keep")?;
     let daily = age(input, "keep-daily")?;
+    // For other flags, 0 means "off". Releases have accepted it here, so it cannot be refused.
+    if input.text("keep") == "0" {
+        log::warn(
+            "--keep 0 keeps only the newest base and what follows it; to keep all points, run `backup follow` without --keep",
+            &[],
+        );
+    }
     if !daily.is_zero() && daily < everything.max(HOUR) {
         let problem = "it is shorter than --keep or an hour, so it keeps no daily bases. The unit m means minutes; \
                        write six months as 183d";
