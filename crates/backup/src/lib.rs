@@ -55,7 +55,7 @@ pub use merge::{MERGE_AFTER, Merged, merge};
 pub use name::TimelineId;
 pub use point::Point;
 pub use prefix::{Action, Counts, Difference, PrefixOptions, PrefixRestore};
-pub use prune::{Pruned, Retention, Scope, prune};
+pub use prune::{Pruned, Retention, prune};
 pub use rebuild::rebuild;
 pub use resolve::{Target, resolve, unix_time_hint};
 pub use revisions::Revisions;

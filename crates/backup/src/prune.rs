@@ -40,15 +40,6 @@ pub struct Retention {
     pub daily: Duration,
 }
 
-/// The timelines that a prune works on.
-#[derive(Clone, Copy, Debug)]
-pub enum Scope<'a> {
-    /// Only the one with this number.
-    One(u64),
-    /// All. Those with these numbers may go although the next one does not continue their history.
-    AllDropping(&'a [u64]),
-}
-
 /// What a prune has removed.
 #[derive(Clone, Debug, Default)]
 pub struct Pruned {
@@ -63,24 +54,21 @@ pub struct Pruned {
 }
 
 /// Removes what `retention` does not keep at the time `now`. With `dry_run`, it only counts.
+/// The timelines with the numbers `dropped` may go although the next one does not continue their history.
 ///
 /// # Errors
 /// If the store fails, or the base on which the oldest kept points depend is damaged.
 pub async fn prune(
     store: &Store,
-    scope: Scope<'_>,
+    dropped: &[u64],
     retention: Retention,
     now: Nanos,
     dry_run: bool,
 ) -> Result<Pruned> {
-    let (timeline, dropped) = match scope {
-        Scope::One(number) => (Some(number), &[][..]),
-        Scope::AllDropping(dropped) => (None, dropped),
-    };
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let timelines = Catalog::load_all(store, timeline).await?;
+        let timelines = Catalog::load_all(store, None).await?;
         let now = trusted_time(&timelines, now);
         let mut plans = Plans::default();
         let mut spared = Vec::new();

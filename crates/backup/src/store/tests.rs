@@ -13,7 +13,7 @@ use crate::merge::merge_next;
 use crate::name::{Extent, Name};
 use crate::prune::expire;
 use crate::{
-    Base, Mark, Merged, Nanos, Result, Retention, Revision, Scope, Store, StoreOptions, Timeline,
+    Base, Mark, Merged, Nanos, Result, Retention, Revision, Store, StoreOptions, Timeline,
     TimelineId,
 };
 
@@ -169,8 +169,7 @@ async fn the_process_keeps_what_the_command_keeps() -> Result {
             process.record(1, 7).await?;
             command.record(1, 7).await?;
             expire(&process.store, ID, retention, process.now(), &mut thinned_to).await?;
-            crate::prune(&command.store, Scope::One(ID.number), retention, command.now(), false)
-                .await?;
+            crate::prune(&command.store, &[], retention, command.now(), false).await?;
             assert_eq!(process.names(), command.names(), "{retention:?}, step {step}");
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use backup::{Base, Catalog, Error, Merged, Pruned, Scope, Timeline, format_time};
+use backup::{Base, Catalog, Error, Merged, Pruned, Timeline, format_time};
 use cobra::Input;
 use serde_json::{Value, json};
 
@@ -115,9 +115,8 @@ pub(crate) fn prune(input: &Input, out: Out<'_>) -> Result {
         dropped.map_err(|_| invalid("drop-timeline", "it must be the number of a timeline"))?;
     let session = Session::open(input)?;
     let dry_run = input.bool("dry-run");
-    let scope = Scope::AllDropping(&dropped);
     let Pruned { objects, bytes, timelines, spared } =
-        session.wait(backup::prune(&session.store, scope, retention, backup::now(), dry_run))?;
+        session.wait(backup::prune(&session.store, &dropped, retention, backup::now(), dry_run))?;
     if !session.is_json {
         let verb = if dry_run { "Would remove" } else { "Removed" };
         writeln!(out, "{verb} {objects} objects with {}.", gotext::size(bytes))?;

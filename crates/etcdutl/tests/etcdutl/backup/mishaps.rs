@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use backup::{Retention, Scope};
+use backup::Retention;
 
 use super::follower::{page, pages};
 use super::support::{Setup, wait_for};
@@ -178,8 +178,9 @@ fn a_wrong_clock_or_unit_removes_no_history() {
     setup.refuses("prune --keep 7d --keep-daily 6d", "shorter than --keep");
     let pruned = setup.with_store(async |store| {
         let retention = Retention { everything: Duration::from_secs(3600), daily: Duration::ZERO };
-        backup::prune(store, Scope::AllDropping(&[]), retention, i64::MAX, false).await
+        backup::prune(store, &[], retention, i64::MAX, false).await
     });
     assert_eq!(pruned.objects, 0);
     setup.has(2);
+    setup.follow("--keep 0", "--keep 0 keeps only the newest base");
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use backup::{Catalog, Point, Retention, Revisions, Scope};
+use backup::{Catalog, Point, Retention, Revisions};
 
 use super::mock_s3::{Fault, MockS3};
 use super::support::Setup;
@@ -88,7 +88,7 @@ fn two_prunes_at_once_leave_an_intact_store() {
             let prune = |base: usize| {
                 backup::prune(
                     store,
-                    Scope::AllDropping(&[]),
+                    &[],
                     retention,
                     catalog.timelines[0].bases[base].mark.reached,
                     false,
@@ -116,7 +116,7 @@ fn a_prune_keeps_the_newest_base_of_each_cluster() {
     setup.copy_fixture("two-clusters");
     setup.with_store(async |store| {
         let retention = Retention { everything: Duration::ZERO, daily: Duration::ZERO };
-        backup::prune(store, Scope::AllDropping(&[]), retention, i64::MAX, false).await
+        backup::prune(store, &[], retention, i64::MAX, false).await
     });
     assert_eq!(setup.succeeds("get --timeline 1"), "\"k\" \"production\"\n");
     assert_eq!(setup.succeeds("get --timeline 2"), "\"k\" \"staging\"\n");
