@@ -163,7 +163,7 @@ fn retention(input: &Input, tolerated: Duration) -> Result<Retention> {
     // For other flags, 0 means "off". Releases have accepted it here, so it cannot be refused.
     if input.text("keep") == "0" {
         log::warn(
-            "--keep 0 keeps only the newest base and what follows it; to keep all points, run `backup follow` without --keep",
+            "--keep 0 keeps only the newest base and what follows it; a backup process without --keep keeps all points",
             &[],
         );
     }
