@@ -1,7 +1,8 @@
-{{- /* Refuses to take over a release of Bitnami's chart with values that would lose its volumes or open it. It renders nothing. */}}
+{{- /* Refuses to take over a release of Bitnami's chart in a way that would lose its volumes, open it, or split its data. It renders nothing. */}}
 {{- $name := include "quorate.fullname" . }}
 {{- $values := .Values }}
 {{- $needs := list }}
+{{- $danger := "" }}
 
 {{- if and .Release.IsUpgrade (not (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
@@ -34,8 +35,16 @@
 {{- if regexMatch "ETCD_(PEER_)?AUTO_TLS" $settings }}
 {{- fail "The members make their own certificates, which this chart does not. Restore their snapshot into a new release." }}
 {{- end }}
-{{- if ne (int $set.replicas) (include "quorate.replicas" . | int) }}
-{{- $needs = append $needs (printf "replicas: %v" $set.replicas) }}
+{{- /* If the pods are stopped, only their settings tell the number of members. */}}
+{{- $members := int $set.replicas }}
+{{- if not $members }}
+{{- $members = 1 }}
+{{- range $container.env }}
+{{- if eq .name "ETCD_INITIAL_CLUSTER" }}{{ $members = .value | default "" | splitList "," | compact | len }}{{ end }}
+{{- end }}
+{{- end }}
+{{- if ne $members (include "quorate.replicas" . | int) }}
+{{- $needs = append $needs (printf "replicas: %v" $members) }}
 {{- end }}
 {{- range $side, $variable := dict "client" "ETCD_CERT_FILE" "peer" "ETCD_PEER_CERT_FILE" }}
 {{- if ne (contains $variable $settings) (get $values.tls $side).enabled }}
@@ -74,8 +83,30 @@
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{- /* The containers that would run beside quorate. A pod may still be stopping, or have an earlier image. A single member has no peer. */}}
+{{- $peers := list }}
+{{- if gt $members 1 }}
+{{- range $ordinal := until $members }}
+{{- range lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $ordinal) | dig "spec" "containers" list }}
+{{- if eq .name $container.name }}{{ $peers = append $peers . }}{{ end }}
+{{- end }}
+{{- end }}
+{{- if $set.replicas }}{{ $peers = append $peers $container }}{{ end }}
+{{- end }}
+{{- $hasUsers := include "quorate.hasAuth" . | empty | not }}
+{{- range $peers }}
+{{- $danger = $danger | default (include "quorate.whyUnsafe" (list .image $hasUsers)) }}
+{{- end }}
+{{- if and $danger (toJson $peers | contains "/prestop.sh") }}
+{{- fail (printf "%s Do not stop the pods yet, because each would remove its member. First upgrade to version 11 or 12 of Bitnami's chart." $danger) }}
+{{- end }}
 {{- end }}
 
 {{- with $needs }}
 {{- fail (printf "To keep what the release has, the takeover needs these values. Nothing was changed.\n  %s" (join "\n  " .)) }}
+{{- end }}
+{{- /* This comes last, so that the values are right before the operator stops the cluster. */}}
+{{- with $danger }}
+{{- fail (printf "%s Replacing one pod at a time could leave the members with different data. Nothing was changed. Follow \"With all pods stopped\" in docs/tasks/helm.md." .) }}
 {{- end }}

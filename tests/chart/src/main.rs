@@ -22,7 +22,7 @@ use harness::{Outcome, our_binary, our_tool, process, run_both, run_parallel, wa
 use lexopt::prelude::{Long, ValueExt as _};
 
 use crate::node::Node;
-use crate::stories::{kubeadm, reboot};
+use crate::stories::{kubeadm, reboot, takeover};
 
 const USAGE: &str = "usage: cargo xtask chart [--ours PATH] [--bitnami PATH] [--only STORY]... [--upgrade-to FOLDER]
   --bitnami     Bitnami's chart, which the story `takeover` then installs instead of a small likeness
@@ -106,7 +106,12 @@ fn tell_stories(options: &Options, outcome: &mut Outcome) -> Result {
     }
     let needs_etcd = options.has("kubeadm") || options.has("takeover");
     let etcd = needs_etcd.then(|| harness::tools::folders()?.last_release()).transpose()?;
+    let build_bitnamis = || harness::tools::folders()?.release(takeover::BITNAMIS_RELEASE);
+    let bitnamis = options.has("takeover").then(build_bitnamis).transpose()?;
     let node = Node::start(&ours, etcd.as_deref(), &kubeadm::first_etcd(options.has("kubeadm"))?)?;
+    if let Some(etcd) = bitnamis {
+        node.add_etcd(&etcd)?;
+    }
     let perform = |part| node.perform(part, options);
 
     // The other stories then run on an API server that quorate serves.

@@ -106,7 +106,12 @@ impl Node {
 
     /// Gives the node the images of the Kubernetes whose programs are in this folder.
     pub(crate) fn add_images(&self, programs: &Path) -> std::result::Result<(), String> {
-        run(script(&self.name, "images").env("PATH", path_with(programs)))
+        run(script(&self.name, "images").env("PATH", path_with(programs)).env_remove("ETCD"))
+    }
+
+    /// Gives the node an image with this server of etcd.
+    pub(crate) fn add_etcd(&self, etcd: &Path) -> std::result::Result<(), String> {
+        run(script(&self.name, "images").env("ETCD", etcd))
     }
 
     /// A shell on the node that ends at the first command that fails. Our programs are on its path.

@@ -10,7 +10,7 @@ mod rollouts;
 mod scaling;
 mod secure;
 mod single;
-mod takeover;
+pub(crate) mod takeover;
 
 use harness::page::Page;
 use serde_json::json;
@@ -25,11 +25,11 @@ type Story = fn(&Namespace, &mut Page, &Options) -> Result;
 /// The stories that leave the node alone. The longest come first.
 pub(crate) const SIDE_BY_SIDE: [(&str, Story); 8] = [
     ("manual", manual::tell),
+    ("takeover", takeover::tell),
     ("rollouts", rollouts::tell),
     ("scaling", scaling::tell),
     ("mistakes", mistakes::tell),
     ("secure", secure::tell),
-    ("takeover", takeover::tell),
     ("single", single::tell),
     ("objects", objects::tell),
 ];

@@ -1,5 +1,7 @@
-//! The checks that need only Helm: the chart passes the linter, refuses mistakes, and reads Bitnami's names of values.
+//! The checks that need only Helm: the chart passes the linter, refuses mistakes, reads Bitnami's names of values, and
+//! knows the safe releases of etcd.
 
+use std::fs;
 use std::process::Command;
 
 use harness::process;
@@ -69,6 +71,22 @@ const EFFECTS: [(&str, &str); 13] = [
     ("service.type=NodePort", r#"type: "NodePort""#),
 ];
 
+/// Images, and whether they are safe in a cluster with users.
+const IMAGES: [(&str, bool); 12] = [
+    ("docker.io/bitnami/etcd:3.5.21-debian-12-r5", false),
+    ("docker.io/bitnami/etcd:3.6.4-debian-12-r3", false),
+    ("docker.io/bitnami/etcd:3.6.18-debian-12-r0", true),
+    ("example.com:5000/etcd:v3.6.100", true),
+    ("etcd:3.6.18@sha256:0", true),
+    ("etcd@sha256:0", false),
+    ("example.com:5000/etcd", false),
+    ("etcd:latest", false),
+    ("etcd:3.7", false),
+    ("etcd:3.7.0-rc.0", false),
+    ("etcd:3.4.45", false),
+    ("etcd:3.8.0", false),
+];
+
 /// The folder of the chart under test.
 pub(crate) fn chart() -> String {
     harness::root().join("charts/quorate").display().to_string()
@@ -98,7 +116,42 @@ pub(crate) fn check() -> Result {
             expect_text(&refusal.ok_or(format!("{mistake} is accepted"))?, message)?;
         }
     }
-    Ok(())
+    check_releases()
+}
+
+/// Without a cluster the chart finds no image to judge, so a chart of this test calls its template.
+fn check_releases() -> Result {
+    let probe = harness::target_dir().join("chart/probe");
+    let templates = probe.join("templates");
+    fs::create_dir_all(&templates)?;
+    fs::write(probe.join("Chart.yaml"), "{apiVersion: v2, name: probe, version: 1.0.0}")?;
+    fs::copy(format!("{}/templates/_releases.tpl", chart()), templates.join("_releases.tpl"))?;
+    let mut cases = Vec::from(IMAGES.map(|(image, is_safe)| (image.to_owned(), true, is_safe)));
+    for (conditions, has_users) in [("", false), ("Users", true)] {
+        for (minor, floor) in (5..).zip(floors(conditions)?) {
+            let case = |patch| (format!("etcd:3.{minor}.{patch}"), has_users, patch >= floor);
+            cases.extend((0..=floor).map(case));
+        }
+    }
+    let line = |(image, has_users, _): &(String, bool, bool)| {
+        let why = format!(r#"include "quorate.whyUnsafe" (list "{image}" {has_users})"#);
+        format!("# {image}, users: {has_users}, safe: {{{{ {why} | empty }}}}\n")
+    };
+    fs::write(templates.join("verdicts.yaml"), cases.iter().map(line).collect::<String>())?;
+    let verdicts = process::succeed(Command::new("helm").arg("template").arg(probe), PATIENCE)?;
+    cases.iter().try_for_each(|(image, has_users, is_safe)| {
+        expect_text(&verdicts, &format!("# {image}, users: {has_users}, safe: {is_safe}"))
+    })
+}
+
+/// The oldest safe patch release of each minor version from 3.5 on, for a cluster that meets these conditions. They come from the
+/// table with which the crate `cluster` tests its verdicts.
+fn floors(conditions: &str) -> Result<Vec<u64>> {
+    let source = fs::read_to_string(harness::root().join("crates/cluster/src/releases.rs"))?;
+    let start = format!("(&[{conditions}], [");
+    let row = source.lines().find_map(|it| it.trim().strip_prefix(&start)?.strip_suffix("]),"));
+    let row = row.ok_or(format!("releases.rs has no line that begins with {start}"))?;
+    row.split(", ").map(|patch| Ok(patch.parse()?)).collect()
 }
 
 /// Runs a command of Helm on the chart. The error is what Helm has said.

@@ -1,9 +1,12 @@
 {{- $labels := dict "app.kubernetes.io/name" "etcd" "app.kubernetes.io/instance" "demo" "app.kubernetes.io/component" "etcd" | toJson }}
+{{- $ports := "[{name: client, port: 2379, targetPort: client}, {name: peer, port: 2380, targetPort: peer}]" }}
 {{- $domain := printf "demo-etcd-headless.%s.svc.cluster.local" .Release.Namespace -}}
+{{ if .Values.auth.rbac.create -}}
 apiVersion: v1
 kind: Secret
 metadata: {name: demo-etcd}
 data: {etcd-root-password: {{ b64enc .Values.auth.rbac.rootPassword }}}
+{{- end }}
 ---
 apiVersion: v1
 kind: Secret
@@ -21,7 +24,7 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {{ $labels }}
-  ports: [{name: client, port: 2379}, {name: peer, port: 2380}]
+  ports: {{ $ports }}
 ---
 apiVersion: v1
 kind: Service
@@ -29,7 +32,7 @@ metadata: {name: demo-etcd}
 spec:
   type: NodePort
   selector: {{ $labels }}
-  ports: [{name: client, port: 2379}]
+  ports: {{ $ports }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -47,9 +50,12 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: demo-etcd, labels: {{ $labels }}}
 spec:
-  replicas: 3
+  replicas: {{ .Values.replicaCount }}
   serviceName: demo-etcd-headless
   podManagementPolicy: Parallel
+  {{- with .Values.persistentVolumeClaimRetentionPolicy }}
+  persistentVolumeClaimRetentionPolicy: {whenScaled: {{ .whenScaled }}}
+  {{- end }}
   selector: {matchLabels: {{ $labels }}}
   template:
     metadata: {labels: {{ $labels }}}
@@ -71,14 +77,17 @@ spec:
             - {name: ETCD_INITIAL_ADVERTISE_PEER_URLS, value: "https://$(ETCD_NAME).{{ $domain }}:2380"}
             - {name: ETCD_INITIAL_CLUSTER_TOKEN, value: etcd-cluster-k8s}
             - name: ETCD_INITIAL_CLUSTER
-              value: {{ range until 3 }}{{ if . }},{{ end }}demo-etcd-{{ . }}=https://demo-etcd-{{ . }}.{{ $domain }}:2380{{ end }}
+              value: {{ range until (int .Values.replicaCount) }}{{ if . }},{{ end }}demo-etcd-{{ . }}=https://demo-etcd-{{ . }}.{{ $domain }}:2380{{ end }}
+            {{- if .Values.auth.rbac.create }}
             - {name: ETCD_ROOT_PASSWORD_FILE, value: /root-password}
+            {{- end }}
             - {name: ETCD_CERT_FILE, value: /certificates/tls.crt}
             - {name: ETCD_KEY_FILE, value: /certificates/tls.key}
             - {name: ETCD_TRUSTED_CA_FILE, value: /certificates/ca.crt}
             - {name: ETCD_PEER_CERT_FILE, value: /certificates/tls.crt}
             - {name: ETCD_PEER_KEY_FILE, value: /certificates/tls.key}
             - {name: ETCD_PEER_TRUSTED_CA_FILE, value: /certificates/ca.crt}
+          ports: [{name: client, containerPort: 2379}, {name: peer, containerPort: 2380}]
           readinessProbe: {tcpSocket: {port: 2379}}
           volumeMounts:
             - {name: data, mountPath: /bitnami/etcd}

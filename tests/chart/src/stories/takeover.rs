@@ -1,18 +1,28 @@
-//! A release of Bitnami's chart, whose members run etcd, is upgraded to ours under writes.
+//! A release of Bitnami's chart, whose members run etcd, is upgraded to ours under writes: with all pods stopped if its
+//! etcd is not safe beside quorate, and otherwise one pod at a time.
 
 use std::fs;
+use std::time::Duration;
 
 use harness::page::Page;
 use harness::tools::LAST_RELEASE;
 use serde_json::json;
 
-use super::TAKE_OVER;
 use crate::clients::{Access, Writer};
 use crate::namespace::{IMAGE, Namespace};
 use crate::{Options, Result, ensure, expect_text, values};
 
+/// The etcd of version 12 of Bitnami's chart. It is safe beside quorate only without authentication.
+pub(crate) const BITNAMIS_RELEASE: &str = "3.6.4";
 const NAME: &str = "demo-etcd";
 const PASSWORD: &str = "from the old release";
+const IMAGES: &str = "registry.example.com/bitnami/etcd";
+const UPGRADE: &str =
+    "helm upgrade demo charts/quorate --values=charts/quorate/values-bitnami.yaml";
+const ROLLING: &str = "One pod at a time";
+const STOPPED: &str = "With all pods stopped";
+/// A write that waits this long has met an outage, and not a busy machine. A name stays in the cache of DNS for longer.
+const OUTAGE: Duration = Duration::from_secs(20);
 
 /// Values that would lose something of the release, and what the refusal asks for.
 const LOSSES: [(&str, &str); 10] = [
@@ -32,30 +42,88 @@ const LOSSES: [(&str, &str); 10] = [
 ];
 
 pub(super) fn tell(it: &Namespace, page: &mut Page, options: &Options) -> Result {
-    let root = install_predecessor(it, options)?;
-    let writer = Writer::start(&root);
-    writer.expect_all_kept(it, 3)?;
-    let members = root.voters()?;
-    let key = it.secret("demo-etcd-jwt-token", "jwt-token.pem")?;
-
-    it.step("values that would open the cluster");
-    let upgrade = "helm upgrade demo charts/quorate --values=charts/quorate/values-bitnami.yaml";
-    let bare = it.refused(&format!("{upgrade} --set=image.repository={IMAGE}"))?;
-    expect_text(&bare, "tls.client.enabled: true")?;
-    for (loss, message) in LOSSES {
-        expect_text(
-            &it.refused(&format!("{upgrade} {} --set={loss}", values::file("takeover")))?,
-            message,
-        )?;
-    }
-
+    // The members find each other by reverse lookups, since this has only a wildcard for them.
+    let names = [format!("*.{NAME}-headless"), NAME.to_owned()]
+        .map(|name| format!("{name}.{}.svc.cluster.local", it.name));
+    it.issue(&json!({"secretName": "certificates", "dnsNames": names, "usages": ["server auth", "client auth"]}))?;
     fs::copy(
         concat!(env!("CARGO_MANIFEST_DIR"), "/values/takeover.yaml"),
         it.folder.join("yours.yaml"),
     )?;
-    it.follow(page, TAKE_OVER, &[("RELEASE", "demo")])?;
-    writer.expect_no_outage(it, 3)?;
-    ensure(root.voters()? == members, "the members have changed")?;
+    for release in [BITNAMIS_RELEASE, LAST_RELEASE] {
+        let image = format!("{IMAGES}:{}", tag(release));
+        it.shell(&format!("ctr images tag registry.example.com/etcd:{release}-0 {image}"))?;
+    }
+    for part in [with_bitnamis_defaults, without_users, with_a_safe_release] {
+        part(it, page, options)?;
+        it.shell(&format!(
+            "helm uninstall demo --wait
+             kubectl delete pvc --all
+             kubectl delete secret {NAME} --ignore-not-found"
+        ))?;
+    }
+    Ok(())
+}
+
+fn with_bitnamis_defaults(it: &Namespace, page: &mut Page, options: &Options) -> Result {
+    let root = enable_users(install_predecessor(it, options, BITNAMIS_RELEASE, "")?)?;
+    let writer = Writer::start(&root);
+    writer.expect_all_kept(it, 3)?;
+    let members = root.voters()?;
+
+    it.step("an unsafe release");
+    let containers = it.containers()?;
+    let refusal = it.follow(page, ROLLING, &[("RELEASE", "demo")]).err();
+    let refusal = refusal.ok_or("an unsafe release is accepted")?.to_string();
+    expect_text(&refusal, &format!("has etcd {BITNAMIS_RELEASE}, and with authentication"))?;
+    expect_text(&refusal, STOPPED)?;
+    ensure(it.containers()? == containers, "the refusal has restarted a pod")?;
+
+    // A pod that is still stopping counts as one that runs.
+    let finalizers = |list| {
+        format!(
+            "kubectl patch pod {NAME}-1 --type=merge --patch='{{\"metadata\": {{\"finalizers\": {list}}}}}'"
+        )
+    };
+    it.shell(&finalizers(r#"["example.com/hold"]"#))?;
+    let hasty = it.follow(page, STOPPED, &[("RELEASE", "demo"), ("kubectl wait", "true")]).err();
+    expect_text(&hasty.ok_or("a stopping pod is overlooked")?.to_string(), "has etcd")?;
+    let single = it.refused(&format!("{UPGRADE} --values=yours.yaml --set=replicas=1"))?;
+    expect_text(&single, "replicas: 3")?;
+    it.shell(&finalizers("null"))?;
+
+    let files = "--cacert=/etc/etcd/client/ca.pem --cert=/etc/etcd/client/cert.pem --key=/etc/etcd/client/key.pem";
+    let login = format!("--user 'root:{PASSWORD}' --endpoints={} {files}", root.endpoint(0));
+    it.follow(page, STOPPED, &[("RELEASE", "demo"), ("--user root", &login)])?;
+    writer.expect_all_kept(it, 3)?;
+    ensure(root.voters()? == members, "the members have changed")
+}
+
+fn without_users(it: &Namespace, page: &mut Page, options: &Options) -> Result {
+    let open = "--set=auth.rbac.create=false";
+    let access = install_predecessor(it, options, BITNAMIS_RELEASE, open)?;
+    let writer = Writer::start(&access);
+    writer.expect_all_kept(it, 3)?;
+
+    it.step("values that would turn authentication on beside etcd");
+    expect_text(&it.refused(&format!("{UPGRADE} --values=yours.yaml"))?, STOPPED)?;
+    roll(it, page, &access, &writer, open)
+}
+
+fn with_a_safe_release(it: &Namespace, page: &mut Page, options: &Options) -> Result {
+    let root = enable_users(install_predecessor(it, options, LAST_RELEASE, "")?)?;
+    let writer = Writer::start(&root);
+    writer.expect_all_kept(it, 3)?;
+    let key = it.secret("demo-etcd-jwt-token", "jwt-token.pem")?;
+
+    it.step("values that would open the cluster");
+    let bare = it.refused(&format!("{UPGRADE} --set=image.repository={IMAGE}"))?;
+    expect_text(&bare, "tls.client.enabled: true")?;
+    for (loss, message) in LOSSES {
+        expect_text(&it.refused(&format!("{UPGRADE} --values=yours.yaml --set={loss}"))?, message)?;
+    }
+
+    roll(it, page, &root, &writer, "")?;
     ensure(it.secret(NAME, "etcd-root-password")? == PASSWORD, "the password has changed")?;
     ensure(it.secret("demo-etcd-jwt-token", "jwt-token.pem")? == key, "the key has changed")?;
     let health = format!("curl -sS --cacert ca.crt {}/health", root.endpoint(0));
@@ -67,25 +135,45 @@ pub(super) fn tell(it: &Namespace, page: &mut Page, options: &Options) -> Result
     writer.expect_no_outage(it, 3)
 }
 
-/// Returns the access of root.
-fn install_predecessor(it: &Namespace, options: &Options) -> Result<Access> {
-    it.step("the predecessor");
-    // The members find each other by reverse lookups, since this has only a wildcard for them.
-    let names = [format!("*.{NAME}-headless"), NAME.to_owned()]
-        .map(|name| format!("{name}.{}.svc.cluster.local", it.name));
-    it.issue(&json!({"secretName": "certificates", "dnsNames": names, "usages": ["server auth", "client auth"]}))?;
+/// Replaces one pod at a time, with these further flags of Helm. Clients must be served all the while.
+fn roll(it: &Namespace, page: &mut Page, access: &Access, writer: &Writer, flags: &str) -> Result {
+    let members = access.voters()?;
+    let values = format!("yours.yaml {flags}");
+    it.follow(page, ROLLING, &[("RELEASE", "demo"), ("yours.yaml", &values)])?;
+    let wait = writer.expect_all_kept(it, 3)?;
+    ensure(wait < OUTAGE, &format!("a write has waited {wait:.1?}"))?;
+    ensure(access.voters()? == members, "the members have changed")
+}
+
+/// The tag that Bitnami gives to a release of etcd.
+fn tag(release: &str) -> String {
+    format!("{release}-debian-12-r3")
+}
+
+fn install_predecessor(
+    it: &Namespace,
+    options: &Options,
+    release: &str,
+    flags: &str,
+) -> Result<Access> {
+    it.step(&format!("the predecessor with etcd {release} {flags}"));
     let likeness = concat!(env!("CARGO_MANIFEST_DIR"), "/predecessor");
     let chart = options.bitnami.as_ref().map_or(Ok(likeness.into()), fs::canonicalize)?;
     // Such releases were installed by Helm 3, which has no server-side apply.
     it.shell(&format!(
-        "helm install demo {} {} --set=image.tag={LAST_RELEASE}-0 --server-side=false",
+        "helm install demo {} {} --set=image.tag={} {flags} --server-side=false",
         chart.display(),
-        values::file("bitnami")
+        values::file("bitnami"),
+        tag(release),
     ))?;
     it.wait_for_rollout()?;
     let anonymous = Access { tls: Some(it.certificate(None)?), ..Access::plain(NAME, it) };
     it.wait("a quorum", || Ok(anonymous.voters().is_ok()))?;
-    // The scripts in Bitnami's image do this.
+    Ok(anonymous)
+}
+
+/// Does what the scripts in Bitnami's image do, and returns the access of root.
+fn enable_users(anonymous: Access) -> Result<Access> {
     anonymous.ask(0, async |it| {
         it.user_add("root", PASSWORD).await?;
         it.role_add("root").await?;
