@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::command::{output, run, tool};
-use crate::release::{Release, VERSION};
+use crate::release::{NAME, Release, VERSION};
 use crate::{Result, files};
 
 /// The folders that begin empty, with their modes.
@@ -22,10 +22,17 @@ pub(crate) const NONROOT: &str = "65532";
 const AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
 const ZONES: &str = "/usr/share/zoneinfo";
 
-/// The tags of the image: our version for the Helm chart, and etcd's in two spellings. etcd-operator and Talos use that of etcd's
-/// own image, and kubeadm that of Kubernetes' build.
-fn tags() -> [String; 3] {
-    [VERSION.to_owned(), format!("v{}", api::ETCD_VERSION), format!("{}-0", api::ETCD_VERSION)]
+/// The tags of the image. The first two stay with this release: our version for the Helm chart, and both versions for tools that
+/// read etcd's from the tag. As a semantic version, the second rises with each final release, which `kubeadm upgrade` requires.
+/// The others move to each final release. They are spelled like those of etcd's own image and of Kubernetes' build.
+fn tags() -> [String; 4] {
+    let etcd = api::ETCD_VERSION;
+    [
+        VERSION.to_owned(),
+        format!("{etcd}-{NAME}.{VERSION}"),
+        format!("v{etcd}"),
+        format!("{etcd}-0"),
+    ]
 }
 
 /// Writes `image/tags` and `image/root.tar`. Unlike a folder, that keeps owners and modes on its way into the image.

@@ -1,13 +1,17 @@
-//! The commands of docs/tasks/recipes.md replace the etcd of the node's own API server by quorate, and put it back.
+//! The commands of docs/tasks/recipes.md replace the etcd of the node's own API server by quorate, upgrade that, and put
+//! etcd back.
 
 use harness::page::Page;
 
 use crate::namespace::Namespace;
-use crate::{Options, Result, expect_text};
+use crate::{Options, Result, ensure, expect_text};
 
 pub(crate) const REPLACE: &str = "kubeadm: replace";
 pub(crate) const PUT_BACK: &str = "kubeadm: put back";
 pub(crate) const PAGE: &str = "tasks/recipes.md";
+const UPGRADE: &str = "Upgrade quorate under kubeadm";
+/// The end of the tag that stays with this release. The story begins with the tag that moves, and upgrades to this one.
+const OWN_TAG: &str = concat!("-quorate.", env!("CARGO_PKG_VERSION"));
 
 /// The section `etcd` for `kubeadm init`: with etcd's image, or as the recipe has it for a new cluster.
 pub(crate) fn first_etcd(is_replaced_later: bool) -> Result<String> {
@@ -26,7 +30,14 @@ pub(crate) fn back_to(release: &str) -> [(&str, &str); 2] {
 
 pub(super) fn replace(it: &Namespace, _: &mut Page, _: &Options) -> Result {
     it.shell("kubectl create configmap by-etcd")?;
-    it.follow(&mut Page::open(PAGE)?, "Replace a member", &[])?;
+    it.follow(&mut Page::open(PAGE)?, "Replace a member", &[(OWN_TAG, "-0")])?;
+    expect_text(&metrics(it)?, r#"server_go_version="rust"#)?;
+    it.follow(&mut Page::open(PAGE)?, UPGRADE, &[])?;
+    let pod = || {
+        it.shell("kubectl --namespace=kube-system get pods --selector=component=etcd --output=json")
+    };
+    it.wait("the new image", || Ok(pod().is_ok_and(|pod| pod.contains(OWN_TAG))))?;
+    ensure(it.follow(&mut Page::open(PAGE)?, UPGRADE, &[]).is_err(), "an upgrade runs twice")?;
     expect_text(&metrics(it)?, r#"server_go_version="rust"#)?;
     it.shell("kubectl get configmap by-etcd && kubectl create configmap by-quorate").map(drop)
 }
