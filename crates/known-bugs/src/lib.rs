@@ -1,8 +1,11 @@
 //! Switches for known bugs of etcd and others, which are put back to check that our tests find them.
 //!
 //! [`known_bug!`] stands where a bug would be, and is the constant `false` in ordinary builds. The builds of the tests and of the
-//! simulator have the feature `switches`. There, one bug can be chosen for the whole process, by [`put_back`] or by the environment
-//! variable `KNOWN_BUG`. `cargo xtask known-bugs` chooses each in turn.
+//! simulator have the feature `switches` and debug assertions. Only with both can a bug be chosen for the whole process, by
+//! [`put_back`] or by the environment variable `KNOWN_BUG`. `cargo xtask known-bugs` chooses each in turn.
+
+use std::env;
+use std::sync::OnceLock;
 
 /// Whether the bug of this name is put back. The name is the number of an issue of etcd or another
 /// project, or a word.
@@ -13,37 +16,21 @@ macro_rules! known_bug {
     };
 }
 
-#[cfg(feature = "switches")]
-static PUT_BACK: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
+/// Cargo unites the features of a build, so `cargo test --release --workspace` gives the feature to the release binaries, too.
+const HAS_SWITCHES: bool = cfg!(all(feature = "switches", debug_assertions));
 
-/// Puts a bug back for the whole process. False if a switch has been read or a bug has been chosen before.
+static PUT_BACK: OnceLock<Option<String>> = OnceLock::new();
+
+/// Puts a bug back for the whole process. False if this build has no switches, a switch has been read, or a bug has been chosen.
 #[must_use]
-#[cfg(feature = "switches")]
 pub fn put_back(name: &str) -> bool {
-    PUT_BACK.set(Some(name.to_owned())).is_ok()
-}
-
-/// Puts a bug back in a build with the feature `switches`. This build has none, so this is false.
-#[must_use]
-#[cfg(not(feature = "switches"))]
-pub const fn put_back(_: &str) -> bool {
-    false
+    HAS_SWITCHES && PUT_BACK.set(Some(name.to_owned())).is_ok()
 }
 
 /// Used by [`known_bug!`].
 #[doc(hidden)]
 #[inline]
 #[must_use]
-#[cfg(feature = "switches")]
 pub fn is_put_back(name: &str) -> bool {
-    PUT_BACK.get_or_init(|| std::env::var("KNOWN_BUG").ok()).as_deref() == Some(name)
-}
-
-/// Used by [`known_bug!`].
-#[doc(hidden)]
-#[inline]
-#[must_use]
-#[cfg(not(feature = "switches"))]
-pub const fn is_put_back(_: &str) -> bool {
-    false
+    HAS_SWITCHES && PUT_BACK.get_or_init(|| env::var("KNOWN_BUG").ok()).as_deref() == Some(name)
 }
