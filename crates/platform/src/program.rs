@@ -11,6 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{env, fs, ptr};
 
 use rustix::io::{FdFlags, fcntl_setfd};
@@ -68,29 +69,38 @@ impl Program {
         command.exec()
     }
 
-    /// Returns the bytes of [`Program::restart`], and gives the process its name back. `None` after any other start. The main thread
-    /// must call this, and only once.
+    /// Returns the bytes of [`Program::restart`], and gives the process its name back. `None` after any other start, and in all
+    /// calls but the first. The main thread must call this.
     ///
     /// # Errors
     /// If the bytes cannot be read.
     pub fn take_handover() -> io::Result<Option<Vec<u8>>> {
-        let text = env::var(HANDOVER).unwrap_or_default();
-        let Some(numbers) = text.strip_prefix(&format!("{} ", process::id())) else {
-            return Ok(None);
-        };
-        let mut all = Vec::new();
-        for number in numbers.split(' ') {
-            inherited(number.parse().map_err(io::Error::other)?)?.read_to_end(&mut all)?;
-        }
-        let (name, bytes) = all.split_first_chunk().ok_or(ErrorKind::UnexpectedEof)?;
-        set_name(name);
-        Ok(Some(bytes.to_vec()))
+        static IS_TAKEN: AtomicBool = AtomicBool::new(false);
+        take_once(&env::var(HANDOVER).unwrap_or_default(), &IS_TAKEN)
     }
 
     /// Lets this thread get all signals, including those that have arrived during a restart.
     pub fn accept_signals() {
         mask_signals(libc::SIG_UNBLOCK);
     }
+}
+
+/// Reads and closes the sockets that `handover` names. Their numbers may belong to other files afterwards, so only the call that
+/// sets `is_taken` touches them.
+fn take_once(handover: &str, is_taken: &AtomicBool) -> io::Result<Option<Vec<u8>>> {
+    let Some(numbers) = handover.strip_prefix(&format!("{} ", process::id())) else {
+        return Ok(None);
+    };
+    if is_taken.swap(true, Ordering::Relaxed) {
+        return Ok(None);
+    }
+    let mut all = Vec::new();
+    for number in numbers.split(' ') {
+        inherited(number.parse().map_err(io::Error::other)?)?.read_to_end(&mut all)?;
+    }
+    let (name, bytes) = all.split_first_chunk().ok_or(ErrorKind::UnexpectedEof)?;
+    set_name(name);
+    Ok(Some(bytes.to_vec()))
 }
 
 fn file_id(path: &Path) -> Option<(u64, u64)> {
@@ -169,6 +179,24 @@ mod tests {
             socket.read_to_end(&mut found).expect("its writer is closed");
         }
         assert!(found == bytes);
+    }
+
+    #[test]
+    fn a_second_call_leaves_the_named_descriptors_alone() {
+        let message = [&Name::default()[..], b"secret"].concat();
+        let socket = || fill_sockets(&message).expect("sockets").remove(0);
+        let is_taken = AtomicBool::new(false);
+        let take = |descriptor: RawFd| {
+            take_once(&format!("{} {descriptor}", process::id()), &is_taken).expect("no error")
+        };
+        assert_eq!(take(socket().into_raw_fd()), Some(b"secret".to_vec()));
+
+        // Like a descriptor that a C library has opened, this one has an owner and no FD_CLOEXEC.
+        let mut owned = socket();
+        assert_eq!(take(owned.as_raw_fd()), None);
+        let mut found = Vec::new();
+        owned.read_to_end(&mut found).expect("it is still open");
+        assert_eq!(found, message);
     }
 
     #[test]
