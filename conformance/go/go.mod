@@ -2,6 +2,8 @@ module conformance
 
 go 1.26.0
 
+toolchain go1.26.8
+
 require (
 	github.com/golang-jwt/jwt/v5 v5.3.1
 	go.etcd.io/bbolt v1.5.1

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strings"
 )
 
 // record is one line of output: what a peer presents, and what Go makes of it.
@@ -25,22 +26,42 @@ type record struct {
 	revocation
 }
 
+// kind names a case by its essential property, or by its variation and verdict. Only a case with one change has a kind.
+func (r record) kind() (string, bool) {
+	notes := strings.Split(r.About, "; ")
+	name, _, _ := strings.Cut(notes[0], ":")
+	if name == "essential" {
+		name = notes[0]
+	}
+	// The last note is the length of the path.
+	return fmt.Sprint(name, r.Error == ""), len(notes) == 2
+}
+
 func main() {
 	seed := flag.Uint64("seed", 1, "seed of the cases")
 	from := flag.Uint64("from", 0, "index of the first case")
 	count := flag.Uint64("count", 2000, "number of cases")
+	sample := flag.Bool("sample", false, "print only the first case of each kind, for crates/x509/tests/testdata")
 	flag.Parse()
 
 	out := bufio.NewWriter(os.Stdout)
 	encoder := json.NewEncoder(out)
 	keys := keyPool{}
 	var accepted uint64
+	seen := map[string]bool{}
 	for i := range *count {
 		r := generate(keys, *seed, *from+i)
 		r.verdict = judge(r)
 		if r.Error == "" {
 			accepted++
 			r.revocation = revoke(r, *seed)
+		}
+		if *sample {
+			kind, isSimple := r.kind()
+			if !isSimple || seen[kind] {
+				continue
+			}
+			seen[kind] = true
 		}
 		if err := encoder.Encode(r); err != nil {
 			log.Fatal(err)

@@ -1,20 +1,21 @@
 //! Compares the verifier with Go's `crypto/x509`, on the chains that `conformance/go/cmd/chains` generates.
 //!
-//! `CHAINS_SEED` and `CHAINS_COUNT` choose other and more chains. A failure names its index, with which that program
-//! prints the chain again.
+//! The verdicts differ between releases of Go, so this test reads a recorded sample. `conformance/chains.sh` runs it on thousands of
+//! chains from the pinned release, whose file it names in `CHAINS_FILE`.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
 use std::collections::BTreeMap;
 use std::env;
-use std::io::{BufRead as _, BufReader, ErrorKind};
-use std::process::{Command, Stdio};
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader};
 
 use data_encoding::BASE64;
 use serde::Deserialize;
 use x509::{Certificate, Error, Revoked, Role, Roots, Validity};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/testdata/chains.jsonl");
 
 /// A reason to refuse what Go accepts.
 struct Difference {
@@ -169,43 +170,34 @@ fn cause(text: &str) -> &str {
 
 #[test]
 fn generated_chains_get_gos_verdict() {
-    let setting = |name, default: &str| env::var(name).unwrap_or_else(|_| default.to_owned());
-    let count = setting("CHAINS_COUNT", "2000");
-    let mut go = Command::new("go");
-    go.current_dir(format!("{ROOT}/conformance/go")).stdout(Stdio::piped());
-    go.args(["run", "./cmd/chains", "-seed", &setting("CHAINS_SEED", "1"), "-count", &count]);
-    let mut go = match go.spawn() {
-        Err(error) if error.kind() == ErrorKind::NotFound && env::var_os("CI").is_none() => {
-            testkit::skip("Go is not installed");
-            return;
-        }
-        spawned => spawned.expect("go runs"),
-    };
+    let generated = env::var_os("CHAINS_FILE");
+    let file = File::open(generated.as_deref().unwrap_or(SAMPLE.as_ref())).expect("the chains");
     let mut totals = BTreeMap::<_, usize>::new();
     let mut failures = Vec::new();
-    for line in BufReader::new(go.stdout.take().expect("a pipe")).lines() {
+    for line in BufReader::new(file).lines() {
         let case: Case = serde_json::from_str(&line.expect("a line")).expect("a case");
         match case.compare() {
             Ok(outcome) => *totals.entry(outcome).or_default() += 1,
             Err(why) => failures.push(format!("{} ({}): {why}", case.index, case.about)),
         }
     }
-    assert!(go.wait().expect("go ends").success());
     println!("{totals:#?}");
     assert!(failures.is_empty(), "{} chains differ:\n{}", failures.len(), failures.join("\n"));
-    let count: usize = count.parse().expect("a number");
-    assert_eq!(totals.values().sum::<usize>(), count);
+    let count: usize = totals.values().sum();
     assert!(totals["both accept"] > count / 3 && totals["both refuse"] > count / 3);
-    for Difference { row, share_max, .. } in DIFFERENCES {
-        let explained = totals.get(row).copied().unwrap_or(0);
-        assert!(explained * 10_000 <= share_max * count, "{explained} chains: {row}");
+    // The sample has each kind of chain once, however rare it is, so the shares say nothing about it.
+    if generated.is_some() {
+        for Difference { row, share_max, .. } in DIFFERENCES {
+            let explained = totals.get(row).copied().unwrap_or(0);
+            assert!(explained * 10_000 <= share_max * count, "{explained} chains: {row}");
+        }
     }
 }
 
 #[test]
 fn each_difference_is_documented() {
     let page =
-        std::fs::read_to_string(format!("{ROOT}/docs/reference/differences.md")).expect("the page");
+        fs::read_to_string(format!("{ROOT}/docs/reference/differences.md")).expect("the page");
     for Difference { row, .. } in DIFFERENCES {
         assert!(page.contains(row), "docs/reference/differences.md has no row about {row:?}");
     }
