@@ -5,9 +5,13 @@
 use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::Range;
 use std::sync::Arc;
 
 use socket2::{Domain, Socket, Type};
+
+/// The ports of a [`Host`]: above the privileged ones and etcd's defaults, and below the ephemeral ones.
+const PORTS: Range<u16> = 4000..32768;
 
 /// A port that is reserved on all addresses of this machine.
 ///
@@ -61,8 +65,12 @@ impl Host {
         Self(Arc::new(Port::reserve()))
     }
 
-    /// `host:port`. The port must be below those that the system chooses, which begin at 32768.
+    /// `host:port`.
+    ///
+    /// # Panics
+    /// If only root may bind the port, if the system may give it to another socket, or if an etcd may have it on all addresses.
     pub fn address(&self, port: u16) -> String {
+        assert!(PORTS.contains(&port), "choose a port in {PORTS:?}, not {port}");
         format!("{self}:{port}")
     }
 }
@@ -97,7 +105,7 @@ mod tests {
     #[test]
     fn hosts_can_use_the_same_port() {
         let hosts: Vec<Host> = (0..100).map(|_| Host::reserve()).collect();
-        let listen = |host: &Host| TcpListener::bind(host.address(2380)).expect("a free port");
+        let listen = |host: &Host| TcpListener::bind(host.address(4001)).expect("a free port");
         let _listeners: Vec<TcpListener> = hosts.iter().map(listen).collect();
     }
 }

@@ -8,7 +8,7 @@ use std::thread;
 use crate::{Host, Scratch};
 
 /// The ports of the first member. Those of the others follow.
-const PEER_PORT: u16 = 2380;
+const PEER_PORT: u16 = 22380;
 const CLIENT_PORT: u16 = 12380;
 
 /// The name, the directory and the addresses of a member. They stay the same over restarts.

@@ -8,7 +8,7 @@ use api::etcdserverpb as pb;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::etcd::{Authority, Cluster, Launch, Server, with};
-use testkit::{Scratch, eventually, http, http_with};
+use testkit::{Host, Scratch, eventually, http, http_with};
 
 use crate::auth::{PASSWORD, add_users, enable, login};
 
@@ -363,7 +363,8 @@ fn the_busy_page_ranks_keys_prefixes_and_clients_and_counts_watchers_and_leases(
 #[test]
 fn keys_and_settings_are_shown_only_to_root_and_never_at_the_metrics_port() {
     let scratch = Scratch::new("busy-users");
-    let metrics = format!("{}:1005", crate::ports::own_host());
+    let host = Host::reserve();
+    let metrics = host.address(4001);
     let flags = ["--bcrypt-cost=4", &format!("--listen-metrics-urls=http://{metrics}")];
     let server = Launch::new(&scratch.data()).flags(&flags).start();
     let paths = ["GET /debug/busy", "GET /debug/settings"];

@@ -253,7 +253,7 @@ fn a_follower_promotes_for_a_user_with_a_certificate() {
     // The others have a leader while this member is away, so it returns as a follower.
     cluster.stop(0);
     cluster.put(1, "k");
-    let secure = cluster.host.address(1001);
+    let secure = cluster.host.address(4001);
     let urls = format!("--listen-client-urls={},https://{secure}", cluster.endpoint(0));
     let launch = with(cluster.launch(0, 3, "existing"), &authority.flags(""));
     cluster.insert(0, launch.flags(&[&urls]).start());

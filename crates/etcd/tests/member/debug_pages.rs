@@ -8,10 +8,9 @@ use api::etcdserverpb as pb;
 use rustix::process::Signal;
 use server::{Config, DebugPages, Member, MemberNotice, Url};
 use testkit::etcd::{Authority, Cluster, Launch, with};
-use testkit::{Scratch, http, http_with};
+use testkit::{Host, Scratch, http, http_with};
 
 use crate::auth::{add_users, enable, login};
-use crate::ports::own_host;
 
 const PAGES: [&str; 3] = ["/debug/busy", "/debug/settings", "/debug/self-heal"];
 const POST: &str = "POST /debug/settings";
@@ -28,7 +27,8 @@ fn status(address: &str, headers: &str) -> u16 {
 
 #[test]
 fn a_port_has_the_pages_only_if_it_has_the_kv_api() {
-    let address = format!("{}:1021", own_host());
+    let host = Host::reserve();
+    let address = host.address(4001);
     let http_only = format!("--listen-client-http-urls=http://{address}");
     for (gateway, expected) in [(true, 200), (false, 404)] {
         let scratch = Scratch::new("pages-http-port");
@@ -75,7 +75,8 @@ fn a_certificate_names_root_only_where_the_kv_api_accepts_that() {
         let authority = Authority::new(&scratch);
         authority.sign("server", 1);
         authority.sign("root", 2);
-        let http_only = format!("{}:1022", own_host());
+        let host = Host::reserve();
+        let http_only = host.address(4001);
         let mut flags = authority.flags("");
         flags.extend(
             ["--listen-client-urls=https://127.0.0.1:0", "--bcrypt-cost=4"].map(Into::into),

@@ -130,7 +130,7 @@ fn a_member_waits_for_a_service_that_is_down() {
     let scratch = Scratch::new("service");
     let cluster = Cluster::start("down", 0, &[]);
     service(&scratch, "1").kill();
-    let address = cluster.host.address(2379);
+    let address = cluster.host.address(4001);
     let flags = [
         "--discovery-token=t",
         "--discovery-endpoints",

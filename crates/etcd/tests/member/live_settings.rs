@@ -8,7 +8,7 @@ use api::etcdserverpb as pb;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::etcd::{Authority, Launch, Server, with};
-use testkit::{Scratch, eventually};
+use testkit::{Host, Scratch, eventually};
 
 use crate::activity::{access_lines, logging, request};
 
@@ -169,7 +169,8 @@ fn other_certificate_files_take_over_at_the_ports_for_clients_and_peers() {
         authority.sign("server", 1);
         authority.sign("client", 2);
     }
-    let peers = format!("{}:1006", crate::ports::own_host());
+    let host = Host::reserve();
+    let peers = host.address(4001);
     let launch =
         with(Launch::new(&scratches[0].data()), &[old.flags(""), old.flags("peer-")].concat());
     let urls = [

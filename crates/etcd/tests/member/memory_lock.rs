@@ -3,6 +3,7 @@
 use std::fs;
 
 use api::etcdserverpb as pb;
+use rustix::process::{Resource, getrlimit};
 use testkit::etcd::{Launch, Server};
 use testkit::{Scratch, eventually};
 
@@ -19,6 +20,9 @@ fn wait_until_locked(server: &Server, expected: std::ops::Range<i64>) {
 
 #[test]
 fn the_lock_follows_growth_and_defragmentation() {
+    if getrlimit(Resource::Memlock).current.is_some_and(|bytes| bytes < 4 << 20) {
+        return testkit::skip("--memory-mlock, since `ulimit -l` is below 4 MiB");
+    }
     let scratch = Scratch::new("mlock");
     let server = Launch::new(&scratch.data()).flags(&["--memory-mlock"]).start();
     wait_until_locked(&server, 1..512);

@@ -2,19 +2,10 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use testkit::etcd::{Client, Failure, Launch, Server};
-use testkit::{Scratch, eventually, http};
-
-/// An address of this machine that no other test uses, so that ports are known in advance.
-pub(crate) fn own_host() -> String {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let process = std::process::id();
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    format!("127.{}.{}.{}", 32 + number, process >> 8 & 255, process & 255)
-}
+use testkit::{Host, Scratch, eventually, http};
 
 /// Sends a request, and returns everything that comes back until the server closes the connection.
 fn answer(address: &str, request: &[u8]) -> String {
@@ -53,8 +44,8 @@ fn has_grpc(address: &str) -> bool {
 #[test]
 fn each_port_serves_its_own_pages() {
     let scratch = Scratch::new("ports");
-    let host = own_host();
-    let [both, grpc, http, metrics] = [1, 2, 3, 4].map(|port| format!("{host}:{port}001"));
+    let host = Host::reserve();
+    let [both, grpc, http, metrics] = [4001, 4002, 4003, 4004].map(|port| host.address(port));
     let metrics_url = format!("--listen-metrics-urls=http://{metrics}");
     let http_url = format!("--listen-client-http-urls=http://{http}");
     let _one = Launch::at(&scratch.join("one"), &both).start();
@@ -93,14 +84,15 @@ fn each_port_serves_its_own_pages() {
 #[test]
 fn probes_are_answered_before_there_is_a_quorum() {
     let scratch = Scratch::new("probes");
-    let host = own_host();
-    let metrics = format!("{host}:4001");
-    let clients = format!("{host}:1001");
-    let members = ["n0", "n1", "n2"].map(|name| format!("{name}=http://{host}:238{}", &name[1..]));
+    let host = Host::reserve();
+    let metrics = host.address(4001);
+    let clients = host.address(4002);
+    let peer_url = |number: u16| format!("http://{}", host.address(4010 + number));
+    let members = [0, 1, 2].map(|number| format!("n{number}={}", peer_url(number)));
     let server = Launch::at(&scratch.data(), &clients)
         .flags(&["--name=n0", &format!("--initial-cluster={}", members.join(","))])
-        .flags(&[&format!("--listen-peer-urls=http://{host}:2380")])
-        .flags(&[&format!("--initial-advertise-peer-urls=http://{host}:2380")])
+        .flags(&[&format!("--listen-peer-urls={}", peer_url(0))])
+        .flags(&[&format!("--initial-advertise-peer-urls={}", peer_url(0))])
         .flags(&[&format!("--listen-metrics-urls=http://{metrics}")])
         .start_waiting();
     eventually("metrics port", || TcpStream::connect(&metrics).ok());
@@ -122,7 +114,8 @@ fn probes_are_answered_before_there_is_a_quorum() {
 #[test]
 fn proxy_checks_probes_and_scrapes_get_the_expected_responses() {
     let scratch = Scratch::new("around");
-    let address = format!("{}:1001", own_host());
+    let host = Host::reserve();
+    let address = host.address(4001);
     let _server = Launch::at(&scratch.data(), &address).start();
     // The check of HAProxy's `option httpchk`.
     let checked = answer(&address, b"OPTIONS / HTTP/1.0\r\n\r\n");

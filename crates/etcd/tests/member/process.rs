@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::etcd::Launch;
-use testkit::{End, Scratch};
+use testkit::{End, Port, Scratch};
 
 fn bare(scratch: &Scratch, flags: &[&str]) -> End {
     Launch::bare(scratch.path()).flags(flags).end()
@@ -316,13 +316,17 @@ fn systemd_gives_a_start_more_time_and_is_told_when_it_serves_and_when_it_stops(
 
 #[test]
 fn systemd_gives_no_more_time_to_a_member_that_waits_for_others() {
-    let cluster = "--initial-cluster=default=http://localhost:2380,other=unix://absent:1";
+    // With self-healing, a member also asks at its own URL.
+    let closed = Port::reserve();
+    let own = format!("http://{}", closed.address());
+    let cluster = format!("--initial-cluster=default={own},other=unix://absent:1");
+    let advertised = format!("--initial-advertise-peer-urls={own}");
     for (flag, status) in [
         ("--self-heal=false", "STATUS=waiting for a quorum"),
         ("--self-heal", "STATUS=self-heal: this member has no data"),
     ] {
         let scratch = Scratch::new("notify-waits");
-        let launch = Launch::new(&scratch.data()).flags(&[cluster, flag]);
+        let launch = Launch::new(&scratch.data()).flags(&[&cluster, &advertised, flag]);
         let (systemd, launch) = Systemd::supervise(&scratch, launch);
         let _server = launch.start_waiting();
         assert_eq!(systemd.wait_for(status).lines().count(), 1, "{flag}");

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use testkit::etcd::{Authority, Client, Launch, with};
-use testkit::{Scratch, http};
+use testkit::{Host, Scratch, http};
 
 fn request(method: &str, path: &str) -> http::Request<()> {
     let request = http::Request::builder().method(method).uri(format!("https://127.0.0.1{path}"));
@@ -63,8 +63,9 @@ fn one_address_may_serve_with_and_without_tls() {
     let scratch = Scratch::new("tls-both");
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
-    let host = crate::ports::own_host();
-    let urls = format!("--listen-client-urls=http://{host}:1001,https://{host}:1001");
+    let host = Host::reserve();
+    let address = host.address(4001);
+    let urls = format!("--listen-client-urls=http://{address},https://{address}");
     let flags = authority.flags("");
     let server = with(Launch::new(&scratch.data()), &flags[..2]).flags(&[&urls]).start();
     server.client().put(b"a", b"b").expect("a write");
@@ -102,9 +103,9 @@ fn members_and_clients_may_have_certificates_that_are_made_for_them() {
 fn members_of_a_cluster_speak_tls_to_each_other() {
     let scratch = Scratch::new("tls-cluster");
     let authority = Authority::new(&scratch);
-    let host = crate::ports::own_host();
-    authority.sign_for("server", 1, &host);
-    let url = |number: usize| format!("https://{host}:{}", 2380 + number);
+    let host = Host::reserve();
+    authority.sign_for("server", 1, &host.to_string());
+    let url = |number: usize| format!("https://{}", host.address(4010 + number as u16));
     let members: Vec<String> = (0..3).map(|number| format!("n{number}={}", url(number))).collect();
     let launch = |number: usize| {
         let launch = Launch::new(&scratch.join(&format!("n{number}")));

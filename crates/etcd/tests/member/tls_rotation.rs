@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use testkit::Scratch;
 use testkit::etcd::{Authority, Launch, with};
+use testkit::{Host, Scratch};
 
 #[test]
 fn a_revoked_certificate_opens_no_port() {
@@ -13,8 +13,8 @@ fn a_revoked_certificate_opens_no_port() {
         authority.sign(name, serial);
     }
     authority.revoke(&[]);
-    let host = crate::ports::own_host();
-    let url = |port: u16| format!("https://{host}:{port}");
+    let host = Host::reserve();
+    let url = |port: u16| format!("https://{}", host.address(port));
     let crl = authority.path("revoked.crl");
     let flags = [
         authority.flags(""),
@@ -22,21 +22,21 @@ fn a_revoked_certificate_opens_no_port() {
         vec![
             format!("--client-crl-file={crl}"),
             format!("--peer-crl-file={crl}"),
-            format!("--listen-client-urls={}", url(1001)),
-            format!("--listen-client-http-urls={}", url(1002)),
-            format!("--listen-metrics-urls={}", url(1003)),
-            format!("--listen-peer-urls={}", url(1004)),
+            format!("--listen-client-urls={}", url(4001)),
+            format!("--listen-client-http-urls={}", url(4002)),
+            format!("--listen-metrics-urls={}", url(4003)),
+            format!("--listen-peer-urls={}", url(4004)),
         ],
     ]
     .concat();
     let server = with(Launch::new(&scratch.data()), &flags).start();
-    let at = |port: u16| format!("{host}:{port}");
+    let at = |port: u16| host.address(port);
     let [good, bad] = ["good", "bad"]
         .map(|name| (authority.client(Some(name), "h2"), authority.client(Some(name), "http/1.1")));
     // Whether a client is accepted at the ports for calls, for pages, for metrics and for members.
     let gets_in = |(calls, pages): &(testkit::etcd::TlsClient, testkit::etcd::TlsClient)| {
-        let calls = calls.connect(&at(1001)).is_ok_and(|client| client.get(b"a").is_ok());
-        let pages = [(1002, "/health"), (1003, "/metrics"), (1004, "/members")]
+        let calls = calls.connect(&at(4001)).is_ok_and(|client| client.get(b"a").is_ok());
+        let pages = [(4002, "/health"), (4003, "/metrics"), (4004, "/members")]
             .map(|(port, page)| pages.is_served(&at(port), page));
         [&[calls][..], &pages].concat()
     };

@@ -1,4 +1,4 @@
-//! Keys, certificates and server names in the forms that other tools produce. These tests need `openssl`.
+//! Keys, certificates and server names in the forms that other tools produce. Most of these tests need `openssl`.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -8,6 +8,14 @@ use tls::{Acceptor, Connector, Options};
 use tokio::net::TcpListener;
 
 use crate::pairs::{Folder, meet, options, run, side};
+
+fn has_openssl() -> bool {
+    let is_installed = Command::new("openssl").arg("version").output().is_ok();
+    if !is_installed {
+        testkit::skip("what openssl produces, since it is not installed");
+    }
+    is_installed
+}
 
 fn command(folder: &Folder, arguments: &str) -> Command {
     let mut command = Command::new("openssl");
@@ -42,6 +50,9 @@ fn error(options: &Options) -> String {
 
 #[test]
 fn a_key_is_taken_by_its_content_also_for_a_certificate_of_version_1() {
+    if !has_openssl() {
+        return;
+    }
     for kind in [P256, "rsa:2048"] {
         let folder = Folder::new();
         let own = issue(&folder, kind, "sha256");
@@ -66,6 +77,9 @@ fn a_key_is_taken_by_its_content_also_for_a_certificate_of_version_1() {
 
 #[test]
 fn short_keys_and_sha_1_are_named_with_their_file() {
+    if !has_openssl() {
+        return;
+    }
     let folder = Folder::new();
     let text = error(&issue(&folder, "rsa:1024", "sha256"));
     assert!(text.contains("too short: it has 1024 bits") && text.contains("own.key"), "{text}");
@@ -79,6 +93,9 @@ fn short_keys_and_sha_1_are_named_with_their_file() {
 
 #[test]
 fn files_in_other_formats_are_named_with_their_format() {
+    if !has_openssl() {
+        return;
+    }
     let folder = Folder::new();
     let own = issue(&folder, P256, "sha256");
     for (name, tool) in [("own.crt", "x509"), ("own.key", "pkey"), ("ca.crt", "x509")] {
@@ -120,6 +137,9 @@ fn a_client_verifies_any_name() {
 
 #[test]
 fn a_server_accepts_any_name_and_still_verifies_the_client() {
+    if !has_openssl() {
+        return;
+    }
     let folder = Folder::new();
     let authority = Authority::new("CA");
     let server = side(&folder, "good", &params("good", HERE), &authority, &authority);
@@ -178,6 +198,9 @@ fn a_member_connects_only_to_peers_with_an_allowed_name() {
 
 #[test]
 fn a_short_key_of_an_authority_and_sha_1_are_named_by_the_side_that_refuses_them() {
+    if !has_openssl() {
+        return;
+    }
     let folder = Folder::new();
     let mut own = issue(&folder, P256, "sha1");
     let mut client = own.clone();

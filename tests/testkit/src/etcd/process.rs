@@ -14,6 +14,10 @@ use crate::{End, Member, Place, Process, http, must, program};
 /// The only `ETCD_` variable that servers inherit, so that all tests can run with any number of front-door threads.
 pub const THREADS_VARIABLE: &str = "ETCD_FRONT_DOOR_THREADS";
 
+/// What a member advertises if its port is not known in advance. It is not etcd's default, so that a tool which follows it leaves
+/// an etcd on this machine alone.
+const UNUSED_URL: &str = "http://127.0.0.1:1";
+
 /// A command line for a server. The system chooses the ports, so that tests do not collide.
 #[derive(Debug)]
 pub struct Launch {
@@ -33,7 +37,7 @@ impl Launch {
             "--listen-client-urls",
             &format!("http://{address}"),
             "--advertise-client-urls",
-            "http://127.0.0.1:2379",
+            UNUSED_URL,
             "--listen-peer-urls",
             "http://127.0.0.1:0",
         ])
