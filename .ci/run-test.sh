@@ -6,7 +6,7 @@ trap 'rm -rf "$folder"' EXIT
 mkdir "$folder/.ci"
 cp "$(dirname "$0")"/{run,records.sh,dependencies.sh} "$folder/.ci"
 cd "$folder"
-unset CARGO_TARGET_DIR "${!GIT_@}"
+unset CI CI_MACHINE CARGO_TARGET_DIR "${!GIT_@}"
 
 mkfifo pipe
 printf '%s\n' 'counted 5' 'few 5' 'some-fail 0' >.ci/floor
@@ -67,7 +67,7 @@ step_untidy() { set -m; exec 3>lock; flock 3; sleep 600 & }
 step interrupted 1m 'ends the run as Ctrl-C does'
 step_interrupted() { exec 3>lock; flock 3; kill -INT "$(<runner)"; sleep 600; }
 step skipping 1m 'leaves something out'
-step_skipping() { printf '%s\n' 'skipped: IPv6' 'nothing skipped: here' 'skipped: IPv6'; }
+step_skipping() { printf '%s\n' 'skipped: IPv6' 'nothing skipped: here' '!! skipped: IPv6'; }
 step seeded 1m 'fails with the seed 7'
 step_seeded() { echo "drawn from $seed."; ((seed != 7)); }
 step signals 1m 'can be interrupted'
@@ -127,6 +127,10 @@ expect 'check nothing' 2 'There is no step nothing.*'
 expect first 2 'first is a part, *'
 expect '--list check' 2 '--list is no option, or *'
 expect skipping 0 '*total* s?!! skipping has skipped: IPv6?1 passed, 0 failed'
+printf '%s\n' '# A comment.' 'old skipping IPv6' 'any check IPv6' 'offline skipping IPv4' >.ci/skips
+CI=true CI_MACHINE=old expect skipping 0 '*!! skipping has skipped: IPv6?1 passed, 0 failed'
+CI=true expect skipping 1 '*FAILED: .ci/skips does not allow it to skip: IPv6*'
+CI=true CI_MACHINE=new expect skipping 1 '*FAILED: .ci/skips does not allow it to skip: IPv6*'
 expect signals 0 '*'
 expect 'endless check' 1 '*not ended within 1s*?1 passed, 1 failed'
 # The processes of these steps hold a lock as long as they live.

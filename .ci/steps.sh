@@ -2,7 +2,7 @@
 # The steps of .ci/run. They need Rust, a C compiler, Go, Python, Node and a JDK with Maven, and install the smaller tools.
 #
 # A step's time limit is about three times what it takes on a fresh machine with two cores, downloads included. A line of output
-# that begins with "!! " or "skipped: " is repeated at the end of the run.
+# that begins with "!! " or "skipped: " is repeated at the end of the run. In CI, a skip fails its step unless .ci/skips lists it.
 
 readonly DEFAULT_MINUTES_MAX=25
 # The cheapest come first.
@@ -13,7 +13,7 @@ readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # `tests` would have to wait for a step that has locked cargo's folder before it.
 readonly DEFAULT=(
     "${CHECKS[@]}" build tests
-    twins-sample chart-sample conformance-sample manual runner suite-sample cases-sample peers faults-sample raft-scripts lint clippy keep
+    twins-sample chart-sample conformance-sample manual runner suite-sample cases-sample peers faults-sample raft-scripts lint chains clippy keep
 )
 
 # The parts of --all, each a job of the workflow. Those with steps that compute come last, so that these can run beside the others.
@@ -21,7 +21,7 @@ readonly PARTS=(tests timed kubernetes conformance suites compilers simulator)
 readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
 readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
-readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring})
+readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring} chains)
 readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
 readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver fuzz)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
@@ -175,7 +175,7 @@ step_deny() {
     if GIT_TERMINAL_PROMPT=0 timeout 120 cargo-deny fetch db; then
         checks+=(advisories)
     else
-        echo '!! ADVISORIES WERE NOT CHECKED: their database cannot be fetched. Run ".ci/run deny" on a machine with a network.'
+        echo 'skipped: the advisories, since their database cannot be fetched. Run ".ci/run deny" on a machine with a network.'
     fi
     cargo-deny --locked check --hide-inclusion-graph "${checks[@]}"
 }
@@ -226,12 +226,20 @@ install_for_tests() {
     from_debian ip iproute2
 }
 
-step tests 40m "the README's test command" --needs build --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
+# without_privileges COMMAND...: runs a command as an ordinary user would. For root, a user namespace takes all capabilities away, and
+# keeps its access to the checkout and to cargo's files.
+without_privileges() {
+    if ((EUID == 0)); then unshare --map-user=1000 --map-group=1000 "$@"; else "$@"; fi
+}
+
+step tests 40m "the README's test command, without privileges" --needs build --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
 step_tests() {
     install_for_tests
-    if ((seed != 1)); then export PROPTEST_RNG_SEED=$seed CHAINS_SEED=$seed RAFT_FIRST_SEED=$seed; fi
+    if ((seed != 1)); then export PROPTEST_RNG_SEED=$seed RAFT_FIRST_SEED=$seed; fi
     # Many tests wait for elections and leases, so one thread for each processor would leave these idle half of the time.
-    RUST_TEST_THREADS=$((2 * $(nproc))) ETCD_FRONT_DOOR_THREADS=1 cargo test --workspace --locked --no-fail-fast
+    RUST_TEST_THREADS=$((2 * $(nproc))) ETCD_FRONT_DOOR_THREADS=1 without_privileges cargo test --workspace --locked --no-fail-fast
+    # Only root can run this one.
+    cargo test --workspace --locked --test etcdutl a_defragmentation_keeps_the_owner
 }
 
 step tests-threads 15m 'whole members with 32 front-door threads' --needs build --totals "$TEST_TOTALS" \
@@ -256,6 +264,10 @@ step quick-tests 30m 'the tests of the crates that start no etcd process' --tota
 step_quick_tests() {
     cargo test --workspace --locked --no-fail-fast --exclude={etcd,client,proxy,raftexample,released,ui}
 }
+
+step chains 10m 'certificate chains against the pinned Go' --needs build --totals "$TEST_TOTALS" --computes \
+    --ignores "$DOCUMENTS $(other_programs)"
+step_chains() { bash conformance/chains.sh -seed "$seed"; }
 
 step raft-scripts 3m "etcd's scripts for the raft library" --needs build --totals '' --waits --ignores "$DOCUMENTS"
 step_raft_scripts() { "$debug/raft-scripts"; }

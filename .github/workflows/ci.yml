@@ -13,6 +13,10 @@ on:
 permissions:
   contents: read
 
+env:
+  # Selects the lines of .ci/skips.
+  CI_MACHINE: github
+
 concurrency:
   group: ${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
@@ -34,6 +38,26 @@ jobs:
             *) parts='["default"]' ;;
           esac
           echo "parts=$parts" >>"$GITHUB_OUTPUT"
+
+  # We ship a build for arm64, whose atomics, page sizes and checksum instructions differ.
+  arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 90
+    env:
+      CI_MACHINE: github-arm64
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: Swatinem/rust-cache@v2
+      - name: Run
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          bash .ci/allow-tests.sh
+          bash .ci/run tests
 
   ci:
     needs: plan
@@ -74,6 +98,7 @@ jobs:
         env:
           PART: ${{ matrix.part }}
         run: |
+          bash .ci/allow-tests.sh
           if [ "$PART" = default ]; then bash .ci/run; else bash .ci/run --seed fresh --part "$PART"; fi
       - name: Keep the logs, the soak's chart, and what repeats a failure
         if: always() && matrix.part != 'default'

@@ -86,7 +86,7 @@ fn run(options: &Options) -> Result<bool> {
     outcome.case("values", values::check().map_err(|error| error.to_string()));
     match Node::check() {
         Ok(()) => tell_stories(options, &mut outcome)?,
-        Err(why) => println!("!! THE CHART HAS NOT RUN ON KUBERNETES: {why}"),
+        Err(why) => println!("skipped: the chart on Kubernetes, since {why}"),
     }
     outcome.print_total("chart", begun);
     Ok(outcome.success())
