@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use client::{Client, EtcdError};
-use cluster::hashes::{Hash, NEWEST, hashed_revision};
+use cluster::hashes::{Hash, NEWEST, hashed_revision, revision_to_ask};
 
 use crate::facts::{Failure, Hashes, LAG_BOUND, LAG_SECONDS, Member, Observation, knows_successor};
 use crate::text::size;
@@ -40,12 +40,20 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
     let current = asked.iter().filter(|(_, seen)| seen.last.status.leader != 0);
     let common = current.map(|(_, seen)| seen.last.revision()).min().unwrap_or(NEWEST);
     let mut answers = ask_in_turn(&client, &asked, common).await;
-    // A status does not name the compact revision, so only a refusal shows that it was asked for.
-    if answers.iter().any(|answer| answer.as_ref().is_err_and(|it| it.is(EtcdError::Compacted))) {
+    if answers.iter().any(|answer| shows_compacted(answer, common)) {
         answers = ask_in_turn(&client, &asked, NEWEST).await;
     }
     let ids = asked.iter().map(|(id, _)| *id);
     Hashes::Asked(ids.zip(answers.into_iter().map(|it| it.map_err(Failure::from))).collect())
+}
+
+/// Whether an answer shows that the revision `asked` is compacted, which a status does not tell. A member then refuses, or repeats
+/// the hash from before its compaction. After a restart it has forgotten that one, and its new hash is not comparable with it.
+fn shows_compacted(answer: &client::Result<Hash>, asked: i64) -> bool {
+    match answer {
+        Ok(hash) => revision_to_ask(asked, hash.compact_revision) != asked,
+        Err(error) => error.is(EtcdError::Compacted),
+    }
 }
 
 /// Whether a learner answers from its own data, and has `revision`. One that lags must not hold back the comparison of the voters.
@@ -73,4 +81,18 @@ async fn ask_in_turn(
         }));
     }
     answers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_that_begins_at_the_asked_revision_shows_its_compaction() {
+        let shows = |asked, compact_revision| {
+            shows_compacted(&Ok(Hash { value: 7, compact_revision, revision: 3 }), asked)
+        };
+        assert!(shows(3, 3));
+        assert!(!shows(3, 2) && !shows(3, 0) && !shows(NEWEST, 0));
+    }
 }

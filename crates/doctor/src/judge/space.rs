@@ -37,6 +37,7 @@ const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
 const QUOTA: &str = "etcd_server_quota_backend_bytes";
 
 const QUOTA_ADVICE: &str = "# Delete the keys that are not needed, or raise --quota-backend-bytes. This drops all history:";
+const LEFT_OVER_ADVICE: &str = "# The alarm is left over from a former member, as after a restore. If it returns, run the doctor again.";
 /// The prompt of a command inside `$(...)` cannot be seen.
 const PASSWORD_ADVICE: &str =
     "# If you log in with a password that is in no variable, export ETCDCTL_PASSWORD first.";
@@ -85,7 +86,7 @@ fn compact_all(seen: Seen<'_>) -> String {
 fn make_room(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
     let mut steps = vec![advice.to_owned(), PASSWORD_ADVICE.to_owned()];
     steps.extend(cluster.newest().map(compact_all));
-    steps.push("# If that revision has been compacted already, go on.".to_owned());
+    steps.push("# If that revision has been compacted already, there is no history to drop. Go on, but if no file shrinks, only deleting keys or a higher quota helps: see docs/tasks/nospace.md.".to_owned());
     steps.push(DEFRAG_ADVICE.to_owned());
     let mut members = cluster.seen.clone();
     members.sort_by_key(|seen| seen.last.status.leader == seen.member.entry.id);
@@ -138,6 +139,11 @@ pub(super) fn end_disk_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Opti
 
 /// The steps before NOSPACE of these members can be cleared. Members that free space have none left to gain for one that is down.
 pub(super) fn end_quota_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
+    // The id 0 stands for the whole cluster.
+    let has_left = |id: &u64| *id != 0 && cluster.members.iter().all(|it| it.entry.id != *id);
+    if ids.iter().all(has_left) {
+        return vec![LEFT_OVER_ADVICE.to_owned()];
+    }
     let frees_space =
         |seen: &Seen<'_>| seen.last.metrics.as_ref().is_ok_and(|it| retention(it).is_some());
     if !cluster.seen.iter().all(frees_space) {

@@ -175,6 +175,17 @@ fn no_history_is_dropped_for_the_alarm_of_a_member_that_is_down() {
 }
 
 #[test]
+fn no_history_is_dropped_for_the_alarm_of_a_former_member() {
+    for (alarmed, compacts) in [(&[9][..], false), (&[9, 3], true), (&[0], true)] {
+        let errors = alarmed.iter().map(|id| format!("memberID:{id} alarm:NOSPACE"));
+        let facts = changed(|it| it.last.status.errors = errors.clone().collect());
+        let remedy = report(&facts).findings.remove(0).remedy;
+        assert_eq!(remedy.contains("compaction"), compacts, "{remedy}");
+        assert!(remedy.contains("alarm disarm"), "{remedy}");
+    }
+}
+
+#[test]
 fn the_advice_for_an_alarm_begins_with_the_disk_that_has_caused_it() {
     for (alarmed, free, db_size, is_disk) in [
         (3, 10, 10 * MIB, true),
