@@ -39,6 +39,8 @@ fn a_tenant_is_refused_without_an_alarm_also_after_a_restart() {
     assert_eq!(server.metrics()[r#"etcd_server_prefix_quota_refused_total{prefix="/t/a/"}"#], 2.0);
     client.delete(b"/t/a/1").expect("a deletion");
     client.put(b"/t/a/3", b"v").expect("there is room again");
+    // The warning about the transaction was put off, and must not wait for a further refusal.
+    server.wait_for_text("database space exceeded: a prefix is at its quota");
 }
 
 #[test]

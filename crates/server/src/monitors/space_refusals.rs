@@ -8,7 +8,7 @@ use api::etcdserverpb::AlarmType;
 use apply::{DefragState, SlotAnswer};
 use cluster::hex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
 use super::defrag_slots::ask;
@@ -38,7 +38,13 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, own: watch::Receiver<Defrag
     let mut prefixes = Prefixes::default();
     let mut warned_at: BTreeMap<u64, Instant> = BTreeMap::new();
     loop {
-        state.space_refusal().await;
+        tokio::select! {
+            () = state.space_refusal() => {}
+            () = prefixes.until_warning_is_due() => {
+                prefixes.warn(&requests);
+                continue;
+            }
+        }
         let has_prefix = prefixes.warn(&requests);
         let alarms = state.alarms.read().clone();
         let alarms = alarms.iter().filter(|it| it.alarm == i32::from(AlarmType::Nospace));
@@ -112,6 +118,14 @@ struct Prefixes {
 }
 
 impl Prefixes {
+    /// Waits for the time of a warning that was put off. With the next refusal, it would look like the cause of that one.
+    async fn until_warning_is_due(&self) {
+        match self.warned_at {
+            Some(at) if !self.unreported.is_empty() => sleep_until(at + WARNING_INTERVAL).await,
+            _ => std::future::pending().await,
+        }
+    }
+
     /// Logs a warning if one is due. Returns whether any prefix has refused writes since the last warning.
     fn warn(&mut self, requests: &PeerRequests) -> bool {
         let before = std::mem::take(&mut self.counts);
