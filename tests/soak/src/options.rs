@@ -11,12 +11,12 @@ use crate::Result;
 
 pub(crate) const USAGE: &str = "\
 usage: cargo xtask soak --for DURATION [--chart] [--seed N] [--connections N] [--bin DIR] [--out DIR]
-  --for DURATION   such as 8m or 2h
+  --for DURATION   such as 2h; trends are judged from 8m on
   --chart          start from the Helm chart's default flags instead of etcd's defaults; needs helm
-  --seed N         decides the requests and the disturbances (a new one)
-  --connections N  new connections a second; more of them show a leak sooner (40)
-  --bin DIR        has etcd and etcdutl, and may have soakclient (they are built)
-  --out DIR        a new or empty directory for the data, logs, samples and chart (one in target/soak)";
+  --seed N         decides the requests and the disturbances (default: a new one)
+  --connections N  new connections a second; more of them show a leak sooner (default: 40)
+  --bin DIR        has etcd and etcdutl, and may have soakclient (default: they are built)
+  --out DIR        a new or empty directory for the data, logs, samples and chart (default: one in target/soak)";
 
 pub(crate) struct Options {
     pub(crate) duration: Duration,
