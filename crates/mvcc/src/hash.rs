@@ -88,6 +88,26 @@ pub(crate) fn hash_kv(view: &View<'_>, revision: i64) -> Result<(KvHash, i64), E
         // far. Here, rows that the compaction does not keep are never hashed.
         kept = kept_until(view, compact, compact).1;
     }
+    Ok((hash_rows(view, compact, revision, kept)?, view.current))
+}
+
+/// The hash that a compaction at the current revision would record, if no key exists.
+pub(crate) fn hash_of_compaction_without_keys(view: &View<'_>) -> Result<Option<KvHash>, Error> {
+    let compact = view.shared.compact();
+    let (any_kept, kept) = kept_until(view, view.current, compact);
+    if any_kept {
+        return Ok(None);
+    }
+    hash_rows(view, compact, view.current, kept).map(Some)
+}
+
+/// Hashes the rows after `compact` up to `revision`, and the earlier ones in `kept`.
+fn hash_rows(
+    view: &View<'_>,
+    compact: i64,
+    revision: i64,
+    kept: Vec<Rev>,
+) -> Result<KvHash, Error> {
     let mut kept = kept.into_iter().peekable();
     let mut hasher = Hasher::new(compact, revision);
     let mut add_rows = |hasher: &mut Hasher, from: &[u8], to: &[u8]| {
@@ -109,7 +129,7 @@ pub(crate) fn hash_kv(view: &View<'_>, revision: i64) -> Result<(KvHash, i64), E
     } else {
         add_rows(&mut hasher, b"", b"")?;
     }
-    Ok((hasher.finish(), view.current))
+    Ok(hasher.finish())
 }
 
 /// Adds the rows that the deletion under way at `revision` will have: one for each key that it removes, in the order of keys.

@@ -122,6 +122,15 @@ impl Reader {
         self.read(|view| hash::hash_kv(&view, revision))
     }
 
+    /// The hash that a compaction at the current revision would record, or `None` if a key exists. Only without keys can it
+    /// differ from [`Reader::hash_kv`], which then includes the rows that the previous compaction has kept, as in etcd.
+    ///
+    /// # Errors
+    /// As [`Reader::range`].
+    pub fn hash_of_compaction_without_keys(&self) -> Result<Option<KvHash>, Error> {
+        self.read(|view| hash::hash_of_compaction_without_keys(&view))
+    }
+
     /// The hashes of the last compactions, oldest first; at most 10.
     #[must_use]
     pub fn compaction_hashes(&self) -> Vec<KvHash> {

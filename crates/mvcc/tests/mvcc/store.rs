@@ -321,7 +321,17 @@ impl Pair {
         assert_eq!(rows, expected);
     }
 
+    /// The model is the one that [`Self::finished`] checks the compactions against.
+    fn check_hash_of_compaction(&self) {
+        let Model { current, compact, .. } = self.model;
+        let said = self.member.store.reader().hash_of_compaction_without_keys().expect("a hash");
+        let expected = self.model.hash(current, compact, &self.model.kept(current));
+        let has_keys = !self.model.living(current).is_empty();
+        assert_eq!(said.map(|it| it.hash), (!has_keys).then_some(expected));
+    }
+
     fn hash(&self, revision: i64) {
+        self.check_hash_of_compaction();
         let said = self.member.store.reader().hash_kv(revision);
         let cached = self.hashes.iter().find(|hash| hash.revision == revision);
         if let Some(cached) = cached {

@@ -41,11 +41,18 @@ fn local_hash(reader: &mvcc::Reader, revision: i64) -> Result<Option<KvHash>, St
 /// Whether this is the hash of the last compaction, and no key exists at its revision. As in etcd, such a hash can differ from the
 /// one that the same data has for the same revisions before the compaction.
 fn is_of_compaction_without_keys(reader: &mvcc::Reader, hash: KvHash) -> bool {
-    let revision = hash.revision;
+    reader.compaction_hashes().last() == Some(&hash) && has_no_keys(reader, hash.revision)
+}
+
+/// Whether a compaction at the revision of this hash may record another one for the same data.
+pub(super) fn may_change_by_compaction(reader: &mvcc::Reader, hash: KvHash) -> bool {
+    (1..hash.revision).contains(&hash.compact_revision) && has_no_keys(reader, hash.revision)
+}
+
+fn has_no_keys(reader: &mvcc::Reader, revision: i64) -> bool {
     let all =
         mvcc::RangeArgs { range_end: b"\0", revision, count_only: true, ..Default::default() };
-    reader.compaction_hashes().last() == Some(&hash)
-        && reader.range(&all, |_| {}).is_ok_and(|found| found.count == 0)
+    reader.range(&all, |_| {}).is_ok_and(|found| found.count == 0)
 }
 
 /// The result of an audit. Only voters count, because a learner has just copied the leader's data.

@@ -311,7 +311,8 @@ impl<D: Disk> Clearance<D> {
             return self.yield_backup(id);
         }
         let has_only_strangers = self.has_only_strangers(round);
-        let round = &self.sift(round);
+        let round = &mut self.sift(round);
+        self.normalize_hashes(round);
         let step = match self.decide(round)? {
             Step::Wait(Obstacle::Unanswered) if has_only_strangers => {
                 Step::Wait(Obstacle::OnlyStrangers)

@@ -18,6 +18,8 @@ pub(super) struct Holdings {
     pub(super) revision: i64,
     /// The hash at that revision, if all pages are intact.
     pub(super) hash: Option<KvHash>,
+    /// If no key exists, the hash that a member with the same data reports once it has compacted at that revision.
+    pub(super) compaction_hash: Option<KvHash>,
     /// Whether the log has requests that the database lacks, and that the hash therefore does not cover.
     pub(super) has_unapplied: bool,
     /// The log, if it can be read to its end and has all entries of the history. Then the member has forgotten
@@ -77,9 +79,11 @@ impl Holdings {
     fn read_database(&mut self, rows: &backend::Reader) -> Option<EntryId> {
         let revision = mvcc::stored_revision(rows).ok().map(|revision| revision.max(1));
         self.revision = revision.unwrap_or(1);
-        if check_pages(rows).is_ok() {
-            let hashed = mvcc::Store::read_only(rows.clone()).and_then(|store| store.hash_kv(0));
-            self.hash = hashed.ok().map(|(hash, _)| hash);
+        if check_pages(rows).is_ok()
+            && let Ok(store) = mvcc::Store::read_only(rows.clone())
+        {
+            self.hash = store.hash_kv(0).ok().map(|(hash, _)| hash);
+            self.compaction_hash = store.hash_of_compaction_without_keys().ok().flatten();
         }
         let applied = applied_in(rows)?;
         match revision {

@@ -14,6 +14,7 @@ use platform::Disk;
 use raft::Message;
 
 use self::stored_journal::StoredJournal;
+use super::audit::may_change_by_compaction;
 use super::journal::{Journal, Stage};
 use super::witness::{Claim, Relation, Witness};
 use super::{
@@ -541,8 +542,9 @@ impl<D: Disk> Monitor<D> {
         let notes = &mut self.journal.notes;
         notes.has_known_origin = true;
         notes.confirmed_term = audit.own.history.last_term();
-        notes.confirmed_hash =
-            audit.hashes.first().map(|it| (it.hash, it.compact_revision, it.revision));
+        let stable =
+            audit.hashes.first().filter(|it| !may_change_by_compaction(facts.reader, **it));
+        notes.confirmed_hash = stable.map(|it| (it.hash, it.compact_revision, it.revision));
         notes.resumptions = 0;
         if notes.is_provisional
             && let Some(replacement) = &mut notes.last_replacement

@@ -8,9 +8,22 @@ use platform::Disk;
 use super::{Clearance, Contact, Round, Start, Step};
 use crate::heal::journal::Stage;
 use crate::heal::witness::{Claim, Relation};
-use crate::heal::{Obstacle, Witness};
+use crate::heal::{Obstacle, PeerHash, Witness};
 
 impl<D: Disk> Clearance<D> {
+    /// Replaces the compaction hash of this member's data by its ordinary hash in all answers. Both stand for the same data.
+    pub(super) fn normalize_hashes(&self, round: &mut Round) {
+        let Some(holdings) = self.holdings.as_ref().or(self.unverified_copy.as_ref()) else {
+            return;
+        };
+        let Some((own, compacted)) = holdings.hash.zip(holdings.compaction_hash) else { return };
+        for answer in round.witnesses.values_mut().flat_map(|it| &mut it.hashes) {
+            if *answer == Some(PeerHash::Known(compacted)) {
+                *answer = Some(PeerHash::Known(own));
+            }
+        }
+    }
+
     /// Sets `is_proven` if the others have all that this member holds. Returns a step if they have another history, or if a
     /// member that has stayed away from one may run again.
     pub(super) fn compare_histories(
