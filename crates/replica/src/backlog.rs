@@ -120,10 +120,10 @@ impl Backlog {
     }
 
     /// Whether the entries after `applied` are enough to keep apply busy until the leader sends more.
-    /// Those in the log count only while apply works, because they may be waiting for further appends.
-    pub(crate) fn has_prefetched(&self, applied: u64, is_applying: bool) -> bool {
+    /// Those in the log count only while apply or the WAL works on them, because they may be waiting for further appends.
+    pub(crate) fn has_prefetched(&self, applied: u64, is_draining: bool) -> bool {
         let mut bytes = self.admitted as u64;
-        if is_applying {
+        if is_draining {
             bytes += self.totals[self.position(u64::MAX)] - self.totals[self.position(applied)];
         }
         bytes > (self.log_bytes / PREFETCH_PARTS) as u64

@@ -23,6 +23,8 @@ impl Replica {
         let leads = self.leads() && [0, term].contains(&message.term);
         let is_stalled = self.is_stalled();
         let applied = self.applied();
+        let waits_for_wal = self.applying.last_index().is_none() && !self.writes.is_idle();
+        let is_draining = self.applying.is_working() || waits_for_wal;
         let Some(backlog) = &mut self.backlog else { return true };
         let entries = &mut message.entries;
         match message.msg_type {
@@ -37,7 +39,7 @@ impl Replica {
                 // While the leader commits without this member, the entries that it has missed need not wait for apply in memory.
                 if entries.last().map_or(message.index, |last| last.index) < message.commit
                     && backlog.note_commit(message.commit)
-                    && backlog.has_prefetched(applied, self.applying.is_working())
+                    && backlog.has_prefetched(applied, is_draining)
                 {
                     return false;
                 }
