@@ -11,11 +11,11 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use age::{DecryptError, Decryptor, Encryptor, pq, x25519};
-use sha2::{Digest, Sha256};
 
 use crate::catalog::timeline_ids;
 use crate::format::{DIGEST_BYTES, SHAPE_BYTES, fingerprint};
 use crate::name::Name;
+use crate::object::sha256;
 use crate::{Base, Change, Error, Result, Store, Timeline};
 
 /// The length of a label. It tells keys apart, and leaves out about 190 bits of an X25519 key.
@@ -158,9 +158,9 @@ impl Encryption {
         if self.recipients.is_empty() {
             return digest.to_vec();
         }
-        let secret = self.recipients.keys().fold(Sha256::new(), Digest::chain_update).finalize();
-        let keyed = Sha256::new().chain_update(secret).chain_update(digest).finalize();
-        [shape, &Sha256::digest(secret)[..SECRET_ID_BYTES], &keyed[..]].concat()
+        let secret = sha256(self.recipients.keys());
+        let keyed = sha256([&secret, digest]);
+        [shape, &sha256([secret])[..SECRET_ID_BYTES], &keyed[..]].concat()
     }
 
     /// Whether a stored fingerprint is that of these changes. After a change of the recipients, only the shape counts.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use api::mvccpb::KeyValue;
+use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
-use sha2::{Digest, Sha256};
 
 use crate::Nanos;
 use crate::hash::RecordedHash;
@@ -173,12 +173,12 @@ pub(crate) fn fingerprint(changes: &[Change]) -> Vec<u8> {
     if changes.is_empty() {
         return Vec::new();
     }
-    let mut digest = Sha256::new();
-    let mut shape = Sha256::new();
+    let mut digest = Context::new(&SHA256);
+    let mut shape = Context::new(&SHA256);
     for change @ Change { kv, .. } in changes {
-        digest.update(change.encode_length_delimited_to_vec());
+        digest.update(&change.encode_length_delimited_to_vec());
         let numbers = [kv.create_revision, kv.version, kv.key.len() as i64, kv.value.len() as i64];
-        numbers.iter().for_each(|number| shape.update(number.to_be_bytes()));
+        numbers.iter().for_each(|number| shape.update(&number.to_be_bytes()));
     }
-    [&digest.finalize()[..], &shape.finalize()[..SHAPE_BYTES]].concat()
+    [digest.finish().as_ref(), &shape.finish().as_ref()[..SHAPE_BYTES]].concat()
 }

@@ -1,8 +1,8 @@
 //! The bytes of an object in a store: a header with the version of the format, the content, and a checksum.
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use prost::Message;
-use sha2::{Digest, Sha256};
 
 use crate::block::Block;
 use crate::{Error, Result};
@@ -84,7 +84,14 @@ pub(crate) fn parse<M: Message + Default>(name: &str, message: Bytes) -> Result<
 
 /// The checksum covers the name, since readers rely on the numbers in it.
 fn checksum(name: &str, content: &[u8]) -> [u8; CHECKSUM_BYTES] {
-    Sha256::new().chain_update(name).chain_update(content).finalize().into()
+    sha256([name.as_bytes(), content])
+}
+
+/// The SHA-256 of the concatenated parts.
+pub(crate) fn sha256(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> [u8; CHECKSUM_BYTES] {
+    let mut context = Context::new(&SHA256);
+    parts.into_iter().for_each(|part| context.update(part.as_ref()));
+    context.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes")
 }
 
 #[cfg(test)]

@@ -131,6 +131,7 @@ mod pending_changes;
 pub mod relay;
 mod secret;
 mod security;
+mod sha256;
 mod snapshot;
 mod step;
 mod watch;

@@ -11,12 +11,12 @@ use api::etcdserverpb::{ResponseHeader, SnapshotRequest, SnapshotResponse};
 use bytes::Bytes;
 use futures_core::Stream;
 use platform::{CreateMode as _, Disk as _, OsDisk, WriteBehind};
-use sha2::{Digest as _, Sha256};
 
 use crate::call::{Method, Progress};
 use crate::channel::ResponseStream;
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::sha256::Sha256;
 
 const SNAPSHOT: Method = Method::read("/etcdserverpb.Maintenance/Snapshot");
 
@@ -175,7 +175,7 @@ impl PartFile {
         let file =
             file.map_err(|error| Error::io(format!("could not open {}", path.display()), error))?;
         let behind = WriteBehind::uncached();
-        Ok(Self { path, file, behind, size: 0, hash: Sha256::new(), tail: Vec::new() })
+        Ok(Self { path, file, behind, size: 0, hash: Sha256::default(), tail: Vec::new() })
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<()> {
@@ -195,9 +195,9 @@ impl PartFile {
             let text = format!("sha256 checksum not found [bytes: {}]", self.size);
             return Err(Error::Snapshot(text));
         }
-        let found = std::mem::take(&mut self.hash).finalize();
-        if *found != *self.tail {
-            let text = format!("expected sha256 {:?}, got {:?}", self.tail, &*found);
+        let found = std::mem::take(&mut self.hash).finish();
+        if found != self.tail {
+            let text = format!("expected sha256 {:?}, got {:?}", self.tail, found);
             return Err(Error::Snapshot(text));
         }
         let synced = self.file.sync_all();

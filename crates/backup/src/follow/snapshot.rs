@@ -7,9 +7,9 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use client::{Client, Snapshot};
 use platform::WriteBehind;
-use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
 use super::clock::Probe;
@@ -50,7 +50,7 @@ pub(super) async fn on_thread<T: Send + 'static>(
 
 /// Writes the database to a file, and compares it with the SHA-256 that follows it.
 async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
-    let mut hasher = Sha256::new();
+    let mut hasher = Context::new(&SHA256);
     let mut remaining = snapshot.total_bytes;
     let mut progress = Progress::new("receiving a snapshot", remaining);
     let mut behind = WriteBehind::cached();
@@ -58,7 +58,7 @@ async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
         let chunk = timeout(STALL_TIMEOUT, snapshot.next()).await.map_err(|_| stalled())??;
         let chunk = chunk.ok_or_else(|| invalid("it is cut short"))?;
         let Some(rest) = remaining.checked_sub(chunk.len() as u64) else {
-            let is_intact = remaining == 0 && hasher.finalize()[..] == chunk;
+            let is_intact = remaining == 0 && hasher.finish().as_ref() == chunk;
             return if is_intact { Ok(()) } else { Err(invalid("its SHA-256 does not match")) };
         };
         remaining = rest;
