@@ -16,7 +16,7 @@ use crate::{Batch, Bucket, Committed, Committer, Error, LastRequest, Reader};
 /// beside the removed ones have this many bytes.
 pub const REWRITTEN_BYTES_MAX: usize = 4 << 20;
 
-/// A batch with values of this many bytes is full, however few its rows. A commit copies them twice.
+/// A batch with values of this many bytes is full, however few its rows.
 /// DIFF(etcd): etcd only counts the rows.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 

@@ -92,7 +92,7 @@ impl Overlay {
         file.set_fill_percent(bucket.fill_percent(rows().any(|(_, value)| value.is_some())));
         let mut removals = 0;
         rows().try_for_each(|(key, value)| match value {
-            Some(value) => file.put(key.as_slice(), value),
+            Some(value) => file.put_shared(key.as_slice(), value),
             None => {
                 removals += 1;
                 if removals % STEP_REMOVALS == 0 {

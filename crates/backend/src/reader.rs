@@ -167,7 +167,7 @@ impl Reader {
         };
         let mut file = FileRows::seek(cursor, from, to)?;
         let mut left = limit;
-        while left > 0 {
+        loop {
             // The next key is the least one of the three layers; if several layers have it, the newest row counts.
             let heads = [open.peek().copied(), frozen.peek().copied(), file.head()];
             let Some(key) = heads.iter().flatten().map(|(key, _)| *key).min() else { break };
@@ -180,12 +180,14 @@ impl Reader {
             let value = youngest.and_then(|(_, value)| *value);
             open.next_if(|(head, _)| *head == key);
             frozen.next_if(|(head, _)| *head == key);
-            file.next_if(key)?;
-            let Some(value) = value else { continue };
-            left -= 1;
-            if visit(key, value).is_break() {
-                break;
+            if let Some(value) = value {
+                left -= 1;
+                if visit(key, value).is_break() || left == 0 {
+                    break;
+                }
             }
+            // This may read and verify the next page, so it waits until a further row is wanted.
+            file.next_if(key)?;
         }
         Ok(file.cursor.and_then(bolt::Cursor::into_leaves))
     }

@@ -1,7 +1,6 @@
 //! Opens database files and writes commits to them.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,16 +12,13 @@ use crate::layout::{
     FLAG_FREELIST, FLAG_LEAF, Meta, NOTED_META_BYTES, Note, PAGE_BYTES_MAX, PAGE_BYTES_MIN,
     PageHeader, Pointer, StoredBucket,
 };
+use crate::page_buffer::PageBuffer;
 use crate::pages::{Mapped, Pages};
 use crate::read::{ReadTx, Snapshot};
 use crate::shape::survey;
 use crate::write::WriteTx;
 use crate::{Error, Leaves, Misshapen};
 
-/// How many bytes are copied together for a single write, when pages are adjacent in the file but not in memory.
-const GATHER_BYTES_MAX: usize = 1 << 20;
-/// A commit's buffer is kept for the next commit unless it is larger than this.
-const BUFFER_BYTES_KEPT_MAX: usize = 16 << 20;
 /// The number of pages in a new file.
 const PAGES_AT_FIRST: u64 = 4;
 
@@ -66,7 +62,7 @@ pub struct Db<D: Disk> {
     /// The pages that were found with the free ones, and that the next commit reshapes.
     pub(crate) misshapen: Vec<Misshapen>,
     /// The buffer for the pages of a commit, which the next commit reuses.
-    buffer: Vec<u8>,
+    buffer: PageBuffer,
     /// Set while a commit or a renaming is in progress; stays set if it fails.
     failed: bool,
     /// See [`Db::set_note`].
@@ -103,7 +99,7 @@ impl<D: Disk> Db<D> {
             snapshots: vec![Arc::new(Snapshot::new(pages))],
             freelist: None,
             misshapen: Vec::new(),
-            buffer: Vec::new(),
+            buffer: PageBuffer::default(),
             failed: false,
             note: None,
         })
@@ -189,8 +185,8 @@ impl<D: Disk> Db<D> {
         drop(self.begin_write()?);
         let meta = self.last().pages.meta;
         let meta = Meta { txid: meta.txid + 1, note: self.note, ..meta };
-        let (_, buffer) = self.begin_commit();
-        self.write_pages(&[], Vec::new(), &meta)?;
+        let (_, mut buffer) = self.begin_commit();
+        self.write_pages(&mut buffer, &meta)?;
         self.adopt(meta, BTreeMap::new())?;
         self.end_commit(buffer);
         Ok(())
@@ -232,25 +228,21 @@ impl<D: Disk> Db<D> {
     }
 
     /// Returns the free pages and the buffer for a commit. The database counts as failed until [`Db::end_commit`].
-    pub(crate) fn begin_commit(&mut self) -> (&mut Freelist, Vec<u8>) {
+    pub(crate) fn begin_commit(&mut self) -> (&mut Freelist, PageBuffer) {
         self.failed = true;
-        let mut buffer = std::mem::take(&mut self.buffer);
-        buffer.clear();
+        let buffer = std::mem::take(&mut self.buffer);
         (self.freelist.as_mut().expect("made by begin_write"), buffer)
     }
 
-    pub(crate) fn end_commit(&mut self, buffer: Vec<u8>) {
-        if buffer.capacity() <= BUFFER_BYTES_KEPT_MAX {
-            self.buffer = buffer;
-        }
+    pub(crate) fn end_commit(&mut self, buffer: PageBuffer) {
+        self.buffer = buffer;
         self.failed = false;
     }
 
-    /// Writes the data pages and, once they are durable, the meta page.
+    /// Writes the remaining data pages and, once all are durable, the meta page.
     pub(crate) fn write_pages(
         &mut self,
-        data: &[u8],
-        mut written: Vec<(u64, Range<usize>)>,
+        buffer: &mut PageBuffer,
         meta: &Meta,
     ) -> Result<(), Error> {
         let page_size = u64::from(meta.page_size);
@@ -260,36 +252,7 @@ impl<D: Disk> Db<D> {
             self.file.set_len(len).map_err(Error::disk("grow", &self.path))?;
             self.file_len = len;
         }
-        written.sort_unstable_by_key(|(id, _)| *id);
-        let mut gathered = Vec::new();
-        let mut rest = written.as_slice();
-        while let Some(((first, place), mut tail)) = rest.split_first() {
-            let mut in_memory = place.clone();
-            gathered.clear();
-            let mut next = first + place.len() as u64 / page_size;
-            while let Some(((id, place), more)) = tail.split_first() {
-                let len = in_memory.len() + gathered.len();
-                if *id != next {
-                    break;
-                }
-                if gathered.is_empty() && place.start == in_memory.end {
-                    in_memory.end = place.end;
-                } else if len + place.len() <= GATHER_BYTES_MAX {
-                    if gathered.is_empty() {
-                        gathered.extend_from_slice(&data[in_memory.clone()]);
-                        in_memory = 0..0;
-                    }
-                    gathered.extend_from_slice(&data[place.clone()]);
-                } else {
-                    break;
-                }
-                next += place.len() as u64 / page_size;
-                tail = more;
-            }
-            let bytes = if gathered.is_empty() { &data[in_memory] } else { &gathered };
-            self.write_at(bytes, first * page_size)?;
-            rest = tail;
-        }
+        buffer.flush(&self.last().pages)?;
         if !known_bug!("B11") {
             self.sync_data()?;
         }

@@ -47,6 +47,7 @@ mod layout;
 mod leaves;
 mod mend;
 mod node;
+mod page_buffer;
 mod page_set;
 mod pages;
 pub mod raw;

@@ -1,10 +1,13 @@
 //! Pages loaded into memory to be changed.
 
+use bytes::Bytes;
+
 use crate::Error;
 use crate::layout::{PAGE_HEADER_BYTES, Page, Pointer, ROW_HEADER_BYTES};
 use crate::pages::{DEPTH_MAX, Pages};
 
-/// Removing a value of this size may free its memory at once. A transaction that removes many would otherwise hold them all.
+/// A value of this size is shared instead of copied. Removing it may free its memory at once, since a transaction that removes
+/// many would otherwise hold them all.
 const LARGE_VALUE_BYTES: u32 = 4 << 10;
 
 /// A page of a tree in memory, with the nodes under it that have been loaded.
@@ -20,6 +23,8 @@ pub(crate) struct Node {
     pub(crate) unbalanced: bool,
     /// The keys and values to which the rows refer.
     data: Vec<u8>,
+    /// The values that are not in `data`.
+    shared: Vec<Bytes>,
     pub(crate) rows: Rows,
 }
 
@@ -30,12 +35,14 @@ pub(crate) enum Rows {
     Branch(Vec<BranchRow>),
 }
 
-/// The position of a row's key, which is directly followed by the value.
+/// The position of a row's key, which is directly followed by the value unless that is shared.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeafRow {
     at: usize,
     key_len: u32,
     value_len: u32,
+    /// The value's position in [`Node::shared`].
+    shared_at: Option<u32>,
     pub(crate) bucket: bool,
 }
 
@@ -62,6 +69,7 @@ impl Node {
             dirty: true,
             unbalanced: false,
             data: Vec::new(),
+            shared: Vec::new(),
             rows: Rows::Leaf(Vec::new()),
         }
     }
@@ -77,10 +85,11 @@ impl Node {
 
     /// Loads a page of the file. It is verified here, so that damage never gets a new checksum.
     pub(crate) fn load(pages: &Pages, pointer: Pointer) -> Result<Self, Error> {
-        let page = pages.page(pointer)?;
-        let mut node = Self::from_page(pages, page)?;
-        node.page = Some(pages.extent(page));
-        Ok(node)
+        Self::from_own_page(pages, pages.page(pointer)?)
+    }
+
+    fn from_own_page(pages: &Pages, page: Page<'_>) -> Result<Self, Error> {
+        Ok(Self { page: Some(pages.extent(page)), ..Self::from_page(pages, page)? })
     }
 
     /// Creates a node with the rows of a page, which does not count as the node's own page.
@@ -97,6 +106,7 @@ impl Node {
                     at: place(row.key),
                     key_len: row.key.len() as u32,
                     value_len: row.value.len() as u32,
+                    shared_at: None,
                     bucket: row.bucket,
                 });
             }
@@ -114,7 +124,7 @@ impl Node {
             return Err(pages.damaged(page.id, "rows overlap"));
         }
         let data = page.bytes().to_vec();
-        Ok(Self { page: None, dirty: false, unbalanced: false, data, rows })
+        Ok(Self { dirty: false, data, rows, ..Self::empty_leaf() })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -133,6 +143,9 @@ impl Node {
     }
 
     pub(crate) fn value(&self, row: LeafRow) -> &[u8] {
+        if let Some(at) = row.shared_at {
+            return &self.shared[at as usize];
+        }
         let start = row.at + row.key_len as usize;
         &self.data[start..start + row.value_len as usize]
     }
@@ -242,7 +255,7 @@ impl Node {
             if row.bucket != bucket {
                 return Err(Error::IncompatibleValue);
             }
-            if row.value_len == value_len {
+            if row.value_len == value_len && row.shared_at.is_none() {
                 let start = row.at + row.key_len as usize;
                 self.data[start..start + value.len()].copy_from_slice(value);
                 self.dirty = true;
@@ -253,7 +266,7 @@ impl Node {
         let at = self.data.len();
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
-        let row = LeafRow { at, key_len: key.len() as u32, value_len, bucket };
+        let row = LeafRow { at, key_len: key.len() as u32, value_len, shared_at: None, bucket };
         match found {
             Ok(index) => rows[index] = row,
             Err(index) => rows.insert(index, row),
@@ -261,9 +274,61 @@ impl Node {
         Ok(())
     }
 
+    /// Like [`Node::put`] for a value, which it does not copy if it is large.
+    pub(crate) fn put_shared(&mut self, key: &[u8], value: &Bytes) -> Result<(), Error> {
+        if value.len() < LARGE_VALUE_BYTES as usize {
+            return self.put(key, value, false);
+        }
+        self.put(key, b"", false)?;
+        let index = self.search(key).expect("set above");
+        let Rows::Leaf(rows) = &mut self.rows else { panic!("only a leaf has values") };
+        rows[index].value_len = value.len() as u32;
+        rows[index].shared_at = Some(self.shared.len() as u32);
+        self.shared.push(value.clone());
+        Ok(())
+    }
+
+    /// Removes a value from the tree under this node, and verifies each page on the way once. Returns whether it existed.
+    pub(crate) fn delete_value(&mut self, pages: &Pages, key: &[u8]) -> Result<bool, Error> {
+        let mut node = self;
+        for _ in 0..DEPTH_MAX {
+            let found = node.search(key);
+            if let Rows::Leaf(rows) = &node.rows {
+                let Ok(index) = found else { return Ok(false) };
+                if rows[index].bucket {
+                    return Err(Error::IncompatibleValue);
+                }
+                node.remove_row(index);
+                return Ok(true);
+            }
+            let Rows::Branch(rows) = &mut node.rows else { unreachable!("it is no leaf") };
+            let Some(row) = rows.get_mut(found.unwrap_or_else(|at| at.saturating_sub(1))) else {
+                return Ok(false);
+            };
+            if row.child.is_none() {
+                let page = pages.page(row.pointer)?;
+                // A large value has a page of its own, which need not be copied.
+                if has_only_value_of(page, key) {
+                    let page = Some(pages.extent(page));
+                    row.child =
+                        Some(Box::new(Self { page, unbalanced: true, ..Self::empty_leaf() }));
+                    return Ok(true);
+                }
+                row.child = Some(Box::new(Self::from_own_page(pages, page)?));
+            }
+            node = row.child.as_mut().expect("loaded above");
+        }
+        Err(pages.damaged(node.page.map_or(0, |(id, _)| id), "tree too deep"))
+    }
+
     /// Removes the row of `key` from this leaf.
     pub(crate) fn delete(&mut self, key: &[u8]) {
-        let Ok(index) = self.search(key) else { return };
+        if let Ok(index) = self.search(key) {
+            self.remove_row(index);
+        }
+    }
+
+    fn remove_row(&mut self, index: usize) {
         let Rows::Leaf(rows) = &mut self.rows else { panic!("only a leaf has values") };
         let is_large = rows.remove(index).value_len >= LARGE_VALUE_BYTES;
         self.dirty = true;
@@ -279,7 +344,8 @@ impl Node {
         let Rows::Leaf(rows) = &mut self.rows else { panic!("only a leaf has values") };
         for row in rows {
             let start = std::mem::replace(&mut row.at, data.len());
-            let length = row.key_len as usize + row.value_len as usize;
+            let value_len = if row.shared_at.is_none() { row.value_len } else { 0 };
+            let length = row.key_len as usize + value_len as usize;
             data.extend_from_slice(&self.data[start..start + length]);
         }
         self.data = data;
@@ -342,9 +408,15 @@ impl Node {
     pub(crate) fn append(&mut self, mut other: Self) {
         let shift = self.data.len();
         self.data.append(&mut other.data);
+        let shared_shift = self.shared.len() as u32;
+        self.shared.append(&mut other.shared);
         match (&mut self.rows, other.rows) {
             (Rows::Leaf(rows), Rows::Leaf(more)) => {
-                rows.extend(more.into_iter().map(|row| LeafRow { at: row.at + shift, ..row }));
+                rows.extend(more.into_iter().map(|row| LeafRow {
+                    at: row.at + shift,
+                    shared_at: row.shared_at.map(|at| at + shared_shift),
+                    ..row
+                }));
             }
             (Rows::Branch(rows), Rows::Branch(more)) => {
                 rows.extend(more.into_iter().map(|row| BranchRow { at: row.at + shift, ..row }));
@@ -353,6 +425,12 @@ impl Node {
         }
         self.dirty = true;
     }
+}
+
+fn has_only_value_of(page: Page<'_>, key: &[u8]) -> bool {
+    page.is_leaf()
+        && page.count() == 1
+        && page.leaf_row(0).is_some_and(|row| row.key == key && !row.bucket)
 }
 
 /// The result of writing a node.

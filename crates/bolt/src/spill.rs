@@ -12,6 +12,7 @@ use crate::layout::{
     StoredBucket,
 };
 use crate::node::{Node, Rows, Written};
+use crate::page_buffer::PageBuffer;
 use crate::pages::Pages;
 
 /// The minimum number of rows that a split leaves on a page.
@@ -29,10 +30,8 @@ pub(crate) struct Spill<'a> {
     /// Whether the pointers to the written pages get checksums.
     pub(crate) is_sealed: bool,
     pub(crate) high_water: u64,
-    /// The bytes of all pages written, in the order of `written`.
-    pub(crate) data: Vec<u8>,
-    /// First page, and its place in `data`.
-    pub(crate) written: Vec<(u64, Range<usize>)>,
+    /// Invariant: it is empty only before the first page.
+    pub(crate) buffer: PageBuffer,
 }
 
 /// What makes a node too small.
@@ -232,13 +231,16 @@ impl Spill<'_> {
         }
         let pages = size.div_ceil(page_size);
         let id = self.allocate(pages as u64);
-        let start = self.data.len();
-        encode(node, rows, id, pages as u32 - 1, &mut self.data);
-        assert_eq!(self.data.len() - start, size, "a page is as long as its rows");
-        self.data.resize(start + pages * page_size, 0);
-        self.written.push((id, start..self.data.len()));
+        if self.buffer.is_full() {
+            self.buffer.flush(self.pages)?;
+        }
+        let page = self.buffer.push(id, pages * page_size, |out| {
+            let start = out.len();
+            encode(node, rows, id, pages as u32 - 1, out);
+            assert_eq!(out.len() - start, size, "a page is as long as its rows");
+        });
         Ok(match self.is_sealed {
-            true => Pointer::sealed(id, &self.data[start..]),
+            true => Pointer::sealed(id, page),
             false => Pointer::unchecked(id),
         })
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use platform::Disk;
 
 use crate::db::Db;
@@ -136,21 +137,20 @@ impl<'db, D: Disk> WriteTx<'db, D> {
             txid: meta.txid + 1,
             is_sealed,
             high_water: meta.high_water,
-            data: buffer,
-            written: Vec::new(),
+            buffer,
         };
         root.settle(&mut spill)?;
         let stored = root.write_tree(&mut spill)?;
         meta.high_water = spill.high_water;
-        let Spill { data, written, .. } = spill;
+        let Spill { mut buffer, .. } = spill;
         meta.root = stored.unwrap_or(meta.root);
-        if written.is_empty() {
+        if buffer.is_empty() {
             assert!(before.freed.is_empty(), "freeing a page changes the root");
             if stored.is_some() {
                 // A file of one page was sealed. Its next commit stores the seal.
                 db.adopt(meta, before.freed)?;
             }
-            db.end_commit(data);
+            db.end_commit(buffer);
             return Ok(db);
         }
         meta.txid += 1;
@@ -160,9 +160,9 @@ impl<'db, D: Disk> WriteTx<'db, D> {
             before.freed.insert(meta.freelist, u64::from(header.overflow) + 1);
             meta.freelist = FREELIST_NONE;
         }
-        db.write_pages(&data, written, &meta)?;
+        db.write_pages(&mut buffer, &meta)?;
         db.adopt(meta, before.freed)?;
-        db.end_commit(data);
+        db.end_commit(buffer);
         Ok(db)
     }
 }
@@ -266,24 +266,27 @@ impl<'tx> BucketMut<'tx> {
 
     /// Sets a row.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.leaf_for(key, value)?.put(key, value, false)
+    }
+
+    /// Like [`BucketMut::put`], but keeps a reference to a large value instead of a copy.
+    pub fn put_shared(&mut self, key: &[u8], value: &Bytes) -> Result<(), Error> {
+        self.leaf_for(key, value)?.put_shared(key, value)
+    }
+
+    fn leaf_for(&mut self, key: &[u8], value: &[u8]) -> Result<&mut Node, Error> {
         check_key(key)?;
         if value.len() > VALUE_BYTES_MAX {
             return Err(Error::ValueTooLarge);
         }
         let pages = &self.before.pages;
-        self.state.root_mut(pages)?.leaf_mut(pages, key)?.put(key, value, false)
+        self.state.root_mut(pages)?.leaf_mut(pages, key)
     }
 
     /// Removes a row; `false` if the row does not exist.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
         let pages = &self.before.pages;
-        match self.state.find(pages, key)? {
-            None => return Ok(false),
-            Some((true, _)) => return Err(Error::IncompatibleValue),
-            Some((false, _)) => {}
-        }
-        self.state.root_mut(pages)?.leaf_mut(pages, key)?.delete(key);
-        Ok(true)
+        self.state.root_mut(pages)?.delete_value(pages, key)
     }
 
     /// The value of `key`; `None` if the key is missing or belongs to a bucket.

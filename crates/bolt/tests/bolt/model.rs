@@ -114,7 +114,11 @@ fn apply(tx: &mut WriteTx<'_, MemDisk>, model: &mut Model, op: &Op) {
     let put = |tx: &mut BucketMut<'_>, model: &mut Model, key: u16, len: usize| {
         let value = value_bytes(key, len);
         let key = key_bytes(key);
-        tx.put(&key, &value).expect("put");
+        if len.is_multiple_of(3) {
+            tx.put(&key, &value).expect("put");
+        } else {
+            tx.put_shared(&key, &value.clone().into()).expect("put");
+        }
         model.values.insert(key, value);
     };
     let delete = |tx: &mut BucketMut<'_>, model: &mut Model, key: u16| {
@@ -303,35 +307,47 @@ proptest! {
         first in prop::collection::vec(op(), 1..20),
         second in prop::collection::vec(op(), 1..20),
     ) {
-        for after in 0.. {
-            let disk = MemDisk::new();
-            let mut db = open(&disk);
-            let mut before = Model::default();
-            let mut tx = db.begin_write().expect("begin");
-            first.iter().for_each(|op| apply(&mut tx, &mut before, op));
-            tx.commit().expect("commit");
-            let mut later = before.clone();
-            let mut tx = db.begin_write().expect("begin");
-            second.iter().for_each(|op| apply(&mut tx, &mut later, op));
-            disk.set_fault(Some(Fault { after, error: std::io::ErrorKind::StorageFull }));
-            let result = tx.commit();
-            disk.set_fault(None);
-            if result.is_err() {
-                prop_assert!(matches!(db.begin_write(), Err(Error::Failed(_))));
-                verify(&db.begin_read(), &before);
-            }
-            let txid = db.begin_read().txid();
-            drop(db);
-            // Check the file after a power failure, and with everything that was written
-            // before the error.
-            let crashed = bolt::open_read_only(&disk.crashed(), Path::new(PATH)).expect("open");
-            verify(&crashed, if result.is_ok() { &later } else { &before });
-            let stopped = bolt::open_read_only(&disk, Path::new(PATH)).expect("open");
-            let done = result.is_ok() || stopped.txid() > txid;
-            verify(&stopped, if done { &later } else { &before });
-            if result.is_ok() {
-                break;
-            }
+        fail_each_operation(&first, &second);
+    }
+}
+
+/// Such a commit writes its first pages before it has encoded the last ones.
+#[test]
+fn a_failed_commit_of_megabytes_leaves_the_state_before_or_after() {
+    let large = |from| Op::Ascend { bucket: 0, from, count: 12, len: 250_000 };
+    fail_each_operation(&[large(0)], &[Op::DeleteRange { bucket: 0, from: 2, count: 3 }, large(8)]);
+}
+
+/// Commits `first`, and lets each disk operation of the commit of `second` fail in turn.
+fn fail_each_operation(first: &[Op], second: &[Op]) {
+    for after in 0.. {
+        let disk = MemDisk::new();
+        let mut db = open(&disk);
+        let mut before = Model::default();
+        let mut tx = db.begin_write().expect("begin");
+        first.iter().for_each(|op| apply(&mut tx, &mut before, op));
+        tx.commit().expect("commit");
+        let mut later = before.clone();
+        let mut tx = db.begin_write().expect("begin");
+        second.iter().for_each(|op| apply(&mut tx, &mut later, op));
+        disk.set_fault(Some(Fault { after, error: std::io::ErrorKind::StorageFull }));
+        let result = tx.commit();
+        disk.set_fault(None);
+        if result.is_err() {
+            assert!(matches!(db.begin_write(), Err(Error::Failed(_))));
+            verify(&db.begin_read(), &before);
+        }
+        let txid = db.begin_read().txid();
+        drop(db);
+        // Check the file after a power failure, and with everything that was written
+        // before the error.
+        let crashed = bolt::open_read_only(&disk.crashed(), Path::new(PATH)).expect("open");
+        verify(&crashed, if result.is_ok() { &later } else { &before });
+        let stopped = bolt::open_read_only(&disk, Path::new(PATH)).expect("open");
+        let done = result.is_ok() || stopped.txid() > txid;
+        verify(&stopped, if done { &later } else { &before });
+        if result.is_ok() {
+            break;
         }
     }
 }

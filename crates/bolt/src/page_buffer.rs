@@ -1,0 +1,83 @@
+//! Collects the new pages of a commit, and writes adjacent ones with a single call.
+
+use std::ops::Range;
+
+use crate::Error;
+use crate::pages::Pages;
+
+/// A buffer of this size is written while the commit goes on, so that a large commit reuses memory that is in the CPU's cache.
+/// That is safe, because no committed state refers to these pages.
+const FULL_BYTES: usize = 1 << 20;
+/// How many bytes are copied together for a single write, when pages are adjacent in the file but not in memory.
+const GATHER_BYTES_MAX: usize = 1 << 20;
+/// The memory is kept for the next commit unless a large page has made it larger than this.
+const KEPT_BYTES_MAX: usize = 4 << 20;
+
+/// Encoded pages that are not in the file yet.
+#[derive(Debug, Default)]
+pub(crate) struct PageBuffer {
+    data: Vec<u8>,
+    /// The id of each page, and its place in `data`.
+    places: Vec<(u64, Range<usize>)>,
+}
+
+impl PageBuffer {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.data.len() >= FULL_BYTES
+    }
+
+    /// Adds the page that `encode` appends, padded to `len` bytes, and returns it.
+    pub(crate) fn push(&mut self, id: u64, len: usize, encode: impl FnOnce(&mut Vec<u8>)) -> &[u8] {
+        let start = self.data.len();
+        self.data.reserve(len);
+        encode(&mut self.data);
+        self.data.resize(start + len, 0);
+        self.places.push((id, start..self.data.len()));
+        &self.data[start..]
+    }
+
+    /// Writes the pages to the file of `pages` without an fsync, and empties the buffer.
+    pub(crate) fn flush(&mut self, pages: &Pages) -> Result<(), Error> {
+        let Self { data, places } = self;
+        let page_size = u64::from(pages.meta.page_size);
+        places.sort_unstable_by_key(|(id, _)| *id);
+        let mut gathered = Vec::new();
+        let mut rest = places.as_slice();
+        while let Some(((first, place), mut tail)) = rest.split_first() {
+            let mut in_memory = place.clone();
+            gathered.clear();
+            let mut next = first + place.len() as u64 / page_size;
+            while let Some(((id, place), more)) = tail.split_first() {
+                let len = in_memory.len() + gathered.len();
+                if *id != next {
+                    break;
+                }
+                if gathered.is_empty() && place.start == in_memory.end {
+                    in_memory.end = place.end;
+                } else if len + place.len() <= GATHER_BYTES_MAX {
+                    if gathered.is_empty() {
+                        gathered.extend_from_slice(&data[in_memory.clone()]);
+                        in_memory = 0..0;
+                    }
+                    gathered.extend_from_slice(&data[place.clone()]);
+                } else {
+                    break;
+                }
+                next += place.len() as u64 / page_size;
+                tail = more;
+            }
+            let bytes = if gathered.is_empty() { &data[in_memory] } else { &gathered };
+            let written = pages.source.write_all_at(bytes, first * page_size);
+            written.map_err(Error::disk("write", &pages.path))?;
+            rest = tail;
+        }
+        places.clear();
+        data.clear();
+        data.shrink_to(KEPT_BYTES_MAX);
+        Ok(())
+    }
+}
