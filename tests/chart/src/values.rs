@@ -4,6 +4,8 @@
 use std::fs;
 use std::process::Command;
 
+use cluster::Version;
+use cluster::releases::{Condition, NEWEST_KNOWN, Verdict};
 use harness::process;
 
 use crate::namespace::IMAGE;
@@ -127,10 +129,13 @@ fn check_releases() -> Result {
     fs::write(probe.join("Chart.yaml"), "{apiVersion: v2, name: probe, version: 1.0.0}")?;
     fs::copy(format!("{}/templates/_releases.tpl", chart()), templates.join("_releases.tpl"))?;
     let mut cases = Vec::from(IMAGES.map(|(image, is_safe)| (image.to_owned(), true, is_safe)));
-    for (conditions, has_users) in [("", false), ("Users", true)] {
-        for (minor, floor) in (5..).zip(floors(conditions)?) {
-            let case = |patch| (format!("etcd:3.{minor}.{patch}"), has_users, patch >= floor);
-            cases.extend((0..=floor).map(case));
+    for newest in NEWEST_KNOWN {
+        for release in (0..=newest.patch).map(|patch| Version { patch, ..newest }) {
+            for (conditions, has_users) in [(&[][..], false), (&[Condition::Users], true)] {
+                let verdict = Verdict::of(release, conditions);
+                let is_safe = matches!(verdict, Verdict::Safe | Verdict::SafeWithout(_));
+                cases.push((format!("etcd:{release}"), has_users, is_safe));
+            }
         }
     }
     let line = |(image, has_users, _): &(String, bool, bool)| {
@@ -142,16 +147,6 @@ fn check_releases() -> Result {
     cases.iter().try_for_each(|(image, has_users, is_safe)| {
         expect_text(&verdicts, &format!("# {image}, users: {has_users}, safe: {is_safe}"))
     })
-}
-
-/// The oldest safe patch release of each minor version from 3.5 on, for a cluster that meets these conditions. They come from the
-/// table with which the crate `cluster` tests its verdicts.
-fn floors(conditions: &str) -> Result<Vec<u64>> {
-    let source = fs::read_to_string(harness::root().join("crates/cluster/src/releases.rs"))?;
-    let start = format!("(&[{conditions}], [");
-    let row = source.lines().find_map(|it| it.trim().strip_prefix(&start)?.strip_suffix("]),"));
-    let row = row.ok_or(format!("releases.rs has no line that begins with {start}"))?;
-    row.split(", ").map(|patch| Ok(patch.parse()?)).collect()
 }
 
 /// Runs a command of Helm on the chart. The error is what Helm has said.
