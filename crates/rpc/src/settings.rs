@@ -66,7 +66,7 @@ impl SettingsRights {
     /// If the member is a learner and the client is not root. A client cannot write there, but a quota that is reached
     /// stops the writes of the whole cluster.
     pub fn check_lower_quota(self) -> Result<(), SettingsRefusal> {
-        let why = "only root may lower the quota of a learner, and authentication is off; promote the member first, or change its configuration file and reload it";
+        let why = "only root may lower the quota of a learner, and authentication is off; change its configuration file and reload it, or promote the member first unless it is a standby";
         if self.may_lower_quota { Ok(()) } else { Err(SettingsRefusal::Forbidden(why.to_owned())) }
     }
 }
