@@ -140,10 +140,10 @@ fn applied_entries_leave_the_memory() {
 #[test]
 fn a_follower_that_catches_up_fetches_little_ahead_of_a_slow_wal_or_a_slow_apply() {
     for is_wal_slow in [true, false] {
-        let mut follower = super::member(1, 7);
+        let mut follower = member(1, 7);
         let mut last = 1;
         for _ in 0..15 {
-            let mut message = super::append(last, 1, 1000);
+            let mut message = append(last, 1, 1000);
             message.entries[0].data = vec![0; 10].into();
             let effects = step(&mut follower, Event::Peer(message));
             let stores = |it: &Effect| matches!(it, Effect::Persist(it) if !it.entries.is_empty());
