@@ -288,11 +288,13 @@ step_manual() {
 
 install_helm() { from_conda kubernetes-helm 4.2.0 || true; }
 
+can_write_cgroups() { [[ -w /sys/fs/cgroup/memory || -w /sys/fs/cgroup/cgroup.subtree_control ]]; }
+
 install_for_chart() {
     from_debian curl
     # Without micromamba, the test takes these programs from PATH, or says which it lacks.
     install_helm
-    if [[ ! -w /sys/fs/cgroup/memory ]]; then return; fi
+    if ! can_write_cgroups; then return; fi
     from_debian ip iproute2
     from_debian nft nftables
     from_debian buildah
@@ -312,7 +314,7 @@ step kubeadm 60m 'the recipe for kubeadm on three nodes, with a join and an upgr
     --busy --ignores "$BACKGROUND $(other_tests tests/chart dist) charts"
 step_kubeadm() {
     install_for_chart
-    if [[ -w /sys/fs/cgroup/memory ]]; then from_conda kubernetes 1.34.0 kubernetes-{client,node,server}=1.34.0 cni-plugins=1.3.0 || true; fi
+    if can_write_cgroups; then from_conda kubernetes 1.34.0 kubernetes-{client,node,server}=1.34.0 cni-plugins=1.3.0 || true; fi
     "$debug/chart" --ours "$target/release/etcd" --upgrade-to "$tools/kubernetes-1.34.3/bin"
 }
 
