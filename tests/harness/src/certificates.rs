@@ -100,7 +100,7 @@ impl Certificates {
         }
         let stranger = self.authority("stranger-ca")?;
         self.folder.write("stranger", stranger.sign(&params(&client("stranger", "root"), 1)))?;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let own = params(&client("self", "root"), 2).self_signed(&key)?;
         self.folder.write("self", (own.pem(), key.serialize_pem()))?;
         Ok(self.folder.write_revoked(&ours.revoke([SerialNumber::from(REVOKED)], 2100)?)?)

@@ -37,7 +37,7 @@ impl Authority {
         name: &str,
         change: impl FnOnce(&mut CertificateParams),
     ) -> Self {
-        let key = KeyPair::generate().expect("a key");
+        let key = new_key();
         let mut params = params(name, &[]);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
@@ -50,7 +50,7 @@ impl Authority {
 
     /// Makes a certificate and its key, in PEM.
     pub fn sign(&self, params: &CertificateParams) -> (String, String) {
-        let key = KeyPair::generate().expect("a key");
+        let key = new_key();
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         (certificate.pem(), key.serialize_pem())
     }
@@ -150,3 +150,8 @@ fn alternative_name(name: &str) -> SanType {
 
 /// Names of the loopback address.
 pub const HERE: &[&str] = &["localhost", "127.0.0.1"];
+
+/// A key on the curve P-256, which tests also use for ES256. rcgen's default depends on its release.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
+}
