@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose,
+    SerialNumber, date_time_ymd,
 };
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
@@ -100,7 +100,7 @@ impl Certificates {
         }
         let stranger = self.authority("stranger-ca")?;
         self.folder.write("stranger", stranger.sign(&params(&client("stranger", "root"), 1)))?;
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let key = authority::new_key();
         let own = params(&client("self", "root"), 2).self_signed(&key)?;
         self.folder.write("self", (own.pem(), key.serialize_pem()))?;
         Ok(self.folder.write_revoked(&ours.revoke([SerialNumber::from(REVOKED)], 2100)?)?)

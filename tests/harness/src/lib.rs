@@ -3,7 +3,7 @@
 //! A program calls [`main`] with functions that parse its arguments and run it. [`tools::prepare`] builds or installs etcd's
 //! programs, and [`our_binary`] builds the server under test. [`server::Server`] runs one of them as a member, and [`Cluster`] several.
 //! [`network`] delays or cuts the links between them, and [`injection`] makes their disks slow or faulty.
-//! [`Wait`] waits for a condition. [`Outcome`] counts the cases, and decides the exit code. Processes, waits, the making
+//! [`Wait`] waits for a condition. [`Outcome`] counts the cases, and decides the exit code. Processes, waits, fault injection, the making
 //! of certificates and the gRPC client come from `testkit`, where the tests of the crates use them too.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
@@ -15,7 +15,6 @@ mod cluster;
 pub mod go_test;
 pub mod grpc;
 mod guard;
-pub mod injection;
 pub mod network;
 mod outcome;
 pub mod page;
@@ -38,7 +37,7 @@ pub use proxy::GrpcProxy;
 pub use repository::{
     cargo, cargo_build, lock, our_binary, our_tool, root, server_with, target_dir,
 };
-pub use testkit::{Attempt, Wait, authority, process, wait_for};
+pub use testkit::{Attempt, Wait, authority, injection, process, wait_for};
 
 /// Runs a program: parses the arguments of this process, and exits with 0 if `run` returns true. An error in the
 /// arguments is printed with the usage. `--help` and `-h` print only the usage.

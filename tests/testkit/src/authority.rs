@@ -152,6 +152,6 @@ fn alternative_name(name: &str) -> SanType {
 pub const HERE: &[&str] = &["localhost", "127.0.0.1"];
 
 /// A key on the curve P-256, which tests also use for ES256. rcgen's default depends on its release.
-fn new_key() -> KeyPair {
+pub fn new_key() -> KeyPair {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
 }

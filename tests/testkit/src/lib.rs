@@ -4,7 +4,7 @@
 //! how they run: the module `etcd` has one for processes and one for embedded members. Tests without a cluster take a
 //! [`Host`] or a [`Port`] that no other test can get, and a [`Scratch`] directory. [`eventually`] waits for a condition.
 //!
-//! The module [`process`], [`Wait`], and the modules `authority` and `grpc` lie below both this cluster and that of
+//! [`Wait`] and the modules [`process`], [`injection`], `authority` and `grpc` lie below both this cluster and that of
 //! `harness`. They return errors, because the programs that use `harness` report a failed case and go on. A test turns such an
 //! error into its failure with [`must`].
 
@@ -19,6 +19,7 @@ mod files;
 pub mod fuzz;
 #[cfg(feature = "grpc")]
 pub mod grpc;
+pub mod injection;
 pub mod process;
 mod request;
 pub mod script;

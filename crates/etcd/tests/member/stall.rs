@@ -1,28 +1,17 @@
 //! Tests a member whose disk stalls.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
-
 use testkit::etcd::Cluster;
-use testkit::{KillOnDrop, eventually};
+use testkit::eventually;
+use testkit::injection::{self, Injection};
 
 /// Makes each sync of a process take an hour, until the result is dropped.
-fn stall_syncs(pid: u32) -> Result<KillOnDrop, String> {
-    let mut strace = Command::new("strace");
-    strace.args(["-f", "-p", &pid.to_string(), "-o", "/dev/null", "-e", "trace=fdatasync"]);
-    strace.arg("--inject=fdatasync:delay_enter=3600000000");
-    let spawned = strace.stderr(Stdio::piped()).spawn();
-    let mut strace = KillOnDrop(spawned.map_err(|error| format!("strace: {error}"))?);
-    let mut line = String::new();
-    BufReader::new(strace.0.stderr.take().expect("piped")).read_line(&mut line).expect("read");
-    if line.contains("attached") { Ok(strace) } else { Err(line.trim_end().to_owned()) }
+fn stall_syncs(pid: u32) -> Result<Injection, String> {
+    Injection::start(pid, "fdatasync", "delay_enter=3600000000")
 }
 
 #[test]
 fn a_leader_whose_disk_stalls_gives_way() {
-    // Under Yama, strace may trace the programs that it starts, but not their siblings.
-    let sibling = KillOnDrop(Command::new("sleep").arg("600").spawn().expect("sleep runs"));
-    if let Err(why) = stall_syncs(sibling.0.id()) {
+    if let Some(why) = injection::missing() {
         return testkit::skip(&format!("a stalled disk, since strace cannot attach: {why}"));
     }
     let mut cluster = Cluster::start("stall", 3, &[]);

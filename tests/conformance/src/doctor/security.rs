@@ -38,7 +38,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let ca = authority::Authority::with("authority", |own| *own = params);
         fs::write(folder.join("ca"), &ca.pem)?;
-        let key = KeyPair::generate()?;
+        let key = authority::new_key();
         fs::write(folder.join("key"), key.serialize_pem())?;
         Ok(Self { folder: folder.to_owned(), ca, key })
     }

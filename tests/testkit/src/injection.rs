@@ -9,6 +9,7 @@ use crate::process::{Signal, signal};
 
 /// Why system calls can't be made to fail on this machine; `None` if they can.
 pub fn missing() -> Option<String> {
+    // Under Yama, strace may trace the programs that it starts, but not their siblings.
     let sleeper = Command::new("sleep").arg("60").spawn();
     let Ok(mut sleeper) = sleeper else { return Some("no process can be started".to_owned()) };
     let attached = Injection::start(sleeper.id(), "fsync", "error=EIO");
