@@ -128,6 +128,7 @@ pub(crate) enum Signer {
 }
 
 impl Key {
+    // DIFF(etcd): etcd starts with an ECDSA key on another curve than its method's, and with a short RSA key.
     pub(crate) fn new(
         method: Method,
         private_key: Option<&[u8]>,
