@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use rustls::HandshakeKind::{Full, FullWithHelloRetryRequest};
 use rustls::crypto::aws_lc_rs::default_provider;
-use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP256R1MLKEM768, X25519, X25519MLKEM768};
+use rustls::crypto::aws_lc_rs::kx_group::{
+    SECP256R1, SECP256R1MLKEM768, SECP384R1, X25519, X25519MLKEM768,
+};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -79,6 +81,8 @@ fn a_server_takes_a_hybrid_wherever_the_client_lists_it() {
         (None, vec![SECP256R1MLKEM768, SECP256R1], SECP256R1MLKEM768, Full),
         (None, vec![X25519, SECP256R1, X25519MLKEM768], X25519MLKEM768, FullWithHelloRetryRequest),
         (None, vec![SECP256R1, X25519], SECP256R1, Full),
+        // The server of rustls 0.23.49 prefers P-384, which costs such a client a round trip.
+        (None, vec![X25519, SECP256R1, SECP384R1], X25519, Full),
         (Some(Version::V12), vec![X25519MLKEM768, X25519], X25519, Full),
     ] {
         options.max_version = max_version;
