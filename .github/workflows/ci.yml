@@ -47,8 +47,13 @@ jobs:
       CI_MACHINE: github-arm64
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged --init
+      options: --privileged --init --ulimit memlock=8388608 --sysctl net.ipv6.conf.all.disable_ipv6=0
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
     steps:
+      - name: Free disk space, since GitHub promises only 14 GB
+        run: find /unused -mindepth 2 -delete
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
@@ -70,8 +75,13 @@ jobs:
     # The steps install packages of Debian 12 as root, and tests make their own network and mount namespaces.
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged --init
+      options: --privileged --init --ulimit memlock=8388608 --sysctl net.ipv6.conf.all.disable_ipv6=0
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
     steps:
+      - name: Free disk space, since GitHub promises only 14 GB
+        run: find /unused -mindepth 2 -delete
       - uses: actions/checkout@v5
         with:
           # The step `semver` compares with the released commits.
