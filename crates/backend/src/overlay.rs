@@ -90,17 +90,19 @@ impl Overlay {
             || self.rows(bucket).iter_from(b"").take_while(|(key, _)| is_wanted(key.as_slice()));
         let mut file = tx.create_bucket_if_missing(bucket.name())?;
         file.set_fill_percent(bucket.fill_percent(rows().any(|(_, value)| value.is_some())));
-        let mut removals = 0;
-        rows().try_for_each(|(key, value)| match value {
-            Some(value) => file.put_shared(key.as_slice(), value),
-            None => {
-                removals += 1;
-                if removals % STEP_REMOVALS == 0 {
-                    removed_some();
-                }
-                file.delete(key.as_slice()).map(drop)
+        let mut removals = Vec::new();
+        for (key, value) in rows() {
+            match value {
+                Some(value) => file.put_shared(key.as_slice(), value)?,
+                None => removals.push(key.as_slice()),
             }
-        })
+            if removals.len() == STEP_REMOVALS {
+                file.delete_many(&removals)?;
+                removals.clear();
+                removed_some();
+            }
+        }
+        file.delete_many(&removals).map(drop)
     }
 
     /// Returns an empty overlay with capacity for as many rows as `self` has, so that under a

@@ -85,23 +85,33 @@ impl Node {
 
     /// Loads a page of the file. It is verified here, so that damage never gets a new checksum.
     pub(crate) fn load(pages: &Pages, pointer: Pointer) -> Result<Self, Error> {
-        Self::from_own_page(pages, pages.page(pointer)?)
+        Self::from_own_page(pages, pages.page(pointer)?, &[])
     }
 
-    fn from_own_page(pages: &Pages, page: Page<'_>) -> Result<Self, Error> {
-        Ok(Self { page: Some(pages.extent(page)), ..Self::from_page(pages, page)? })
+    fn from_own_page(pages: &Pages, page: Page<'_>, deleted: &[&[u8]]) -> Result<Self, Error> {
+        Ok(Self { page: Some(pages.extent(page)), ..Self::from_page(pages, page, deleted)? })
     }
 
-    /// Creates a node with the rows of a page, which does not count as the node's own page.
-    pub(crate) fn from_page(pages: &Pages, page: Page<'_>) -> Result<Self, Error> {
+    /// Creates a node with the rows of a page, which does not count as the node's own page. It
+    /// leaves out the values of the keys in `deleted`, which should be in ascending order.
+    pub(crate) fn from_page(
+        pages: &Pages,
+        page: Page<'_>,
+        deleted: &[&[u8]],
+    ) -> Result<Self, Error> {
         let start = page.bytes().as_ptr() as usize;
         let place = |bytes: &[u8]| bytes.as_ptr() as usize - start;
         let mut total = PAGE_HEADER_BYTES;
         let rows = if page.is_leaf() {
+            let mut deleted = deleted.iter().copied().peekable();
             let mut rows = Vec::with_capacity(page.count() + 1);
             for index in 0..page.count() {
                 let row = pages.leaf_row(page, index)?;
                 total += ROW_HEADER_BYTES + row.key.len() + row.value.len();
+                while deleted.next_if(|key| *key < row.key).is_some() {}
+                if deleted.peek() == Some(&row.key) && !row.bucket {
+                    continue;
+                }
                 rows.push(LeafRow {
                     at: place(row.key),
                     key_len: row.key.len() as u32,
@@ -123,8 +133,15 @@ impl Node {
         if total > page.bytes().len() {
             return Err(pages.damaged(page.id, "rows overlap"));
         }
-        let data = page.bytes().to_vec();
-        Ok(Self { dirty: false, data, rows, ..Self::empty_leaf() })
+        let mut node = Self { rows, ..Self::empty_leaf() };
+        node.dirty = node.len() < page.count();
+        node.unbalanced = node.dirty;
+        if node.dirty {
+            node.copy_rows_from(page.bytes());
+        } else {
+            node.data = page.bytes().to_vec();
+        }
+        Ok(node)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -217,13 +234,22 @@ impl Node {
 
     /// Returns the leaf where `key` belongs, and loads all nodes on the way to it.
     pub(crate) fn leaf_mut(&mut self, pages: &Pages, key: &[u8]) -> Result<&mut Self, Error> {
+        self.leaf_or_load(pages, key, |pointer| Self::load(pages, pointer))
+    }
+
+    fn leaf_or_load(
+        &mut self,
+        pages: &Pages,
+        key: &[u8],
+        mut load: impl FnMut(Pointer) -> Result<Self, Error>,
+    ) -> Result<&mut Self, Error> {
         let mut node = self;
         for _ in 0..DEPTH_MAX {
             if matches!(node.rows, Rows::Leaf(_)) {
                 return Ok(node);
             }
             let at = node.search_branch(key);
-            node = node.child_mut(pages, at)?;
+            node = node.child_or_load(at, &mut load)?;
         }
         let page = node.page.map_or(0, |(id, _)| id);
         Err(pages.damaged(page, "tree too deep"))
@@ -237,11 +263,19 @@ impl Node {
 
     /// Returns the node under the `index`-th row of a branch, and loads it if necessary.
     pub(crate) fn child_mut(&mut self, pages: &Pages, index: usize) -> Result<&mut Self, Error> {
+        self.child_or_load(index, |pointer| Self::load(pages, pointer))
+    }
+
+    fn child_or_load(
+        &mut self,
+        index: usize,
+        load: impl FnOnce(Pointer) -> Result<Self, Error>,
+    ) -> Result<&mut Self, Error> {
         let Rows::Branch(rows) = &mut self.rows else { panic!("a leaf has no nodes under it") };
         let row = &mut rows[index];
         match &mut row.child {
             Some(child) => Ok(child),
-            empty => Ok(empty.insert(Box::new(Self::load(pages, row.pointer)?))),
+            empty => Ok(empty.insert(Box::new(load(row.pointer)?))),
         }
     }
 
@@ -288,37 +322,24 @@ impl Node {
         Ok(())
     }
 
-    /// Removes a value from the tree under this node, and verifies each page on the way once. Returns whether it existed.
-    pub(crate) fn delete_value(&mut self, pages: &Pages, key: &[u8]) -> Result<bool, Error> {
-        let mut node = self;
-        for _ in 0..DEPTH_MAX {
-            let found = node.search(key);
-            if let Rows::Leaf(rows) = &node.rows {
-                let Ok(index) = found else { return Ok(false) };
-                if rows[index].bucket {
-                    return Err(Error::IncompatibleValue);
-                }
-                node.remove_row(index);
-                return Ok(true);
+    /// Removes values from the tree under this node, and returns how many of them existed.
+    pub(crate) fn delete_values(&mut self, pages: &Pages, keys: &[&[u8]]) -> Result<usize, Error> {
+        let mut removed = 0;
+        for (at, key) in keys.iter().enumerate() {
+            let leaf = self.leaf_or_load(pages, key, |pointer| {
+                let page = pages.page(pointer)?;
+                let node = Self::from_own_page(pages, page, &keys[at..])?;
+                removed += page.count() - node.len();
+                Ok(node)
+            })?;
+            let Ok(index) = leaf.search(key) else { continue };
+            if matches!(&leaf.rows, Rows::Leaf(rows) if rows[index].bucket) {
+                return Err(Error::IncompatibleValue);
             }
-            let Rows::Branch(rows) = &mut node.rows else { unreachable!("it is no leaf") };
-            let Some(row) = rows.get_mut(found.unwrap_or_else(|at| at.saturating_sub(1))) else {
-                return Ok(false);
-            };
-            if row.child.is_none() {
-                let page = pages.page(row.pointer)?;
-                // A large value has a page of its own, which need not be copied.
-                if has_only_value_of(page, key) {
-                    let page = Some(pages.extent(page));
-                    row.child =
-                        Some(Box::new(Self { page, unbalanced: true, ..Self::empty_leaf() }));
-                    return Ok(true);
-                }
-                row.child = Some(Box::new(Self::from_own_page(pages, page)?));
-            }
-            node = row.child.as_mut().expect("loaded above");
+            leaf.remove_row(index);
+            removed += 1;
         }
-        Err(pages.damaged(node.page.map_or(0, |(id, _)| id), "tree too deep"))
+        Ok(removed)
     }
 
     /// Removes the row of `key` from this leaf.
@@ -334,19 +355,20 @@ impl Node {
         self.dirty = true;
         self.unbalanced = true;
         if is_large && self.size() < self.data.len() / 2 {
-            self.shrink();
+            let old = std::mem::take(&mut self.data);
+            self.copy_rows_from(&old);
         }
     }
 
-    /// Keeps only the data to which the rows of this leaf refer.
-    fn shrink(&mut self) {
+    /// Replaces the data of this leaf by the parts of `source` to which its rows refer.
+    fn copy_rows_from(&mut self, source: &[u8]) {
         let mut data = Vec::with_capacity(self.size());
         let Rows::Leaf(rows) = &mut self.rows else { panic!("only a leaf has values") };
         for row in rows {
             let start = std::mem::replace(&mut row.at, data.len());
             let value_len = if row.shared_at.is_none() { row.value_len } else { 0 };
             let length = row.key_len as usize + value_len as usize;
-            data.extend_from_slice(&self.data[start..start + length]);
+            data.extend_from_slice(&source[start..start + length]);
         }
         self.data = data;
     }
@@ -425,12 +447,6 @@ impl Node {
         }
         self.dirty = true;
     }
-}
-
-fn has_only_value_of(page: Page<'_>, key: &[u8]) -> bool {
-    page.is_leaf()
-        && page.count() == 1
-        && page.leaf_row(0).is_some_and(|row| row.key == key && !row.bucket)
 }
 
 /// The result of writing a node.

@@ -285,8 +285,17 @@ impl<'tx> BucketMut<'tx> {
 
     /// Removes a row; `false` if the row does not exist.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
+        Ok(self.delete_many(&[key])? > 0)
+    }
+
+    /// Removes rows, and returns how many of them existed. If the keys are in ascending order,
+    /// leaves are loaded without copying these rows. After an error, any of them may be removed.
+    pub fn delete_many(&mut self, keys: &[&[u8]]) -> Result<usize, Error> {
+        if keys.is_empty() {
+            return Ok(0);
+        }
         let pages = &self.before.pages;
-        self.state.root_mut(pages)?.delete_value(pages, key)
+        self.state.root_mut(pages)?.delete_values(pages, keys)
     }
 
     /// The value of `key`; `None` if the key is missing or belongs to a bucket.
@@ -389,7 +398,7 @@ fn open(pages: &Pages, value: &[u8]) -> Result<BucketState, Error> {
     let mut state = BucketState::in_file(pages.stored_bucket(root_page, value)?);
     if state.root_page.id == 0 {
         let page = Page::inline(root_page, value).map_err(|what| pages.damaged(root_page, what))?;
-        state.root = Some(Node::from_page(pages, page)?);
+        state.root = Some(Node::from_page(pages, page, &[])?);
     }
     Ok(state)
 }

@@ -128,7 +128,10 @@ impl Reader {
     /// # Errors
     /// As [`Reader::range`].
     pub fn hash_of_compaction_without_keys(&self) -> Result<Option<KvHash>, Error> {
-        self.read(|view| hash::hash_of_compaction_without_keys(&view))
+        self.read(|view| match self.keys() {
+            0 => hash::hash_of_compaction_without_keys(&view),
+            _ => Ok(None),
+        })
     }
 
     /// The hashes of the last compactions, oldest first; at most 10.

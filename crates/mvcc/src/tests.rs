@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use backend::Backend;
+use backend::{Backend, Bucket};
 use platform::MemDisk;
 
 use crate::meter::{Cost, measure};
@@ -160,4 +160,29 @@ fn the_deletion_of_a_single_key_takes_few_allocations() {
         }
     });
     assert!(cost.allocations < 4 * keys.len(), "{cost:?}");
+}
+
+#[test]
+fn the_hash_without_keys_does_not_walk_the_keys_that_exist() {
+    let reader = Member::with(SIZES[0]).store.reader();
+    let cost = measure(|| assert!(matches!(reader.hash_of_compaction_without_keys(), Ok(None))));
+    assert_eq!(cost.steps, 0);
+}
+
+#[test]
+fn a_commit_does_not_copy_the_values_that_it_removes() {
+    // Two values of this size share a leaf.
+    const VALUE_BYTES: isize = 500_000;
+    let (mut backend, mut committer) =
+        Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default())
+            .expect("the backend opens");
+    for number in 0..8 {
+        backend.put(Bucket::Key, &key(number), vec![1; VALUE_BYTES as usize].into());
+    }
+    let done = committer.commit(backend.freeze().expect("rows")).expect("a commit");
+    backend.handle_committed(done);
+    (0..8).for_each(|number| backend.delete(Bucket::Key, &key(number)));
+    let batch = backend.freeze().expect("removals");
+    let cost = measure(|| drop(committer.commit(batch).expect("a commit")));
+    assert!(cost.peak_bytes < VALUE_BYTES, "{cost:?}");
 }

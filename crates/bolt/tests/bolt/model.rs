@@ -351,3 +351,30 @@ fn fail_each_operation(first: &[Op], second: &[Op]) {
         }
     }
 }
+
+#[test]
+fn many_rows_are_deleted_in_any_order_and_buckets_stay() {
+    let lists: [&[u8]; 4] = [&[], &[0, 1, 2, 5, 6, 19, 30], &[9, 3, 3, 8, 2, 30, 0], &[18, 19]];
+    for (list, length) in lists.into_iter().flat_map(|list| [(list, 500), (list, 5000)]) {
+        let options = Options { map_bytes: 1 << 30, ..Options::default() };
+        let mut db = Db::open(MemDisk::new(), Path::new("db"), options).expect("open");
+        let mut tx = db.begin_write().expect("begin");
+        let mut bucket = tx.create_bucket_if_missing(b"key").expect("bucket");
+        (0..20).for_each(|key| bucket.put(&[key], &vec![key; length]).expect("put"));
+        bucket.create_bucket_if_missing(&[12, 0]).expect("bucket");
+        tx.commit().expect("commit");
+
+        let mut tx = db.begin_write().expect("begin");
+        let mut bucket = tx.create_bucket_if_missing(b"key").expect("bucket");
+        let removed = bucket.delete_many(&Vec::from_iter(list.chunks(1))).expect("delete");
+        assert_eq!(removed, (0..20).filter(|key| list.contains(key)).count());
+        assert!(matches!(bucket.delete_many(&[&[12, 0]]), Err(Error::IncompatibleValue)));
+        tx.commit().expect("commit");
+
+        let tx = db.begin_read();
+        for key in 0..20 {
+            let expected = (!list.contains(&key)).then(|| vec![key; length]);
+            assert_eq!(tx.get(b"key", &[key]).expect("get"), expected.as_deref());
+        }
+    }
+}
