@@ -22,6 +22,15 @@
 {{- end }}
 {{- end }}
 
+{{- /* Bitnami's image would fail only after a takeover has stopped all pods. A private repository of any name may hold quorate, and so may an image that this chart already runs. */}}
+{{- $image := include "quorate.image" . }}
+{{- if regexMatch `^(((index\.|registry-1\.)?docker\.io|public\.ecr\.aws)/)?bitnami(legacy|secure)?/etcd[:@]|:3\.[0-6]\.\d+-debian-\d+-r\d+(@|$)` $image }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) | dig "spec" "template" "spec" "containers" list }}
+{{- if or (include "quorate.isTakeover" .) (not (toJson $running | contains (quote $image))) }}
+{{- fail (printf "%s has the repository or the tag of Bitnami's etcd. Set both image.repository and image.tag for quorate's image." $image) }}
+{{- end }}
+{{- end }}
+
 {{- $replicas := include "quorate.replicas" . | int }}
 {{- if eq (mod $replicas 2) 0 }}
 {{- fail (printf "replicas must be odd: %d members survive no more failures than %d." $replicas (sub $replicas 1)) }}

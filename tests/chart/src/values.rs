@@ -12,7 +12,7 @@ use crate::namespace::IMAGE;
 use crate::{PATIENCE, Result, ensure, expect_text};
 
 /// Wrong values, and what Helm says about them.
-const MISTAKES: [(&str, &str); 24] = [
+const MISTAKES: [(&str, &str); 26] = [
     ("replicas=2", "replicas must be odd: 2 members survive no more failures than 1"),
     ("replicas=0", "replicas"),
     ("replica=3", "has no value replica."),
@@ -25,6 +25,8 @@ const MISTAKES: [(&str, &str); 24] = [
     ("settings.prefix-quotas[0].prefix=/a/", "prefix-quotas"),
     ("service.port=2479", "port"),
     ("image.repository=", "Set image.repository"),
+    ("image.repository=bitnamilegacy/etcd", "of Bitnami's etcd"),
+    ("image.tag=3.6.4-debian-12-r3", "of Bitnami's etcd"),
     ("tls.peer.enabled=true", "needs tls.peer.existingSecret or tls.issuerRef.name"),
     ("tls.client.existingSecret=a", "needs tls.client.enabled"),
     ("auth.users.a.roles={b}", "need auth.enabled"),
@@ -57,7 +59,7 @@ const RESTORE_MISTAKES: [(&str, &str); 7] = [
 ];
 
 /// Values, and a line that they lead to.
-const EFFECTS: [(&str, &str); 13] = [
+const EFFECTS: [(&str, &str); 14] = [
     ("replicaCount=5", "replicas: 5"),
     ("replicaCount=5,replicas=1", "replicas: 1"),
     ("auth.rbac.create=true,auth.rbac.rootPassword=a", r#""etcd-root-password": "YQ==""#),
@@ -67,6 +69,7 @@ const EFFECTS: [(&str, &str); 13] = [
     ("settings.prefix-quotas={/a/ keys=1,000 bytes=2}", "=/a/ keys=1,000 bytes=2"),
     ("image.registry=docker.io", r#"image: "registry.example.com/quorate/etcd:"#),
     ("image.registry=a.example,image.repository=b/etcd", r#"image: "a.example/b/etcd:"#),
+    ("image.repository=a.example/bitnami/etcd,image.tag=0.3.0-debian-12-r0", "etcd:0.3.0-debian"),
     ("global.defaultStorageClass=a", r#"storageClassName: "a""#),
     ("global.defaultStorageClass=a,persistence.storageClass=-", r#"storageClassName: """#),
     ("persistence.selector.matchLabels.a=b", r#"selector: {"matchLabels":{"a":"b"}}"#),

@@ -38,6 +38,10 @@ pub(super) fn replace(it: &Namespace, _: &mut Page, _: &Options) -> Result {
     };
     it.wait("the new image", || Ok(pod().is_ok_and(|pod| pod.contains(OWN_TAG))))?;
     ensure(it.follow(&mut Page::open(PAGE)?, UPGRADE, &[]).is_err(), "an upgrade runs twice")?;
+    let snapshots = it.shell("ls /etc/kubernetes/before-the-upgrade-*.db")?;
+    ensure(snapshots.lines().count() == 1, "the second run has saved a snapshot")?;
+    let copy = it.shell("cat /etc/kubernetes/etcd-before-the-upgrade.yaml")?;
+    ensure(!copy.contains(OWN_TAG), "the old manifest is lost")?;
     expect_text(&metrics(it)?, r#"server_go_version="rust"#)?;
     it.shell("kubectl get configmap by-etcd && kubectl create configmap by-quorate").map(drop)
 }

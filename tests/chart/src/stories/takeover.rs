@@ -1,5 +1,5 @@
 //! A release of Bitnami's chart, whose members run etcd, is upgraded to ours under writes: with all pods stopped if its
-//! etcd is not safe beside quorate, and otherwise one pod at a time.
+//! etcd is not safe beside quorate, and otherwise one pod at a time. The first is also rolled back.
 
 use std::fs;
 use std::time::Duration;
@@ -94,7 +94,14 @@ fn with_bitnamis_defaults(it: &Namespace, page: &mut Page, options: &Options) ->
 
     let files = "--cacert=/etc/etcd/client/ca.pem --cert=/etc/etcd/client/cert.pem --key=/etc/etcd/client/key.pem";
     let login = format!("--user 'root:{PASSWORD}' --endpoints={} {files}", root.endpoint(0));
-    it.follow(page, STOPPED, &[("RELEASE", "demo"), ("--user root", &login)])?;
+    fs::write(it.folder.join("page.yaml"), page.yaml(super::TAKE_OVER)?)?;
+    let held = ("yours.yaml", "yours.yaml --values page.yaml");
+    it.follow(page, STOPPED, &[("RELEASE", "demo"), ("--user root", &login), held])?;
+    writer.expect_all_kept(it, 3)?;
+    ensure(root.voters()? == members, "the members have changed")?;
+
+    it.follow(page, "Roll back to Bitnami", &[("RELEASE", "demo"), ("REVISION", "1")])?;
+    expect_text(&it.get(&format!("pod {NAME}-0"))?["spec"].to_string(), IMAGES)?;
     writer.expect_all_kept(it, 3)?;
     ensure(root.voters()? == members, "the members have changed")
 }
