@@ -119,8 +119,12 @@ fn a_promoted_standby_that_a_takeover_has_left_out_serves_no_client() {
     let left_out = (3..6).find(|it| voters(&cluster, 0).contains(&format!("n{it}")));
     let left_out = left_out.expect("a promoted standby");
     let source = if left_out == 3 { 4 } else { 3 };
-    (0..6).filter(|it| *it != source).for_each(|number| drop(cluster.take(number).kill()));
     let third = (3..6).find(|it| ![left_out, source].contains(it)).expect("a third standby");
+    for number in [0, 1, 2, third] {
+        drop(cluster.take(number).kill());
+    }
+    // A commit index gets no fsync of its own, so after SIGKILL the member could be a learner again.
+    cluster.stop(left_out);
     let line = format!("standby takeover --yes --without=n{third}");
     assert_refused(run(&cluster, source..source + 1, &line), &format!("--without=n{left_out}"));
     run(&cluster, source..source + 1, &format!("{line},n{left_out}")).expect("a takeover");
