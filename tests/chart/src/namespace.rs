@@ -38,7 +38,10 @@ impl Namespace {
         let it = Self { name, folder, programs, issuer: Issuer::new(), begun: Instant::now() };
         if is_new {
             fs::create_dir_all(&it.folder)?;
-            symlink(harness::root().join("charts"), it.folder.join("charts"))?;
+            // Shell commands name these by relative paths, since the checkout's may have spaces.
+            for linked in ["charts", "tests"] {
+                symlink(harness::root().join(linked), it.folder.join(linked))?;
+            }
             fs::copy("/etc/kubernetes/admin.conf", it.folder.join("kubeconfig"))?;
             it.shell(&format!(
                 "kubectl create namespace {name}

@@ -99,7 +99,7 @@ pub(crate) fn chart() -> String {
 
 /// The flag for a file in `tests/chart/values`.
 pub(crate) fn file(name: &str) -> String {
-    format!("--values={}/values/{name}.yaml", env!("CARGO_MANIFEST_DIR"))
+    format!("--values=tests/chart/values/{name}.yaml")
 }
 
 pub(crate) fn check() -> Result {
@@ -155,6 +155,7 @@ fn check_releases() -> Result {
 /// Runs a command of Helm on the chart. The error is what Helm has said.
 fn helm(words: &[&str]) -> std::result::Result<String, String> {
     let mut helm = Command::new("helm");
+    helm.current_dir(harness::root());
     helm.args([words[0], &chart(), &format!("--set=image.repository={IMAGE}")]).args(&words[1..]);
     let output = process::run(&mut helm, b"", PATIENCE)?;
     match output.code {

@@ -169,7 +169,7 @@ fn install_predecessor(
     // Such releases were installed by Helm 3, which has no server-side apply.
     it.shell(&format!(
         "helm install demo {} {} --set=image.tag={} {flags} --server-side=false",
-        chart.display(),
+        shell::path(&chart),
         values::file("bitnami"),
         tag(release),
     ))?;
