@@ -29,7 +29,7 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
             // features are those of the release build, whose compiled crates are then reused.
             cargo.args(["--release", "--bin", task]);
             cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_RELEASE_DEBUG", "0");
-            cargo.env("CARGO_PROFILE_RELEASE_LTO", "false");
+            cargo.env("CARGO_PROFILE_RELEASE_LTO", "thin");
             cargo.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16");
             args
         }
