@@ -142,7 +142,7 @@ impl MeasuredCluster {
         Address { place: self.processes.endpoint(member), ..self.address.clone() }
     }
 
-    fn url(&self, member: usize) -> String {
+    pub(crate) fn url(&self, member: usize) -> String {
         self.processes.member(member).client_url()
     }
 

@@ -1,4 +1,4 @@
-//! `--only failures`: writes through a follower while the leader is frozen, or runs only a tenth of the time.
+//! `--only failures`: writes through a follower while the leader is killed or frozen, or runs only a tenth of the time.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,25 +20,35 @@ const RUNNING: Duration = Duration::from_millis(50);
 pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
     let duration = Duration::from_secs(if setup.quick { 4 } else { 20 });
     let start = |side: &_| MeasuredCluster::plain(side, &setup.work, MEMBERS);
-    let mut rows = setup.alternate("frozen leader", |side| freeze(&start(side)?, duration / 2))?;
+    let mut rows = Vec::new();
+    for (title, signal) in [("killed leader", Signal::KILL), ("frozen leader", Signal::STOP)] {
+        rows.extend(
+            setup.alternate(title, |side| stop(&start(side)?, title, signal, duration / 2))?,
+        );
+    }
     rows.extend(setup.alternate("slow leader", |side| slow_down(&start(side)?, duration))?);
     Ok(rows)
 }
 
 /// Stops the leader for good, and goes on writing for `duration`.
-fn freeze(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Figure>> {
+fn stop(
+    cluster: &MeasuredCluster,
+    title: &str,
+    signal: Signal,
+    duration: Duration,
+) -> Result<Vec<Figure>> {
     let leader = block_on(cluster.leader())?;
     let (writes, ()) = steady::during(cluster, (leader + 1) % MEMBERS, || {
         thread::sleep(duration / 5);
-        cluster.signal(leader, Signal::STOP)?;
+        cluster.signal(leader, signal)?;
         thread::sleep(duration);
         Ok(())
     })?;
     let summary = Summary::of(&writes);
     Ok(vec![
-        figure("frozen leader: longest write", "s", summary.longest / 1e3),
-        figure("frozen leader: failed writes", "count", summary.failed),
-        figure("frozen leader: all writes", "count", writes.len() as f64),
+        figure(format!("{title}: maximum latency"), "s", summary.longest / 1e3),
+        figure(format!("{title}: failed writes"), "count", summary.failed),
+        figure(format!("{title}: all writes"), "count", writes.len() as f64),
     ])
 }
 
@@ -68,9 +78,9 @@ fn slow_down(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Figure
     let all = Summary::of(&writes);
     let late = Summary::of(writes.iter().filter(|write| write.time >= half)).median;
     Ok(vec![
-        figure("healthy leader: median write", "ms", healthy),
-        figure(format!("slow leader: median write over {duration:?}"), "ms", all.median),
-        figure(format!("slow leader: median write over the last {half:?}"), "ms", late),
+        figure("healthy leader: median latency", "ms", healthy),
+        figure(format!("slow leader: median latency over {duration:?}"), "ms", all.median),
+        figure(format!("slow leader: median latency over the last {half:?}"), "ms", late),
         figure("slow leader: the latter against a healthy leader", "times", late / healthy),
         figure("slow leader: failed writes", "count", all.failed),
     ])

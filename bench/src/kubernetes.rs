@@ -89,9 +89,9 @@ fn beside_floor(setup: &Setup, run: &Run, floor: Floor) -> [Figure; 5] {
     let row =
         |what: &str, unit, value| figure(format!("{} nodes: {what}", setup.nodes), unit, value);
     [
-        row("CPU for each write", "us", cpu_us),
-        row("CPU for each write over the floor's", "times", cpu_us / floor.cpu_us),
-        row("the floor's CPU for each write", "us", floor.cpu_us),
+        row("CPU time per write", "us", cpu_us),
+        row("CPU time per write over the floor's", "times", cpu_us / floor.cpu_us),
+        row("the floor's CPU time per write", "us", floor.cpu_us),
         row("writes", "1/s", run.writes_per_second(setup)),
         row("the floor's writes", "1/s", floor.rate),
     ]
@@ -183,18 +183,17 @@ fn drive_within(
         });
 
         let row = |what: &str, unit, value| figure(format!("{title}: {what}"), unit, value);
-        let mut figures =
-            vec![row(&format!("CPU of all members in {:?}", setup.duration), "s", cpu)];
+        let mut figures = vec![row("CPU time of all members", "s", cpu)];
         figures.extend(memory);
         figures.extend([
-            row("written to the device", "MB", written / 1e6),
+            row("disk writes", "MB", written / 1e6),
             row("values written", "MB", plane.value_bytes() as f64 / 1e6),
-            row("size of the database", "MB", database / 1e6),
-            row("p50 of writes", "ms", write_p50_ms),
-            row("p99 of writes", "ms", write_p99_ms),
-            row("p50 of gets", "ms", get_p50_ms),
-            row("p99 of gets", "ms", get_p99_ms),
-            row("p99 of the lag of watches", "ms", lag_p99_ms),
+            row("database size", "MB", database / 1e6),
+            row("p50 write latency", "ms", write_p50_ms),
+            row("p99 write latency", "ms", write_p99_ms),
+            row("p50 get latency", "ms", get_p50_ms),
+            row("p99 get latency", "ms", get_p99_ms),
+            row("p99 watch lag", "ms", lag_p99_ms),
             row("failed requests", "count", errors.len() as f64),
             row("all requests", "count", answers.len() as f64),
             row("events that the watches got", "count", lags.len() as f64),
@@ -236,8 +235,8 @@ mod tests {
             })
         };
         let rows = compare(&setup, &mut Outcome::default(), measure).expect("three rounds");
-        let table = crate::markdown(&rows, true);
-        let each = "write | us | 400000 | 100000 | 0.25 | 200000 to 600000 | 50000 to 150000 |\n";
+        let table = crate::table::markdown(["etcd", "ours"], &rows);
+        let each = "write, us | 400000 (200000 to 600000) | 100000 (50000 to 150000) | 0.25 |\n";
         assert!(table.contains(each), "{table}");
         let [_, _, ratio, floor, ..] = &rows[..] else { panic!("{table}") };
         assert_eq!(floor.etcd, floor.ours);

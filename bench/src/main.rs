@@ -9,6 +9,7 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
 mod activity;
+mod chart;
 mod cluster;
 mod device;
 mod failures;
@@ -17,6 +18,7 @@ mod kubernetes;
 mod large;
 mod leases;
 mod links;
+mod manual;
 mod memory;
 mod neighbours;
 mod nodes;
@@ -26,11 +28,12 @@ mod pages;
 mod proxy;
 mod rounds;
 mod scale;
+mod stalls;
 mod steady;
+mod table;
 mod tls;
 mod upkeep;
 
-use std::fmt::Write as _;
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -45,13 +48,18 @@ use harness::usage::cpu_seconds;
 use harness::{Cluster, Outcome};
 use lexopt::prelude::{Long, ValueExt as _};
 
-use self::rounds::Setup;
+use self::rounds::{Setup, figure};
+use self::table::{Row, digits};
 
 const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--ours PATH] [--etcd PATH] [--markdown FILE] [--only NAME,...]
-with --only kubernetes, nodes, pages, neighbours or failures:
-  --rounds N   the runs of each server, whose median and spread are printed (3)
-with --only kubernetes or nodes:
+       cargo xtask bench --update-manual [--ours PATH] [--etcd PATH] [--pgo PATH] [--only NAME,...]
+  --update-manual  measure the tables of docs/reference/performance.md again, and redraw its chart
+  --only NAME  the benchmarks to run; docs/internals/benchmarks.md describes them
+  --quick      one short round, which only shows that a benchmark works
+  --rounds N   the runs of each server, whose median and range are printed (3)
+  --pgo PATH   a server from `cargo xtask dist --pgo`, which --only pgo compares with the release build
+with --only kubernetes, pgo or nodes:
   --nodes N    the size of the Kubernetes cluster, or where the search begins (3000)
   --seconds N  the length of a run (45)
 with --only kubernetes, nodes or large:
@@ -62,9 +70,8 @@ with --only overload or large, which run only our server and take --seconds, too
 with --only leases, which takes --rounds (1) and --seconds (300), too:
   --leases N   the number of leases (100000)
 --only links takes --rounds (3), and --seconds (15) for each load";
-/// The profile of `Cargo.toml` with which our programs are measured: that of the packages.
-const PROFILE: &str = "dist";
-const SPREAD_TITLES: [&str; 2] = ["etcd's rounds", "our rounds"];
+const NEEDS_PGO: &str =
+    "the benchmark pgo needs --pgo PATH, a server from `cargo xtask dist --pgo`";
 
 /// A comparison that returns a table of its own.
 type LongRun = fn(&Tools, &Setup, &mut Outcome) -> Result<String, String>;
@@ -77,8 +84,10 @@ const LONG_RUNS: [(&str, LongRun); 3] =
 type Scenario = fn(&Setup, &mut Outcome) -> rounds::Result<Vec<Row>>;
 
 /// These, too, run only if they are named.
-const SCENARIOS: [(&str, Scenario); 9] = [
+const SCENARIOS: [(&str, Scenario); 11] = [
     ("kubernetes", kubernetes::run),
+    ("pgo", kubernetes::run),
+    ("stalls", stalls::run),
     ("nodes", nodes::run),
     ("pages", pages::run),
     ("neighbours", neighbours::run),
@@ -93,6 +102,7 @@ const SCENARIOS: [(&str, Scenario); 9] = [
 struct Options {
     ours: Option<PathBuf>,
     etcd: Option<PathBuf>,
+    pgo: Option<PathBuf>,
     rounds: Option<u64>,
     nodes: Option<u64>,
     kubernetes: workload::Release,
@@ -102,11 +112,20 @@ struct Options {
     markdown: Option<PathBuf>,
     only: Vec<String>,
     quick: bool,
+    update_manual: bool,
 }
 
 impl Options {
+    fn rounds(&self, name: &str) -> usize {
+        self.rounds.unwrap_or(if self.quick || name == "leases" { 1 } else { 3 }) as usize
+    }
+
     fn wants(&self, name: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|it| it == name)
+        self.only.is_empty() || self.names(name)
+    }
+
+    fn names(&self, name: &str) -> bool {
+        self.only.iter().any(|it| it == name)
     }
 }
 
@@ -182,22 +201,6 @@ impl Load {
 /// The most CPU time of all members for a put through three members, as a fraction of etcd's.
 const THREE_CPU_MAX: f64 = 0.5;
 
-/// A measured quantity of both servers.
-struct Row {
-    what: String,
-    unit: &'static str,
-    etcd: f64,
-    ours: f64,
-    /// The lowest and the highest value of etcd and of ours, if there were several rounds.
-    spread: Option<[[f64; 2]; 2]>,
-}
-
-impl Row {
-    fn new(what: String, unit: &'static str, etcd: f64, ours: f64) -> Self {
-        Self { what, unit, etcd, ours, spread: None }
-    }
-}
-
 /// The figures of one server under one load.
 #[derive(Default)]
 struct Figures {
@@ -205,6 +208,19 @@ struct Figures {
     p50_ms: f64,
     p99_ms: f64,
     cpu_us: f64,
+}
+
+impl Figures {
+    /// Names the figures for a table. The CPU time comes last.
+    fn named(&self, load: &Load) -> Vec<rounds::Figure> {
+        let named = |what, unit, value| figure(format!("{}: {what}", load.title), unit, value);
+        let mut figures = vec![named("throughput", "1/s", self.rate)];
+        if load.weight == 1 {
+            figures.extend([named("p50", "ms", self.p50_ms), named("p99", "ms", self.p99_ms)]);
+        }
+        figures.push(named("server CPU time per operation", "us", self.cpu_us));
+        figures
+    }
 }
 
 struct Side {
@@ -219,6 +235,7 @@ struct Comparison<'a> {
     /// The folder of the members' data.
     work: PathBuf,
     quick: bool,
+    rounds: usize,
     rows: Vec<Row>,
     outcome: &'a mut Outcome,
 }
@@ -227,12 +244,55 @@ fn main() -> ExitCode {
     harness::main(USAGE, parse, run)
 }
 
-/// Measures, prints the table, and writes it as Markdown if requested.
+/// The results of the benchmarks that one command line names.
+#[derive(Default)]
+struct Results {
+    rows: Vec<Row>,
+    /// All tables as Markdown, including those of the [`LONG_RUNS`], which have no rows.
+    tables: Vec<String>,
+}
+
+impl Results {
+    fn add_table(&mut self, table: String) {
+        println!("{table}");
+        self.tables.push(table);
+    }
+
+    fn add_rows(&mut self, sides: &[Side; 2], rows: Vec<Row>) {
+        self.add_table(table::markdown(sides.each_ref().map(|side| side.name), &rows));
+        self.rows.extend(rows);
+    }
+}
+
+/// Returns whether all checks of the benchmarks have passed.
 ///
 /// # Errors
-/// A missing tool, or a server that does not start; a load that fails is counted in the outcome.
+/// A tool is missing, or a server does not start.
 fn run(options: Options) -> Result<bool, String> {
+    let begun = Instant::now();
     let mut outcome = Outcome::default();
+    if options.update_manual {
+        manual::update(&options, &mut outcome)?;
+    } else {
+        let tables = measure(&options, &mut outcome)?.tables.join("\n");
+        if let Some(path) = &options.markdown {
+            let run = if options.quick { "A quick run" } else { "Measured" };
+            write(path, &format!("{run} on {}.\n\n{tables}", table::machine()))?;
+        }
+    }
+    outcome.print_skipped();
+    outcome.print_total("bench", begun);
+    Ok(outcome.success())
+}
+
+fn write(path: &Path, text: &str) -> Result<(), String> {
+    fs::write(path, text).map_err(|err| format!("{}: {err}", path.display()))?;
+    println!("written to {}", path.display());
+    Ok(())
+}
+
+/// Runs the chosen benchmarks, and prints their tables.
+fn measure(options: &Options, outcome: &mut Outcome) -> Result<Results, String> {
     let is_scenario = |name: &String| SCENARIOS.iter().any(|(it, _)| it == name);
     let needs_tools = options.only.is_empty() || !options.only.iter().all(is_scenario);
     let tools = match needs_tools || options.etcd.is_none() {
@@ -242,69 +302,48 @@ fn run(options: Options) -> Result<bool, String> {
     if needs_tools && !tools.bin("benchmark").exists() {
         return Err("etcd's benchmark tool is not there".to_owned());
     }
-    let begun = Instant::now();
-    let mut tables = String::new();
+    let mut results = Results::default();
     let has_own_table =
         |name: &String| is_scenario(name) || LONG_RUNS.iter().any(|(it, _)| it == name);
     if options.only.is_empty() || !options.only.iter().all(has_own_table) {
-        let rows = compare_servers(&tools, &options, &mut outcome)?;
-        print_table(&rows);
-        tables = markdown(&rows, options.quick);
+        let Comparison { sides, rows, .. } = compare_servers(&tools, options, outcome)?;
+        results.add_rows(&sides, rows);
     }
-    for (name, run) in LONG_RUNS.iter().filter(|(name, _)| options.only.iter().any(|it| it == name))
-    {
-        let setup = setup(&tools, &options, name)?;
-        let table = run(&tools, &setup, &mut outcome)?;
+    for (name, run) in LONG_RUNS.iter().filter(|(name, _)| options.names(name)) {
+        let setup = setup(&tools, options, name)?;
+        results.add_table(run(&tools, &setup, outcome)?);
         let _ = fs::remove_dir_all(&setup.work);
-        println!("{table}");
-        let _ = write!(tables, "\n{table}");
     }
-    for (name, run) in SCENARIOS.iter().filter(|(name, _)| options.only.iter().any(|it| it == name))
-    {
-        let setup = setup(&tools, &options, name)?;
+    for (name, run) in SCENARIOS.iter().filter(|(name, _)| options.names(name)) {
+        let setup = setup(&tools, options, name)?;
         let failed_before = outcome.failed;
-        let rows = run(&setup, &mut outcome).map_err(|err| err.to_string())?;
-        print_table(&rows);
-        let _ = write!(tables, "\n{}", markdown(&rows, options.quick));
+        results.add_rows(&setup.sides, run(&setup, outcome).map_err(|err| err.to_string())?);
         if outcome.failed == failed_before {
             let _ = fs::remove_dir_all(&setup.work);
         } else {
             println!("The members' logs are in {}.", setup.work.display());
         }
     }
-    let build = match &options.ours {
-        Some(path) => format!("Our server is {}.", path.display()),
-        None => format!("Our programs are built with the profile `{PROFILE}`."),
-    };
-    println!("{build}");
-    if let Some(path) = &options.markdown {
-        fs::write(path, format!("{tables}\n{build}\n"))
-            .map_err(|e| format!("{}: {e}", path.display()))?;
-        println!("written to {}", path.display());
-    }
-    outcome.print_skipped();
-    outcome.print_total("bench", begun);
-    Ok(outcome.success())
+    Ok(results)
 }
 
-/// Returns both servers, and an empty place for their data.
-fn prepare(tools: &Tools, options: &Options) -> Result<([Side; 2], PathBuf), String> {
-    let etcd = match &options.etcd {
-        Some(path) => path.canonicalize().map_err(|e| format!("--etcd {}: {e}", path.display()))?,
-        None => tools.bin("etcd"),
-    };
-    let sides =
-        [Side { name: "etcd", binary: etcd }, Side { name: "ours", binary: our_server(options)? }];
-    let work = tools.work.join("bench");
-    let _ = fs::remove_dir_all(&work);
-    Ok((sides, work))
+/// Returns the two servers that the benchmark `name` compares, with the baseline first.
+fn sides(tools: &Tools, options: &Options, name: &str) -> Result<[Side; 2], String> {
+    let ours = Side { name: "ours", binary: harness::our_binary(options.ours.clone())? };
+    if name == "pgo" {
+        return Ok([ours, Side { name: "pgo", binary: options.pgo.clone().ok_or(NEEDS_PGO)? }]);
+    }
+    let etcd = options.etcd.clone().unwrap_or_else(|| tools.bin("etcd"));
+    Ok([Side { name: "etcd", binary: etcd }, ours])
 }
 
 /// Prepares a scenario or a long run. Sizes that the options do not give are those of a full or of a quick run.
 fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> {
-    let (sides, work) = prepare(tools, options)?;
+    let sides = sides(tools, options, name)?;
+    let work = tools.work.join("bench");
+    let _ = fs::remove_dir_all(&work);
     let quick = options.quick;
-    let rounds = options.rounds.unwrap_or(if quick || name == "leases" { 1 } else { 3 }) as usize;
+    let rounds = options.rounds(name);
     let nodes = options.nodes.unwrap_or(if quick { 200 } else { 3000 });
     let seconds = match name {
         "overload" | "leases" => 300,
@@ -319,23 +358,15 @@ fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> 
     Ok(Setup { sides, work, quick, rounds, nodes, duration, kubernetes, large_bytes, leases })
 }
 
-/// The given server, or a build with [`PROFILE`].
-fn our_server(options: &Options) -> Result<PathBuf, String> {
-    match &options.ours {
-        Some(path) => harness::our_binary(Some(path.clone())),
-        None => harness::cargo_build(&["--profile", PROFILE], PROFILE, "etcd"),
-    }
-}
-
 /// Compares the complete servers.
-fn compare_servers(
-    tools: &Tools,
+fn compare_servers<'a>(
+    tools: &'a Tools,
     options: &Options,
-    outcome: &mut Outcome,
-) -> Result<Vec<Row>, String> {
-    let (sides, work) = prepare(tools, options)?;
-    let quick = options.quick;
-    let mut comparison = Comparison { tools, sides, work, quick, rows: Vec::new(), outcome };
+    outcome: &'a mut Outcome,
+) -> Result<Comparison<'a>, String> {
+    let Setup { sides, work, quick, rounds, .. } = setup(tools, options, "loads")?;
+    let mut comparison =
+        Comparison { tools, sides, work, quick, rounds, rows: Vec::new(), outcome };
     for members in [1, 3] {
         let loads = LOADS.iter().filter(|load| load.members == members && options.wants(load.name));
         comparison.measure_loads(&loads.collect::<Vec<_>>())?;
@@ -353,7 +384,7 @@ fn compare_servers(
         proxy::run(&mut comparison)?;
     }
     let _ = fs::remove_dir_all(&comparison.work);
-    Ok(comparison.rows)
+    Ok(comparison)
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
@@ -362,7 +393,9 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
         match arg {
             Long("quick") => options.quick = true,
             Long("ours") => options.ours = Some(args.value()?.into()),
-            Long("etcd") => options.etcd = Some(args.value()?.into()),
+            Long("etcd") => options.etcd = Some(existing_path(&mut args, "etcd")?),
+            Long("pgo") => options.pgo = Some(existing_path(&mut args, "pgo")?),
+            Long("update-manual") => options.update_manual = true,
             Long("rounds") => options.rounds = Some(number(&mut args, "rounds", 1..=99)?),
             Long("nodes") => options.nodes = Some(number(&mut args, "nodes", kubernetes::NODES)?),
             Long("kubernetes") => options.kubernetes = args.value()?.parse()?,
@@ -379,6 +412,11 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
         }
     }
     Ok(options)
+}
+
+fn existing_path(args: &mut lexopt::Parser, name: &str) -> Result<PathBuf, lexopt::Error> {
+    let path = PathBuf::from(args.value()?);
+    Ok(path.canonicalize().map_err(|err| format!("--{name} {}: {err}", path.display()))?)
 }
 
 /// Reads the value of `--only`. A wrong name is refused before anything is built.
@@ -408,32 +446,27 @@ impl Comparison<'_> {
     /// Runs each load against one server and then against the other. Both stay up all the time, so that
     /// both meet the machine in the same state.
     fn measure_loads(&mut self, loads: &[&Load]) -> Result<(), String> {
-        let Self { tools, sides, work, quick, rows, outcome } = self;
+        let Self { tools, sides, work, quick, rounds, rows, outcome } = self;
         let Some(members) = loads.first().map(|load| load.members) else { return Ok(()) };
         let start = |side| start_cluster(tools, side, work, members);
         let clusters = sides.iter().map(start).collect::<Result<Vec<_>, _>>()?;
         for load in loads {
-            let mut both = Vec::new();
-            for (side, cluster) in sides.iter().zip(&clusters) {
-                eprintln!("bench: {} against {}", load.title, side.name);
-                let figures = drive(tools, &Vec::from_iter(cluster.servers()), load, "", *quick);
-                let name = format!("{} against {}", load.title, side.name);
-                outcome.case(&name, figures.as_ref().map(drop).map_err(Clone::clone));
-                both.push(figures.unwrap_or_default());
+            let mut runs = [Vec::new(), Vec::new()];
+            for round in 1..=*rounds {
+                for ((side, cluster), runs) in sides.iter().zip(&clusters).zip(&mut runs) {
+                    let name = format!("{} against {}, round {round}", load.title, side.name);
+                    eprintln!("bench: {name}");
+                    let figures =
+                        drive(tools, &Vec::from_iter(cluster.servers()), load, "", *quick);
+                    outcome.case(&name, figures.as_ref().map(drop).map_err(Clone::clone));
+                    runs.push(figures.unwrap_or_default().named(load));
+                }
             }
-            let (Some(ours), Some(etcd)) = (both.pop(), both.pop()) else { continue };
-            let mut row = |what, unit, etcd, ours| {
-                rows.push(Row::new(format!("{}: {what}", load.title), unit, etcd, ours));
-            };
-            row("rate", "1/s", etcd.rate, ours.rate);
-            if load.weight == 1 {
-                row("p50", "ms", etcd.p50_ms, ours.p50_ms);
-                row("p99", "ms", etcd.p99_ms, ours.p99_ms);
-            }
-            let what = if members > 1 { "CPU of all each" } else { "server CPU each" };
-            row(what, "us", etcd.cpu_us, ours.cpu_us);
-            if members > 1 {
-                let part = ours.cpu_us / etcd.cpu_us;
+            rows.extend(rounds::medians(&runs));
+            if members > 1
+                && let Some(cpu) = rows.last()
+            {
+                let part = cpu.ours / cpu.etcd;
                 let result = if part <= THREE_CPU_MAX { Ok(()) } else { Err(format!("{part:.2}")) };
                 outcome.case(
                     &format!("{}: at most {THREE_CPU_MAX} of etcd's CPU", load.title),
@@ -562,93 +595,6 @@ fn read_report(text: &str) -> Result<Figures, String> {
 fn median(values: &mut [f64]) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or_default()
-}
-
-fn print_table(rows: &[Row]) {
-    let print = |what: &str, [etcd, ours, ratio]: [&str; 3], [of_etcd, of_ours]: [&str; 2]| {
-        let line = format!("{what:<62} {etcd:>12} {ours:>12}  {ratio:<9}  {of_etcd:<16} {of_ours}");
-        println!("{}", line.trim_end());
-    };
-    let has_spread = rows.iter().any(|row| row.spread.is_some());
-    print(
-        "",
-        ["etcd 3.7.5", "ours", "ours/etcd"],
-        if has_spread { SPREAD_TITLES } else { [""; 2] },
-    );
-    for row in rows {
-        let what = format!("{} [{}]", row.what, row.unit);
-        let etcd = cell(row.etcd, row.unit);
-        let ours = cell(row.ours, row.unit);
-        let [of_etcd, of_ours] = spread(row);
-        print(&what, [&etcd, &ours, &ratio(row)], [&of_etcd, &of_ours]);
-    }
-}
-
-fn markdown(rows: &[Row], quick: bool) -> String {
-    let mut text = format!("Measured {} on {}", shell("date", &["-u", "+%F"]), machine());
-    text.push_str(if quick { " (quick run).\n\n" } else { ".\n\n" });
-    let has_spread = rows.iter().any(|row| row.spread.is_some());
-    let more = |[etcd, ours]: [&str; 2]| match has_spread {
-        true => format!(" {etcd} | {ours} |"),
-        false => String::new(),
-    };
-    let _ = writeln!(text, "| | unit | etcd 3.7.5 | ours | ours/etcd |{}", more(SPREAD_TITLES));
-    let _ = writeln!(text, "|---|---|---:|---:|---:|{}", more(["---:"; 2]));
-    for row in rows {
-        let etcd = cell(row.etcd, row.unit);
-        let ours = cell(row.ours, row.unit);
-        let [of_etcd, of_ours] = spread(row);
-        let ratio = ratio(row);
-        let more = more([&of_etcd, &of_ours]);
-        let _ = writeln!(text, "| {} | {} | {etcd} | {ours} | {ratio} |{more}", row.what, row.unit);
-    }
-    text
-}
-
-/// The cells for the spread of etcd and of ours.
-fn spread(row: &Row) -> [String; 2] {
-    let text = |ends: [f64; 2]| match ends {
-        [lowest, _] if lowest.is_nan() => String::new(),
-        _ => ends.map(|value| cell(value, row.unit)).join(" to "),
-    };
-    row.spread.map(|spread| spread.map(text)).unwrap_or_default()
-}
-
-fn machine() -> String {
-    let cores = thread::available_parallelism().map_or(0, usize::from);
-    let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split(": ").nth(1));
-    let kernel = shell("uname", &["-r"]);
-    format!("{cores} cores, {}, Linux {kernel}", model.unwrap_or("unknown processor"))
-}
-
-fn shell(program: &str, args: &[&str]) -> String {
-    let output = process::run(Command::new(program).args(args), b"", Duration::from_secs(5));
-    output.map(|output| output.text().trim().to_owned()).unwrap_or_default()
-}
-
-fn ratio(row: &Row) -> String {
-    if row.etcd > 0.0 && row.ours > 0.0 {
-        format!("{:.2}", row.ours / row.etcd)
-    } else {
-        "-".to_owned()
-    }
-}
-
-/// A value of a table. Counts have no decimals.
-fn cell(value: f64, unit: &str) -> String {
-    if unit == "count" && !value.is_nan() { value.to_string() } else { digits(value) }
-}
-
-/// The number with three significant digits, or a dash if it was not measured.
-fn digits(value: f64) -> String {
-    match value {
-        v if v.is_nan() => "-".to_owned(),
-        v if v >= 100.0 => format!("{v:.0}"),
-        v if v >= 10.0 => format!("{v:.1}"),
-        v if v >= 1.0 => format!("{v:.2}"),
-        v => format!("{v:.3}"),
-    }
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ impl Sampler {
         let peaks = self.thread.join().expect("the sampler does not panic");
         let peaks = peaks.map_err(|why| format!("a member has ended: {why}"))?;
         let named = |(bytes, (_, name)): (f64, (&str, &str))| {
-            figure(format!("{title}: highest {name} of a member"), "MB", bytes / 1e6)
+            figure(format!("{title}: peak {name} of a member"), "MB", bytes / 1e6)
         };
         Ok(peaks.into_iter().zip(MEASURES).map(named).collect())
     }

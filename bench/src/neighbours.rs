@@ -1,4 +1,4 @@
-//! `--only neighbours`: the latency of a modest client while another client of the same member sends heavy requests.
+//! `--only neighbours`: the latency of a light client while another client of the same member sends heavy requests.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ use crate::steady::{self, Summary};
 use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
 
 const LARGE_BYTES: usize = 1_000_000;
-/// The modest client goes on for this long after a deletion, since the member may finish its work after the response.
+/// The light client goes on for this long after a deletion, since the member may finish its work after the response.
 const AFTERMATH: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
 
@@ -84,9 +84,9 @@ fn measure(
     let (writes, rate) = steady::during(cluster, 0, || block_on(disturb()))?;
     let writes = Summary::of(&writes);
     let mut figures = vec![
-        figure(format!("{title}: p99 of the modest client"), "ms", writes.p99),
+        figure(format!("{title}: p99 of the light client"), "ms", writes.p99),
         figure(format!("{title}: its failed writes"), "count", writes.failed),
-        figure(format!("{title}: heavy requests done"), "1/s", rate),
+        figure(format!("{title}: throughput of the heavy client"), "1/s", rate),
     ];
     if neighbour == Neighbour::LargePuts {
         figures.extend(memory.finish(title)?);

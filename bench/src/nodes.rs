@@ -75,11 +75,15 @@ pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
             search.record(nodes, verdict.is_ok());
         }
         results.extend(search.carried.map(|nodes| (side.name, nodes)));
-        let row =
-            |what, nodes| figure(format!("{what} at a p99 of {P99_MAX_MS} ms"), "nodes", nodes);
+        let row = |what, nodes| {
+            figure(format!("{what} at a p99 write latency of {P99_MAX_MS} ms"), "nodes", nodes)
+        };
         Ok(vec![
-            row("most nodes carried", search.carried.unwrap_or(0) as f64),
-            row("fewest nodes not carried", search.missed.map_or(f64::NAN, |nodes| nodes as f64)),
+            row("largest cluster", search.carried.unwrap_or(0) as f64),
+            row(
+                "smallest overloaded cluster",
+                search.missed.map_or(f64::NAN, |nodes| nodes as f64),
+            ),
         ])
     })
 }

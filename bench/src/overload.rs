@@ -1,4 +1,4 @@
-//! `--only overload`: three members get ten times the writes that they can carry, while a modest client goes on.
+//! `--only overload`: three members get ten times the writes that they can carry, while a light client goes on.
 //! Before that, the load jumps every second between nothing and what they can carry.
 //!
 //! A heavy request writes 4 KB if the values of 2,000 keys pass a comparison. Each member must read those values, so a request
@@ -96,7 +96,7 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     judge("no leader is lost", elections as f64, 0.0);
     judge("no renewed lease expires", flood.expired_leases as f64, 0.0);
     judge("health checks and lists of members succeed", flood.checks.failed.into(), 0.0);
-    judge("the modest client's writes succeed", during.failed, 0.0);
+    judge("the light client's writes succeed", during.failed, 0.0);
     let failed = before.failed + idle.failed + busy.failed + constant.failed;
     judge("they also succeed while the load jumps or is constant", failed, 0.0);
     judge(
@@ -121,13 +121,13 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
         ("during the overload", during),
         ("10 s after the overload", after),
     ] {
-        figures.push(figure(format!("modest client {when}: median"), "ms", writes.median));
-        figures.push(figure(format!("modest client {when}: p99"), "ms", writes.p99));
+        figures.push(figure(format!("light client {when}: median"), "ms", writes.median));
+        figures.push(figure(format!("light client {when}: p99"), "ms", writes.p99));
     }
     Ok(figures)
 }
 
-/// The latency of the modest client in the idle and in the busy seconds of a load that jumps, and under the same load
+/// The latency of the light client in the idle and in the busy seconds of a load that jumps, and under the same load
 /// when it is constant.
 fn measure_jumps(cluster: &MeasuredCluster, duration: Duration) -> Result<[Summary; 3]> {
     let (writes, busy_times) = steady::during(cluster, 0, || block_on(jump(cluster, duration)))?;
@@ -160,7 +160,7 @@ fn start(setup: &Setup, side: &Side) -> Result<MeasuredCluster> {
     Ok(cluster)
 }
 
-/// The latency of the modest client when it is alone.
+/// The latency of the light client when it is alone.
 fn without_load(cluster: &MeasuredCluster) -> Result<Summary> {
     let wait = || {
         thread::sleep(SAMPLE);

@@ -21,7 +21,7 @@ const LOADS: &[Load] = &[
 ];
 
 pub(crate) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
-    let Comparison { tools, sides: [etcd, ours], work, quick, rows, outcome } = comparison;
+    let Comparison { tools, sides: [etcd, ours], work, quick, rows, outcome, .. } = comparison;
     let member = Server::start(&etcd.binary, &Member::new(work.join("proxy")), &[])?;
     let mut put = tools.etcdctl(&member.endpoint());
     harness::process::succeed(

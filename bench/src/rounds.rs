@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use workload::Release;
 
-use crate::{Row, Side, cell, median};
+use crate::table::cell;
+use crate::{Row, Side, median};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
@@ -85,7 +86,7 @@ pub(crate) fn our_medians(ours: Vec<Vec<Figure>>) -> Vec<Row> {
     medians(&[unmeasured, ours])
 }
 
-fn medians([etcd, ours]: &[Vec<Vec<Figure>>; 2]) -> Vec<Row> {
+pub(crate) fn medians([etcd, ours]: &[Vec<Vec<Figure>>; 2]) -> Vec<Row> {
     let names = etcd.first().into_iter().flatten().enumerate();
     let row = |(at, (what, unit, _)): (usize, &Figure)| {
         let mut values: [Vec<f64>; 2] =
@@ -108,7 +109,7 @@ mod tests {
         let runs = |values: [f64; 3]| values.map(|value| vec![figure("a", "s", value)]).to_vec();
         let rows = medians(&[runs([f64::NAN, 1.0, 2.0]), runs([9.0, 3.0, 4.0])]);
         assert_eq!((rows[0].etcd, rows[0].ours), (2.0, 4.0));
-        assert_eq!(crate::spread(&rows[0]), ["1.00 to -", "3.00 to 9.00"]);
+        assert_eq!(rows[0].cells(), ["2.00 (1.00 to -)", "4.00 (3.00 to 9.00)"]);
     }
 
     #[test]
@@ -116,6 +117,6 @@ mod tests {
         let rows = our_medians([9.0, 3.0, 4.0].map(|value| vec![figure("a", "s", value)]).to_vec());
         assert!(rows[0].etcd.is_nan());
         assert_eq!(rows[0].ours, 4.0);
-        assert_eq!(crate::spread(&rows[0]), ["", "3.00 to 9.00"]);
+        assert_eq!(rows[0].cells(), ["-", "4.00 (3.00 to 9.00)"]);
     }
 }

@@ -1,6 +1,6 @@
 //! Steady loads, whose latency shows how much something else disturbs the clients of a cluster.
 //!
-//! The modest client of [`during`] writes new keys, and checks them afterwards. [`puts_and_reads_during`] uses keys that
+//! The light client of [`during`] writes new keys, and checks them afterwards. [`puts_and_reads_during`] uses keys that
 //! exist, so that the database keeps its size.
 
 use std::cell::RefCell;
@@ -17,7 +17,7 @@ use crate::pace::{block_on, on_schedule};
 use crate::rounds::Result;
 use crate::upkeep::{VALUE, connect, key};
 
-/// The time between two writes of the modest client.
+/// The time between two writes of the light client.
 const INTERVAL: Duration = Duration::from_millis(5);
 /// Puts and reads alternate at this interval, so there are 1,000 of each per second.
 const MIXED_INTERVAL: Duration = Duration::from_micros(500);

@@ -53,7 +53,7 @@ struct Secured<'a> {
 }
 
 pub(super) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
-    let Comparison { tools, sides, work, quick, rows, outcome } = comparison;
+    let Comparison { tools, sides, work, quick, rows, outcome, .. } = comparison;
     let quick = *quick;
     let certificates = Certificates::make(&work.join("certificates"))?;
     let start = |side: &Side| {

@@ -13,8 +13,8 @@ use harness::server::{Member, Server};
 use harness::tools::Tools;
 use tokio::runtime::{Builder, Runtime};
 
-pub(crate) use self::work::write;
 use self::work::{Target, Work};
+pub(crate) use self::work::{call_all, write};
 use crate::rounds::Setup;
 use crate::steady::{percentiles, puts_and_reads_during};
 use crate::{Side, digits, median};

@@ -179,7 +179,7 @@ pub(crate) async fn write(client: &Client, puts: impl Iterator<Item = Put>) -> R
     Ok(())
 }
 
-async fn call_all<T: Send + 'static>(
+pub(crate) async fn call_all<T: Send + 'static>(
     calls: impl Iterator<Item: IntoFuture<Output = client::Result<T>, IntoFuture: Send + 'static>>,
 ) -> Result {
     let mut running = JoinSet::new();
