@@ -260,16 +260,14 @@ impl Applier {
         out: &mut Output,
         observer: &mut Observer<'_>,
     ) {
-        if let Some((_, waiting)) = &mut self.installing
-            && matches!(
-                input,
-                Input::Entries(_)
-                    | Input::Install(_)
-                    | Input::Command { .. }
-                    | Input::SendSnapshot(_)
-            )
-            && !(matches!(input, Input::Install(_)) && known_bug!("18055"))
-        {
+        let mut waits_for_install = matches!(
+            input,
+            Input::Entries(_) | Input::Install(_) | Input::Command { .. } | Input::SendSnapshot(_)
+        );
+        if known_bug!("overlapping-snapshot-installs") && matches!(input, Input::Install(_)) {
+            waits_for_install = false;
+        }
+        if waits_for_install && let Some((_, waiting)) = &mut self.installing {
             waiting.push(input);
             return;
         }
@@ -485,7 +483,11 @@ impl Applier {
         }
         self.store.take_reached_quotas(&mut out.reached_quotas);
         self.release(out);
-        if self.is_deleting() && !known_bug!("deletion-committed") {
+        let mut is_deleting = self.is_deleting();
+        if known_bug!("partial-deletion-committed") {
+            is_deleting = false;
+        }
+        if is_deleting {
             // The open batch has only part of the deletion's revision.
             return;
         }

@@ -154,11 +154,13 @@ impl Applier {
     /// Hands out the events of a revision, or holds them back until the deletion has ended.
     pub(crate) fn publish(&mut self, batch: EventBatch, out: &mut Output) {
         self.stats.events += batch.events.len() as u64;
+        if known_bug!("deletion-overtaken") {
+            out.events.push(Arc::new(batch));
+            return;
+        }
         match &mut self.deleting {
-            Some(deleting) if !known_bug!("deletion-overtaken") => {
-                deleting.later.push(Arc::new(batch));
-            }
-            _ => out.events.push(Arc::new(batch)),
+            Some(deleting) => deleting.later.push(Arc::new(batch)),
+            None => out.events.push(Arc::new(batch)),
         }
     }
 

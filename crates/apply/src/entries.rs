@@ -43,7 +43,7 @@ impl Applier {
         if self.is_deleting() {
             self.make_way_for(entry, now, out);
         }
-        if known_bug!("13766") {
+        if known_bug!("consistent-index-ahead-of-entry") {
             self.backend.set_consistent_index(entry.index, entry.term);
             self.settle(now, out);
         }
@@ -57,15 +57,7 @@ impl Applier {
         }
         self.applied = entry.id();
         self.bytes_since_snapshot += entry.data.len();
-        let is_of_auth = |entry: &Entry| {
-            let request = InternalRequestRef::decode(&entry.data).ok();
-            request
-                .and_then(|request| request.op)
-                .is_some_and(|op| (1000..1300).contains(&op.number()))
-        };
-        if !(known_bug!("11651") && is_of_auth(entry)) {
-            self.backend.set_consistent_index(entry.index, entry.term);
-        }
+        self.backend.set_consistent_index(entry.index, entry.term);
     }
 
     fn apply_request(&mut self, entry: &Entry, out: &mut Output, observer: &mut Observer<'_>) {

@@ -235,12 +235,12 @@ impl Applier {
             return Err(api::Error::Corrupt);
         }
         if self.alarms.is_raised(NOSPACE) && heeds(NOSPACE) {
-            let takes_room = match op {
+            let needs_space = match op {
                 OpRef::Put(_) | OpRef::LeaseGrant(_) => true,
                 OpRef::Txn(_) => quota::committed_txn_cost(txns) > 0,
                 _ => false,
             };
-            if takes_room {
+            if needs_space {
                 return Err(api::Error::NoSpace);
             }
         }
@@ -317,10 +317,15 @@ impl Applier {
         let view = Writing { txn: &txn, compact_revision };
         let plan = txn::plan(&view, txns)?;
         self.stats.count(&plan.reads());
-        if let Err(err) = txn::check(&view, &self.lessor, &plan.steps)
-            && !(known_bug!("18667") && err == api::Error::Compacted && !is_local)
+        let mut checked = txn::check(&view, &self.lessor, &plan.steps);
+        if known_bug!("compacted-range-diverges")
+            && checked == Err(api::Error::Compacted)
+            && !is_local
         {
-            if known_bug!("18799") {
+            checked = Ok(());
+        }
+        if let Err(err) = checked {
+            if known_bug!("failed-txn-partly-applied") {
                 txn::execute_first(&mut txn, &mut self.lessor, &plan.steps);
                 let batch = txn.finish();
                 batch.into_iter().for_each(|batch| self.publish(batch, out));

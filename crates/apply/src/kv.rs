@@ -31,7 +31,10 @@ pub(crate) fn put(
         }
     }
     let put = txn.put(args.key, value, lease, args.prev_kv).map_err(read_error)?;
-    if put.prev_lease != lease && !(known_bug!("10686") && put.prev_lease != 0) {
+    if known_bug!("key-stays-on-old-lease") && put.prev_lease != 0 {
+        lease = put.prev_lease;
+    }
+    if put.prev_lease != lease {
         if put.prev_lease != 0 {
             lessor.detach(put.prev_lease, args.key);
         }

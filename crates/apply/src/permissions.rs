@@ -50,7 +50,7 @@ impl Applier {
         op: OpRef<'_>,
         txns: &[CommittedTxn<'_>],
     ) -> Result<Result<(), Error>, Undecodable> {
-        if !self.auth().is_enabled() || (known_bug!("22386") && self.stats.alarm_changes > 0) {
+        if !self.auth().is_enabled() {
             return Ok(Ok(()));
         }
         let checks = self.checks(request);
@@ -61,8 +61,9 @@ impl Applier {
             }
             OpRef::Txn(_) => {
                 let checks = self.for_ranges(checks);
-                let txns =
-                    if known_bug!("33343") { txns.get(..1).unwrap_or_default() } else { txns };
+                if known_bug!("nested-txn-unchecked") {
+                    return Ok(txns.first().map_or(Ok(()), |txn| self.check_txn(&checks, txn)));
+                }
                 txns.iter().try_for_each(|txn| self.check_txn(&checks, txn))
             }
             OpRef::LeaseRevoke(message) => {
@@ -111,10 +112,12 @@ impl Applier {
         }
         txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
             CommittedOp::Range(range) => checks.keys(Access::Read, range.key, range.range_end),
-            CommittedOp::Put(put) if known_bug!("44283") => {
-                checks.keys(Access::Write, put.key, &[])
+            CommittedOp::Put(put) => {
+                if known_bug!("txn-put-unchecked") {
+                    return checks.keys(Access::Write, put.key, &[]);
+                }
+                self.check_put(checks, put)
             }
-            CommittedOp::Put(put) => self.check_put(checks, put),
             CommittedOp::DeleteRange(delete) => check_delete(checks, delete),
             CommittedOp::Empty | CommittedOp::Txn(_) => Ok(()),
         })

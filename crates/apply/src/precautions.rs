@@ -55,9 +55,11 @@ impl Draft {
 /// Whether a request must be prepared while an alarm is raised in a cluster of this version.
 #[must_use]
 pub fn is_due_under_alarm(op: OpRef<'_>, version: Option<Version>) -> bool {
+    if known_bug!("proposed-despite-alarm") {
+        return false;
+    }
     !matches!(op, OpRef::Alarm(_) | OpRef::Authenticate(_))
         && (ALARM_ENDS_CHECKS.concerns(version) || RESTART_HEEDS_ALARMS.concerns(version))
-        && !known_bug!("under-alarm")
 }
 
 /// Whether a transaction that is not read-only must be prepared. `is_restricted` says that its user may lack a permission.
@@ -72,15 +74,24 @@ pub fn is_due_for_txn(
 ) -> bool {
     txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
         Some(Request::RequestRange(range)) if range.revision != 0 || is_restricted => {
-            RANGES_DROPPED.concerns(version()) && !known_bug!("failed-range")
+            if known_bug!("failing-range-proposed") {
+                return false;
+            }
+            RANGES_DROPPED.concerns(version())
         }
         Some(Request::RequestPut(put)) if is_restricted && (put.prev_kv || put.lease != 0) => {
-            PUT_UNCHECKED.concerns(version()) && !known_bug!("txn-rules")
+            if known_bug!("txn-not-checked-for-old-etcd") {
+                return false;
+            }
+            PUT_UNCHECKED.concerns(version())
         }
         Some(Request::RequestTxn(_)) => {
+            if known_bug!("txn-not-checked-for-old-etcd") {
+                return false;
+            }
             let version = version();
             let is_old = NESTED_UNCHECKED.concerns(version) || NESTED_PUT_IS_FREE.concerns(version);
-            (is_old || may_have_3_7_0()) && !known_bug!("txn-rules")
+            is_old || may_have_3_7_0()
         }
         _ => false,
     })

@@ -18,7 +18,7 @@ use known_bugs::known_bug;
 
 pub use self::alarm_wait::{AlarmWait, is_alarm_due, is_refused_early};
 pub use self::disks::DiskLevel;
-use self::disks::Disks;
+use self::disks::{Disks, PeerQuorum};
 pub use self::ratio::DefragRatio;
 pub(crate) use self::revision_times::RevisionTimes;
 pub use self::room::{DiskSpace, Room};
@@ -28,11 +28,11 @@ use crate::SlotAnswer;
 const COMPACT_AS_LEADER: u64 = 65;
 const COMPACT_AS_FOLLOWER: u64 = 75;
 /// The share at which a file is defragmented, and at which the log says what fills it. Below that, its free pages are just reused.
-const CROWDED: u64 = 85;
+const DEFRAG_PERCENT: u64 = 85;
 /// An alarm ends only below this share, or the next writes would raise it again.
-const ROOMY: u64 = 95;
+const DISARM_PERCENT: u64 = 95;
 /// Keys count as new if they were created since the bytes in use were last below this share.
-const CALM: u64 = 50;
+const BASELINE_PERCENT: u64 = 50;
 
 /// The samples of the revision in one retention. At most so many compactions follow in that time.
 const SAMPLES: u32 = 8;
@@ -140,7 +140,7 @@ pub(crate) struct Policy {
     disks: Disks,
     /// The applied index at the last check, and the revision at the last one with plenty of room.
     checked_index: Option<u64>,
-    calm_revision: i64,
+    baseline_revision: i64,
     /// The last proposed compaction, and when it may be proposed again.
     proposed: (i64, Duration),
     had_own_alarm: bool,
@@ -183,8 +183,8 @@ impl Policy {
     /// Takes the facts of a check, and decides what to do.
     pub(crate) fn check(&mut self, now: Duration, facts: &Facts) -> Remedies {
         self.times.note(now, facts.revision);
-        if !facts.room.is_used(CALM) {
-            self.calm_revision = facts.revision;
+        if !facts.room.is_used(BASELINE_PERCENT) {
+            self.baseline_revision = facts.revision;
         }
         if facts.has_own_alarm != self.had_own_alarm {
             // The writes that wait for an alarm must get to see it. After its end, the next one may be needed at once.
@@ -197,7 +197,7 @@ impl Policy {
         let level = self.disks.check(now, facts);
         let is_full = self.disks.level == DiskLevel::Full;
         self.is_dispensable =
-            is_full && facts.is_voter && self.disks.have_others_room(facts) == Some(true);
+            is_full && facts.is_voter && self.disks.peer_quorum(facts) == PeerQuorum::HasSpace;
         self.plan_defrag(now, facts);
         Remedies {
             compaction: self.compaction(now, facts),
@@ -219,12 +219,13 @@ impl Policy {
         if !is_needed || !facts.is_voter || facts.is_compacting {
             return None;
         }
-        let target = match facts.has_own_alarm && known_bug!("space-history") {
-            true => facts.revision,
-            false => self.times.expired(now)?,
-        };
-        let (proposed, repeat_at) = self.proposed;
-        if target <= facts.compact_revision.max(1) || (target == proposed && now < repeat_at) {
+        let mut target = self.times.expired(now);
+        if known_bug!("nospace-ignores-retention") && facts.has_own_alarm {
+            target = Some(facts.revision);
+        }
+        let target = target?;
+        let (proposed, retry_at) = self.proposed;
+        if target <= facts.compact_revision.max(1) || (target == proposed && now < retry_at) {
             return None;
         }
         self.proposed = (target, now + CHECK_INTERVAL);
@@ -233,7 +234,7 @@ impl Policy {
 
     fn alarm(&mut self, now: Duration, facts: &Facts) -> Option<AlarmChange> {
         let checked_index = self.checked_index.replace(facts.applied_index);
-        if facts.is_exempt {
+        if facts.is_exempt || now < self.alarm_paused_until {
             return None;
         }
         // A member that applies nothing may be receiving a snapshot, which takes space for a while.
@@ -241,16 +242,23 @@ impl Policy {
             || facts.room.disk.is_some_and(|disk| disk.is_blocked);
         // The disk of a learner must not stop the cluster.
         let is_full = facts.is_voter && self.disks.level == DiskLevel::Full;
-        let is_near_quota = facts.room.is_file_above(ROOMY);
+        let is_near_quota = facts.room.is_file_above(DISARM_PERCENT);
         let change = if facts.has_own_alarm {
-            let stays = is_near_quota || (is_full && !self.is_dispensable);
-            (!stays || known_bug!("space-disarm")).then_some(AlarmChange::Clear)
-        } else if is_full && is_writing && self.disks.have_others_room(facts) == Some(false) {
-            Some(AlarmChange::RaiseForDisk)
+            let mut is_still_needed = is_near_quota || (is_full && !self.is_dispensable);
+            if known_bug!("nospace-disarmed-early") {
+                is_still_needed = false;
+            }
+            if is_still_needed {
+                return None;
+            }
+            AlarmChange::Clear
+        } else if is_full && is_writing && self.disks.peer_quorum(facts) == PeerQuorum::LacksSpace {
+            AlarmChange::RaiseForDisk
+        } else if facts.has_any_alarm && is_near_quota {
+            AlarmChange::Join
         } else {
-            (facts.has_any_alarm && is_near_quota).then_some(AlarmChange::Join)
+            return None;
         };
-        let change = change.filter(|_| now >= self.alarm_paused_until)?;
         self.alarm_paused_until = now + CHECK_INTERVAL;
         Some(change)
     }
@@ -269,16 +277,16 @@ impl Policy {
         });
         // The pause spares clients, so it ends when their writes have stopped and a compaction has freed more.
         let is_paused = now < self.paused_until(true) && !(facts.has_own_alarm && has_compacted);
-        self.needs_defrag = (room.is_file_above(CROWDED) || room.is_disk_tight())
+        self.needs_defrag = (room.is_file_above(DEFRAG_PERCENT) || room.is_disk_tight())
             && (may_have_gaps || room.unused() > room.size / 10)
             && !is_paused;
 
         let Some(disk) = room.disk else { return };
         // The copy leaves room for two short segments. On a full disk it is the way out, and gets that room, too.
-        let spared = if self.disks.level == DiskLevel::Full { 0 } else { disk.segment_bytes / 4 };
-        let needed = room.copy_bytes() + spared;
-        let lacks_room = needed > disk.free || (facts.is_file_held && room.is_disk_tight());
-        self.is_copy_too_large = lacks_room && !known_bug!("space-copy-fills-disk");
+        let wal_headroom =
+            if self.disks.level == DiskLevel::Full { 0 } else { disk.segment_bytes / 4 };
+        let needed = room.copy_bytes() + wal_headroom;
+        self.is_copy_too_large = needed > disk.free || (facts.is_file_held && room.is_disk_tight());
         let could_fit =
             needed <= disk.free.saturating_add(disk.log_bytes.saturating_sub(disk.segment_bytes));
         let is_planned = could_fit && self.wants_defrag(now, room.size, room.in_use);
@@ -286,9 +294,9 @@ impl Policy {
     }
 
     /// When the pause after the last defragmentation ends. A lack of room shortens it, because that would soon stop all writes.
-    fn paused_until(&self, lacks_room: bool) -> Duration {
+    fn paused_until(&self, is_low_on_space: bool) -> Duration {
         let Some(last) = self.defragmented else { return Duration::ZERO };
-        let pause = match (last.size.is_some(), lacks_room) {
+        let pause = match (last.size.is_some(), is_low_on_space) {
             (true, true) => self.times.step().min(PAUSE),
             (true, false) | (false, true) => PAUSE,
             (false, false) => PAUSE_AFTER_FAILURE,
@@ -363,11 +371,11 @@ impl Policy {
     }
 
     fn census(&mut self, now: Duration, facts: &Facts) -> Option<mvcc::Census> {
-        if !facts.room.is_used(CROWDED) || now < self.census_paused_until {
+        if !facts.room.is_used(DEFRAG_PERCENT) || now < self.census_paused_until {
             return None;
         }
         self.census_paused_until = now + CENSUS_INTERVAL;
-        Some(mvcc::Census::new(self.calm_revision, facts.room.in_use / 20))
+        Some(mvcc::Census::new(self.baseline_revision, facts.room.in_use / 20))
     }
 }
 

@@ -150,9 +150,9 @@ impl<D: Disk> Committer<D> {
     /// has no room for that, the file stays as it is: a member that still starts can be defragmented.
     pub fn seal(&mut self, backend: &mut Backend, progress: impl FnMut(u64)) -> Result<(), Error> {
         let file = self.view();
-        let folder = file.path().parent().unwrap_or(Path::new("."));
+        let dir = file.path().parent().unwrap_or(Path::new("."));
         let needed = file.size() / SEAL_SHARE + SEAL_SPARE_BYTES;
-        if !file.is_sealed() && self.disk.free_bytes(folder).unwrap_or(u64::MAX) >= needed {
+        if !file.is_sealed() && self.disk.free_bytes(dir).unwrap_or(u64::MAX) >= needed {
             self.db.seal(progress)?;
             backend.handle_committed(self.committed(None));
         }

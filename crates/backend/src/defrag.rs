@@ -112,7 +112,10 @@ impl<D: Disk> Defrag<D> {
     /// Puts the complete copy in the place of `old`.
     pub(crate) fn replace(mut self, old: &mut bolt::Db<D>) -> Result<(), Error> {
         let renamed = self.db.rename(old.path());
-        if self.db.path() == old.path() && !known_bugs::known_bug!("11613") {
+        if known_bugs::known_bug!("commit-to-file-before-defrag") {
+            return Ok(renamed?);
+        }
+        if self.db.path() == old.path() {
             *old = self.db;
         }
         Ok(renamed?)

@@ -171,13 +171,15 @@ impl Reader {
             // The next key is the least one of the three layers; if several layers have it, the newest row counts.
             let heads = [open.peek().copied(), frozen.peek().copied(), file.head()];
             let Some(key) = heads.iter().flatten().map(|(key, _)| *key).min() else { break };
-            let mut same = heads.iter().flatten().filter(|(head, _)| *head == key);
-            let youngest = match known_bug!("21986") {
-                true => same.next_back(),
-                false if known_bug!("17230") => same.find(|(_, value)| value.is_some()),
-                false => same.next(),
-            };
-            let value = youngest.and_then(|(_, value)| *value);
+            let versions = || heads.iter().flatten().filter(|(head, _)| *head == key);
+            let mut newest = versions().next();
+            if known_bug!("scan-reads-stale-value") {
+                newest = versions().next_back();
+            }
+            if known_bug!("delete-invisible-until-commit") {
+                newest = versions().find(|(_, value)| value.is_some());
+            }
+            let value = newest.and_then(|(_, value)| *value);
             open.next_if(|(head, _)| *head == key);
             frozen.next_if(|(head, _)| *head == key);
             if let Some(value) = value {

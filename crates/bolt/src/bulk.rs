@@ -77,7 +77,7 @@ impl BulkRead {
         if self.path[depth].0 == branch.id && index < self.path[depth].1 {
             return;
         }
-        self.make_room();
+        self.evict_if_full();
         // A branch may have been evicted while the pages below it were read.
         self.fetch(branch.id..branch.id + branch.bytes().len() as u64 / self.page_size);
         let high_water = self.high_water;
@@ -121,7 +121,7 @@ impl BulkRead {
 
     /// Prepares for reading these pages.
     pub(crate) fn before_pages(&mut self, ids: Range<u64>) {
-        self.make_room();
+        self.evict_if_full();
         self.fetch(ids);
     }
 
@@ -162,7 +162,7 @@ impl BulkRead {
         }
     }
 
-    fn make_room(&mut self) {
+    fn evict_if_full(&mut self) {
         if self.fetched_count * self.page_size > FETCHED_BYTES_MAX {
             self.evict_down_to(FETCHED_BYTES_MAX / 4 * 3);
         }

@@ -253,9 +253,11 @@ impl<D: Disk> Db<D> {
             self.file_len = len;
         }
         buffer.flush(&self.last().pages)?;
-        if !known_bug!("B11") {
-            self.sync_data()?;
+        if known_bug!("meta-page-before-data") {
+            self.write_at(&meta.encode_with_note(), meta.slot() * page_size)?;
+            return self.sync_data();
         }
+        self.sync_data()?;
         self.write_at(&meta.encode_with_note(), meta.slot() * page_size)?;
         self.sync_data()
     }
@@ -355,8 +357,8 @@ fn map_file<F: File>(file: &F, path: &Path, needed: u64, map_bytes: u64) -> Resu
     } else {
         needed.checked_next_multiple_of(STEP).unwrap_or(needed)
     };
-    let room = if needed > STEP { rounded.saturating_mul(4) } else { 0 };
-    let map_bytes = map_bytes.max(room);
+    let headroom = if needed > STEP { rounded.saturating_mul(4) } else { 0 };
+    let map_bytes = map_bytes.max(headroom);
     if map_bytes > rounded
         && let Ok(map) = file.map(map_bytes)
     {

@@ -19,7 +19,7 @@ impl ReadTx {
     /// As [`ReadTx::mend`].
     pub fn mend_from_cache(&self, hole: &Hole) -> Result<bool, Error> {
         match self.pages().raw(hole.pointer) {
-            Ok((_, cached)) => self.write_if_proven(hole, &Vec::from(cached)),
+            Ok((_, cached)) => self.write_if_checksum_matches(hole, &Vec::from(cached)),
             Err(_) => Ok(false),
         }
     }
@@ -48,7 +48,7 @@ impl ReadTx {
             let mut bytes = Vec::with_capacity(pages * page_size);
             encode(&leaf, 0..leaf.len(), hole.pointer.id, pages as u32 - 1, &mut bytes);
             bytes.resize(pages * page_size, 0);
-            if self.write_if_proven(hole, &bytes)? {
+            if self.write_if_checksum_matches(hole, &bytes)? {
                 return Ok(true);
             }
         }
@@ -63,13 +63,15 @@ impl ReadTx {
         self.pages().source.sync_data().map_err(Error::disk("sync", self.path()))
     }
 
-    fn write_if_proven(&self, hole: &Hole, bytes: &[u8]) -> Result<bool, Error> {
+    fn write_if_checksum_matches(&self, hole: &Hole, bytes: &[u8]) -> Result<bool, Error> {
         assert_eq!(hole.txid, self.txid(), "a hole is mended in the transaction that found it");
         let offset = hole.pointer.id.saturating_mul(self.page_size().into());
         let is_inside = offset.saturating_add(bytes.len() as u64) <= self.size();
         if !is_inside || Pointer::sealed(hole.pointer.id, bytes) != hole.pointer {
             return Ok(false);
         }
+        // A reader may have this page mapped. `Source::mapped` explains this exception to
+        // copy-on-write, which relies on the checksum comparison above.
         let written = self.pages().source.write_all_at(bytes, offset);
         written.map(|()| true).map_err(Error::disk("write", self.path()))
     }

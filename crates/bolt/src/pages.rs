@@ -29,13 +29,21 @@ pub(crate) trait Source: Send + Sync + std::fmt::Debug {
 }
 
 impl dyn Source {
-    /// The bytes at `offset` of the map. They must belong to a state that the caller keeps, or to a file that it has locked.
+    /// Returns `len` bytes of the memory map at `offset`.
+    ///
+    /// Callers must uphold a precondition that the types do not enforce: while the slice lives,
+    /// its pages belong to a committed state that the caller keeps alive, or the caller holds the
+    /// file lock and does not write. For this reason the function must stay private to the crate.
     #[expect(unsafe_code, reason = "the one place that reads the map")]
     #[inline]
     pub(crate) fn mapped(&self, offset: u64, len: usize) -> &[u8] {
-        // SAFETY: a transaction writes only pages that no kept state has, the file does not shrink below such a state, and
-        // the file's lock keeps other databases out. Only a page that damage has changed is written in place, and that
-        // gets the bytes that it had before.
+        // SAFETY: writes are copy-on-write and never touch a page of a live state, the file does
+        // not shrink below such a state, and the file lock excludes other writers.
+        //
+        // Page repair (`mend.rs`) is the one exception to the contract of `slice_unchecked`: it
+        // rewrites a corrupted page in place, possibly while a reader is checksumming it. It writes
+        // only the page's original bytes. So an intact cached page does not change, and a partly
+        // repaired page fails its checksum as it did before.
         unsafe { self.map().slice_unchecked(offset, len) }
     }
 }

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use known_bugs::known_bug;
-
 use crate::Error;
 use crate::freelist::Freelist;
 use crate::layout::{
@@ -112,7 +110,7 @@ fn merge_narrow(
     freed: &mut BTreeMap<u64, u64>,
 ) -> Result<(), Error> {
     let mut index = 0;
-    while index < node.len() && !known_bug!("single-child") {
+    while index < node.len() {
         match node.loaded_child(index) {
             Some(child) if child.len() == 0 => {
                 free_page(child.page, freed);
@@ -341,8 +339,8 @@ fn split(node: &Node, page_size: usize, fill_percent: f64) -> Vec<Range<usize>> 
     let threshold = fill_bytes(page_size, fill_percent);
     let len = node.len();
     // Pages are filled completely only in a copy that `bbolt compact` makes, which must have bbolt's layout.
-    let has_spare_room = threshold < page_size;
-    if has_spare_room && node.is_leaf() && (0..len).any(|at| node.row_size(at) > page_size) {
+    let has_slack = threshold < page_size;
+    if has_slack && node.is_leaf() && (0..len).any(|at| node.row_size(at) > page_size) {
         return split_long(node, page_size, threshold);
     }
     let mut start = 0;

@@ -225,7 +225,7 @@ impl<'a> Walk<'a> {
                 origin,
                 level: 0,
                 nesting: place.nesting + 1,
-                resume: place.resume.get(1..).filter(|_| name == first).unwrap_or_default(),
+                resume: if name == first { place.resume.get(1..).unwrap_or_default() } else { &[] },
             });
         }
         Ok(())

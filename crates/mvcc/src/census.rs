@@ -7,7 +7,7 @@ use api::key_value::KeyValueRef;
 use crate::live_keys::LiveKeys;
 use crate::{Error, Store};
 
-/// Folders with longer names count as part of their parents.
+/// Directories with longer names count as part of their parents.
 const PREFIX_BYTES_MAX: usize = 256;
 /// About what a row takes in the file besides its key and value.
 const ROW_OVERHEAD: u64 = 48;
@@ -29,25 +29,25 @@ pub struct PrefixSize {
 #[derive(Debug)]
 pub struct Census {
     keys: LiveKeys,
-    folders: Folders,
+    directories: Directories,
 }
 
 #[derive(Debug)]
-struct Folders {
+struct Directories {
     since: i64,
     bytes_min: u64,
-    /// The folders of the last key, from the empty prefix down.
+    /// The directories of the last key, from the empty prefix down.
     open: Vec<PrefixSize>,
     large: Vec<PrefixSize>,
 }
 
 impl Census {
-    /// Looks for folders with at least `bytes_min`. Keys that were created after the revision `since` count as new.
+    /// Looks for directories with at least `bytes_min`. Keys that were created after the revision `since` count as new.
     #[must_use]
     pub fn new(since: i64, bytes_min: u64) -> Self {
         let open = vec![PrefixSize::default()];
-        let folders = Folders { since, bytes_min, open, large: Vec::new() };
-        Self { keys: LiveKeys::below(b""), folders }
+        let directories = Directories { since, bytes_min, open, large: Vec::new() };
+        Self { keys: LiveKeys::below(b""), directories }
     }
 
     /// Reads some more keys. The last step returns prefixes that cover all keys, with the most new bytes first.
@@ -55,12 +55,12 @@ impl Census {
     /// # Errors
     /// If the backend fails or is damaged.
     pub fn step(&mut self, store: &Store) -> Result<Option<Vec<PrefixSize>>, Error> {
-        self.keys.step(&store.reader, |_, row| self.folders.add(row))?;
-        Ok(self.keys.is_done().then(|| self.folders.finish()))
+        self.keys.step(&store.reader, |_, row| self.directories.add(row))?;
+        Ok(self.keys.is_done().then(|| self.directories.finish()))
     }
 }
 
-impl Folders {
+impl Directories {
     fn innermost(&mut self) -> &mut PrefixSize {
         self.open.last_mut().expect("the empty prefix stays open")
     }
@@ -74,23 +74,25 @@ impl Folders {
         }
         let bytes = (row.key.len() + row.value.len()) as u64 + ROW_OVERHEAD;
         let is_new = row.create_revision > self.since;
-        let folder = self.innermost();
-        folder.keys += 1;
-        folder.bytes += bytes;
-        folder.new_bytes += if is_new { bytes } else { 0 };
+        let directory = self.innermost();
+        directory.keys += 1;
+        directory.bytes += bytes;
+        directory.new_bytes += if is_new { bytes } else { 0 };
     }
 
-    /// Closes the folders that do not contain `key`. A small one becomes part of its parent.
+    /// Closes the directories that do not contain `key`. A small one becomes part of its parent.
     fn close_before(&mut self, key: &[u8]) {
-        while let Some(folder) = self.open.pop_if(|folder| !key.starts_with(&folder.prefix)) {
-            if folder.bytes >= self.bytes_min {
-                self.large.push(folder);
+        while let Some(directory) =
+            self.open.pop_if(|directory| !key.starts_with(&directory.prefix))
+        {
+            if directory.bytes >= self.bytes_min {
+                self.large.push(directory);
                 continue;
             }
             let parent = self.innermost();
-            parent.keys += folder.keys;
-            parent.bytes += folder.bytes;
-            parent.new_bytes += folder.new_bytes;
+            parent.keys += directory.keys;
+            parent.bytes += directory.bytes;
+            parent.new_bytes += directory.new_bytes;
         }
     }
 
@@ -98,8 +100,8 @@ impl Folders {
         self.close_before(b"");
         let mut found = std::mem::take(&mut self.large);
         found.push(std::mem::take(self.innermost()));
-        found.retain(|folder| folder.keys > 0);
-        found.sort_by_key(|folder| Reverse((folder.new_bytes, folder.bytes)));
+        found.retain(|directory| directory.keys > 0);
+        found.sort_by_key(|directory| Reverse((directory.new_bytes, directory.bytes)));
         found
     }
 }

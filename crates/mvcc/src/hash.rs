@@ -81,12 +81,12 @@ pub(crate) fn hash_kv(view: &View<'_>, revision: i64) -> Result<(KvHash, i64), E
         return Err(Error::Future);
     }
     let revision = if revision == 0 { view.current } else { revision };
-    let (any_kept, mut kept) = kept_until(view, revision, compact);
-    if !any_kept {
+    let Survivors { any_key_exists, revisions: mut kept } = kept_until(view, revision, compact);
+    if !any_key_exists {
         // With no rows to keep, etcd's members hash all rows that they have.
         // DIFF(etcd): there, the hash then depends on how many rows the compaction has removed so
         // far. Here, rows that the compaction does not keep are never hashed.
-        kept = kept_until(view, compact, compact).1;
+        kept = kept_until(view, compact, compact).revisions;
     }
     Ok((hash_rows(view, compact, revision, kept)?, view.current))
 }
@@ -94,8 +94,8 @@ pub(crate) fn hash_kv(view: &View<'_>, revision: i64) -> Result<(KvHash, i64), E
 /// The hash that a compaction at the current revision would record, if no key exists.
 pub(crate) fn hash_of_compaction_without_keys(view: &View<'_>) -> Result<Option<KvHash>, Error> {
     let compact = view.shared.compact();
-    let (any_kept, kept) = kept_until(view, view.current, compact);
-    if any_kept {
+    let Survivors { any_key_exists, revisions: kept } = kept_until(view, view.current, compact);
+    if any_key_exists {
         return Ok(None);
     }
     hash_rows(view, compact, view.current, kept).map(Some)
@@ -154,9 +154,14 @@ fn add_tombstones(view: &View<'_>, revision: i64, hasher: &mut Hasher) -> Result
     Ok(())
 }
 
-/// Returns whether any key exists at `revision`, and the revisions up to `compact` of the keys that
-/// do.
-fn kept_until(view: &View<'_>, revision: i64, compact: i64) -> (bool, Vec<Rev>) {
+/// The result of [`kept_until`].
+struct Survivors {
+    any_key_exists: bool,
+    revisions: Vec<Rev>,
+}
+
+/// Finds the keys that exist at `revision`, and collects their revisions up to `compact`.
+fn kept_until(view: &View<'_>, revision: i64, compact: i64) -> Survivors {
     let span = Span::new(b"", b"\0").expect("a span without end is never empty");
     let mut cursor = Cursor::default();
     let mut any = false;
@@ -171,5 +176,5 @@ fn kept_until(view: &View<'_>, revision: i64, compact: i64) -> (bool, Vec<Rev>) 
         });
     }
     kept.sort_unstable();
-    (any, kept)
+    Survivors { any_key_exists: any, revisions: kept }
 }

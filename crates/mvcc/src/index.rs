@@ -245,7 +245,10 @@ impl Index {
         let mut key = Vec::new();
         let is_backward = cursor.is_backward;
         let is_empty = |tally: Tally| tally.is_empty_at(at);
-        let hidden = self.hidden_in(span, at).filter(|_| !known_bug!("deletion-seen"));
+        let mut hidden = self.hidden_in(span, at);
+        if known_bug!("deleted-keys-visible") {
+            hidden = None;
+        }
         cursor.advance(&self.tree, span, keys_max, is_empty, |leaf, range| {
             leaf.prefix().clone_into(&mut key);
             let shared = key.len();

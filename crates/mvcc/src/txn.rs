@@ -306,7 +306,7 @@ impl<'a> WriteTxn<'a> {
                 deleted.prev_kvs.extend(prev_kv.clone());
             }
             // A row that was read only for its lease is freed now, and not with all events at once.
-            let prev_kv = prev_kv.filter(|_| self.want_prev);
+            let prev_kv = if self.want_prev { prev_kv } else { None };
             self.events.push(Event { kind: EventKind::Delete, kv: encoded.slice(kv), prev_kv });
         }
         Ok(())

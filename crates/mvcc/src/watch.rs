@@ -175,7 +175,7 @@ impl Response {
     pub fn bytes(&self) -> usize {
         let Kind::Events { events, prev_kv, .. } = &self.kind else { return 0 };
         let prev =
-            |event: &Event| event.prev_kv.as_ref().filter(|_| *prev_kv).map_or(0, Bytes::len);
+            |event: &Event| if *prev_kv { event.prev_kv.as_ref().map_or(0, Bytes::len) } else { 0 };
         events.iter().map(|event| event.kv.len() + prev(event)).sum()
     }
 }

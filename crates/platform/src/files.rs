@@ -21,7 +21,7 @@ impl CreateMode for OpenOptions {
 
 impl CreateMode for DirBuilder {
     fn mode(&mut self, mode: u32) -> &mut Self {
-        native::set_folder_mode(self, mode)
+        native::set_dir_mode(self, mode)
     }
 }
 
@@ -72,6 +72,6 @@ impl Inode {
     /// `None` on Windows, where the metadata has neither value.
     #[must_use]
     pub fn of(file: &Metadata) -> Option<Self> {
-        native::inode(file).filter(|_| crate::is_unix())
+        if crate::is_unix() { native::inode(file) } else { None }
     }
 }

@@ -195,7 +195,7 @@ impl State {
     }
 
     /// Fails if there is no room for files to grow by this many bytes.
-    fn expect_room(&mut self, bytes: u64) -> io::Result<()> {
+    fn check_free_space(&mut self, bytes: u64) -> io::Result<()> {
         match self.capacity {
             Some(capacity) if bytes > 0 && self.used() + bytes > capacity => {
                 Err(self.failure(io::ErrorKind::StorageFull))
@@ -337,8 +337,8 @@ impl Disk for MemDisk {
         if state.node(path).is_none() {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let folder = path.as_os_str().len();
-        let names = state.below(path).filter_map(|(name, _)| name.to_str()?.get(folder..));
+        let dir_len = path.as_os_str().len();
+        let names = state.below(path).filter_map(|(name, _)| name.to_str()?.get(dir_len..));
         let names = names.map(|name| name.strip_prefix('/').unwrap_or(name));
         Ok(names
             .filter(|name| !name.is_empty() && !name.contains('/'))

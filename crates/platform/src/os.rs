@@ -94,7 +94,7 @@ impl Disk for OsDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(folder(path))? {
+        for entry in fs::read_dir(dir_or_current(path))? {
             if let Ok(name) = entry?.file_name().into_string() {
                 names.push(name);
             }
@@ -108,11 +108,11 @@ impl Disk for OsDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        native::sync_folder(folder(path))
+        native::sync_dir(dir_or_current(path))
     }
 
     fn free_bytes(&self, path: &Path) -> Option<u64> {
-        native::free_bytes(folder(path))
+        native::free_bytes(dir_or_current(path))
     }
 }
 
@@ -126,7 +126,7 @@ impl OsDisk {
 
 /// Replaces an empty path by `.`: the parent of a relative path with one part is empty, which the system does not accept as
 /// the working directory.
-fn folder(path: &Path) -> &Path {
+fn dir_or_current(path: &Path) -> &Path {
     if path.as_os_str().is_empty() { Path::new(".") } else { path }
 }
 

@@ -26,7 +26,7 @@ fn descriptors_per_process() -> Option<u64> {
     let status = unsafe {
         libc::sysctlbyname(name.as_ptr(), (&raw mut limit).cast(), &raw mut len, nothing, 0)
     };
-    u64::try_from(limit).ok().filter(|_| status == 0)
+    if status == 0 { u64::try_from(limit).ok() } else { None }
 }
 
 #[cfg(all(unix, not(target_os = "macos")))]

@@ -307,11 +307,13 @@ impl<'a, F: File> Decoder<'a, F> {
     fn damaged(&self, frame: Frame, range: &Range<usize>, reason: Reason) -> Result<Found, Error> {
         let record = self.window.get(range.clone()).unwrap_or_default();
         let is_short = matches!(reason, Reason::TooLong { .. });
-        let is_refused = known_bug!("15068") || (known_bug!("11488") && !is_short);
-        if is_refused
-            || !self.may_be_torn()
-            || !is_torn(self.offset, frame.record, record, is_short)
-        {
+        if known_bug!("torn-record-blocks-startup") {
+            return Err(self.error(reason));
+        }
+        if known_bug!("zeroed-tail-blocks-startup") && !is_short {
+            return Err(self.error(reason));
+        }
+        if !self.may_be_torn() || !is_torn(self.offset, frame.record, record, is_short) {
             return Err(self.error(reason));
         }
         let kind = type_of(record, frame.record);

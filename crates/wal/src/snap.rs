@@ -4,7 +4,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use known_bugs::known_bug;
 use platform::{Disk, File, Open};
 use raft::Snapshot;
 
@@ -67,9 +66,6 @@ impl<D: Disk> Snapshotter<D> {
         let file = self.disk.open(path, Open::Truncate(SNAP_MODE)).context("create", path)?;
         file.write_all_at(bytes, 0).context("write", path)?;
         file.sync_all().context("sync", path)?;
-        if known_bug!("22340") {
-            return Ok(());
-        }
         // DIFF(etcd): etcd does not sync the directory (etcd issue 22314), so that the file may
         // vanish although the log has a record of it.
         self.disk.sync_dir(&self.dir).context("sync", &self.dir)

@@ -121,7 +121,11 @@ impl<D: Disk> Wal<D> {
         encoder.snapshot(&SnapshotRecord::default());
         let head = std::mem::take(&mut encoder.buf);
         file.write_all_at(&head, 0).context("write", &tmp)?;
-        if !options.unsafe_no_fsync && !known_bug!("16596") {
+        let mut needs_fsync = !options.unsafe_no_fsync;
+        if known_bug!("wal-renamed-before-fsync") {
+            needs_fsync = false;
+        }
+        if needs_fsync {
             file.sync_data().context("sync", &tmp)?;
         }
         let name = SegmentName { seq: 0, index: 0 };
@@ -201,7 +205,7 @@ impl<D: Disk> Wal<D> {
                 Err(error) => return Err(error).context("preallocate", &path),
             }
         }
-        if !options.unsafe_no_fsync && !known_bug!("14143") {
+        if !options.unsafe_no_fsync {
             // The truncation, too, must be on disk before anything is written in its place.
             sync_inherited(&disk, dir, &segments)?;
         }
@@ -345,8 +349,10 @@ impl<D: Disk> Wal<D> {
             return;
         }
         let newer = self.segments.iter().position(|segment| segment.name.index >= index);
-        let kept = newer.unwrap_or(self.segments.len()).saturating_sub(1);
-        let kept = if known_bug!("11308") { self.segments.len() - 1 } else { kept };
+        let mut kept = newer.unwrap_or(self.segments.len()).saturating_sub(1);
+        if known_bug!("needed-wal-segment-purged") {
+            kept = self.segments.len() - 1;
+        }
         self.segments.drain(..kept);
     }
 
@@ -484,7 +490,7 @@ impl<D: Disk> Wal<D> {
         self.flush()?;
         self.sync_data()?;
         self.disk.rename(&path, &self.tail_path()).context("rename", &path)?;
-        if known_bug!("6368") {
+        if known_bug!("wal-directory-not-fsynced") {
             return Ok(());
         }
         self.disk.sync_dir(&self.dir).context("sync", &self.dir)

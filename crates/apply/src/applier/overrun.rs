@@ -55,7 +55,7 @@ impl Applier {
             return;
         }
         let before = self.overrun;
-        if before == Some(Overrun::CatchingUp) && self.can_make_room() {
+        if before == Some(Overrun::CatchingUp) && self.can_free_space() {
             self.overrun = Some(Overrun::Defragmenting { serves_at: now + DELAY_MAX });
             if !self.commits.has_defragment() {
                 self.commits.defragment_automatically(TOKEN, self.store.compact_revision());
@@ -72,7 +72,7 @@ impl Applier {
     }
 
     /// Under an alarm the writes have stopped already, and the operator needs this member to answer.
-    fn can_make_room(&self) -> bool {
+    fn can_free_space(&self) -> bool {
         let fits = has_room(self.options.settings.quota, self.backend.live_size(), 1);
         !self.alarms.is_raised(NOSPACE) && (fits || self.is_freeing_pages())
     }

@@ -29,7 +29,7 @@ const USED_PARTS: u64 = 4;
 /// For a small database, it is [`Options::snapshot_bytes`](super::Options::snapshot_bytes) divided by this.
 const SNAPSHOT_PARTS: u64 = 16;
 /// It is at most the room below the quota divided by this. The rest is for the overhead of pages, and for copy-on-write.
-const ROOM_PARTS: u64 = 8;
+const HEADROOM_DIVISOR: u64 = 8;
 
 /// On a member that serves clients, entries wait for at most this long at a time.
 const HOLD_MAX: Duration = Duration::from_millis(100);
@@ -83,7 +83,11 @@ impl GrowthBudget {
 impl Applier {
     /// How many of `entries` may be applied now. If none, a tick or the end of a commit or of an installation changes that.
     pub(crate) fn admit(&mut self, entries: &[Entry], now: Duration) -> usize {
-        if self.installing.is_some() && !known_bug!("18055") {
+        let mut is_installing = self.installing.is_some();
+        if known_bug!("overlapping-snapshot-installs") {
+            is_installing = false;
+        }
+        if is_installing {
             return 0;
         }
         let count = self.count_until_check(entries);
@@ -147,7 +151,7 @@ impl Applier {
         if let Some(quota) = self.options.settings.quota
             && base < quota
         {
-            bytes = bytes.min((quota - base) / ROOM_PARTS);
+            bytes = bytes.min((quota - base) / HEADROOM_DIVISOR);
         }
         self.growth_budget = Some(GrowthBudget {
             base,

@@ -169,10 +169,12 @@ impl Applier {
         cluster.set_ids(self.cluster.local_id(), self.cluster.id());
         cluster.set_max_learners(self.cluster.max_learners());
         self.alarms = Alarms::restore(backend)?;
-        if !known_bug!("14571") {
-            self.auth.replace(backend, &mut out.tokens)?;
-            out.auth = Some(self.auth.reader().clone());
+        if known_bug!("stale-auth-after-snapshot") {
+            self.cluster = cluster;
+            return Ok(());
         }
+        self.auth.replace(backend, &mut out.tokens)?;
+        out.auth = Some(self.auth.reader().clone());
         self.cluster = cluster;
         Ok(())
     }

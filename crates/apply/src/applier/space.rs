@@ -232,8 +232,10 @@ impl Applier {
         }
         // No process clears the alarm of a member that was removed, or that came with the snapshot of another cluster.
         for id in alarmed {
-            let is_unknown =
-                self.cluster.member(id).is_none() && !known_bug!("space-foreign-alarm");
+            let mut is_unknown = self.cluster.member(id).is_none();
+            if known_bug!("unknown-member-alarm-stays") {
+                is_unknown = false;
+            }
             if id != own
                 && (is_unknown || self.cluster.is_removed(id) || self.clears_for_learner(id))
             {

@@ -50,6 +50,8 @@ pub fn is_alarm_due(member_id: u64, has_leader: bool, alarms: &[Alarm]) -> bool 
 // DIFF(etcd): etcd logs each write before it refuses it, so refused writes fill the disk.
 #[must_use]
 pub fn is_refused_early(op: OpRef<'_>) -> bool {
+    if known_bug!("rejected-writes-fill-wal") {
+        return false;
+    }
     matches!(op, OpRef::Put(_) | OpRef::Txn(_) | OpRef::LeaseGrant(_))
-        && !known_bug!("space-refused-writes")
 }

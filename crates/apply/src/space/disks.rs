@@ -30,7 +30,44 @@ pub enum DiskLevel {
     Full,
 }
 
-/// What another voter has last answered.
+/// Whether the other voters can form a quorum that has disk space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PeerQuorum {
+    HasSpace,
+    LacksSpace,
+    /// The result depends on voters that have not responded yet.
+    Unknown,
+}
+
+/// The free space, in bytes, below which a disk counts as full or short.
+struct Watermarks {
+    /// The space reserved for deletions on the database's disk.
+    reserved: u64,
+    /// The database's disk is full below this.
+    full: u64,
+    /// The WAL's disk is full below this.
+    wal_full: u64,
+    /// Either disk is short below this.
+    short: u64,
+}
+
+impl Watermarks {
+    /// Derives the watermarks from the WAL segment size. They have hysteresis: leaving a level
+    /// takes more free space than entering it, so that the level does not flap.
+    fn new(segment: u64, current: DiskLevel) -> Self {
+        let reserved = segment * 3 / 4;
+        let full_hysteresis = if current == DiskLevel::Full { segment / 8 } else { 0 };
+        let short_hysteresis = if current == DiskLevel::Roomy { 0 } else { segment };
+        Self {
+            reserved,
+            full: reserved + full_hysteresis,
+            wal_full: segment / 4,
+            short: 2 * segment + short_hysteresis,
+        }
+    }
+}
+
+/// The last response of another voter.
 #[derive(Clone, Copy, Debug)]
 struct Voter {
     /// Its [`Disks::limit`], if that is known.
@@ -51,7 +88,7 @@ pub(super) struct Disks {
     size: u64,
     copy: Option<u64>,
     /// The most space that the log and its free space have had together, and the largest size of the database.
-    log_room_max: u64,
+    wal_capacity_max: u64,
     size_max: u64,
     crowded_since: Option<Duration>,
     voters: BTreeMap<u64, Voter>,
@@ -70,24 +107,21 @@ impl Disks {
         let copy = self.copy_bytes(now, room.size, &disk);
         let copy = if was_full { 0 } else { copy };
         let free = disk.free.saturating_add(copy);
-        let log_free = if known_bug!("space-log-disk") { free } else { disk.log_free };
-        let least = free.min(log_free.saturating_add(copy));
-        self.note_other_files(now, &room, &disk);
+        let wal_free = disk.log_free.saturating_add(copy);
+        let least = free.min(wal_free);
+        self.track_other_files(now, &room, &disk);
 
-        // Writes begin again only with a margin, or the first of them would stop the next.
-        let margin = if was_full { segment / 8 } else { 0 };
-        let kept = segment * 3 / 4;
+        let watermarks = Watermarks::new(segment, self.level);
         let is_crowded_out = facts.other_voters.is_empty()
             && self.crowded_since.is_some_and(|since| now >= since + CROWDED_TIME);
         // Free pages take new rows, but not the log.
-        let is_full = free.saturating_add(room.unused()) < kept + margin + room.unwritten
-            || log_free.saturating_add(copy) < segment / 4
+        let is_full = free.saturating_add(room.unused()) < watermarks.full + room.unwritten
+            || wal_free < watermarks.wal_full
             || disk.is_blocked
             || is_crowded_out;
-        let roomy = if self.level == DiskLevel::Roomy { 2 * segment } else { 3 * segment };
         let level = if is_full {
             DiskLevel::Full
-        } else if least < roomy || self.crowded_since.is_some() {
+        } else if least < watermarks.short || self.crowded_since.is_some() {
             DiskLevel::Short
         } else {
             self.forget_voters();
@@ -96,9 +130,16 @@ impl Disks {
         let own = room.size + disk.log_bytes.saturating_sub(segment);
         // A log with room on a disk of its own does not limit the database.
         let usable = if level == DiskLevel::Roomy { free } else { least };
-        self.limit =
-            Some(if is_full { 0 } else { usable.saturating_add(own).saturating_sub(kept) });
-        (std::mem::replace(&mut self.level, level) != level).then_some(level)
+        self.limit = Some(if is_full {
+            0
+        } else {
+            usable.saturating_add(own).saturating_sub(watermarks.reserved)
+        });
+        if level == self.level {
+            return None;
+        }
+        self.level = level;
+        Some(level)
     }
 
     /// Estimates the space of a second copy of the file, which comes back by itself.
@@ -108,9 +149,9 @@ impl Disks {
         }
         let (size_before, before) = self.without_copy;
         // The log may have given its reserve to the copy.
-        let has_log = !disk.is_log_apart();
+        let is_shared_with_wal = !disk.seems_to_have_wal_disk();
         let without_files = |size: u64, disk: &DiskSpace| {
-            disk.free.saturating_add(size + if has_log { disk.log_bytes } else { 0 })
+            disk.free.saturating_add(size + if is_shared_with_wal { disk.log_bytes } else { 0 })
         };
         let missing = without_files(size_before, &before).saturating_sub(without_files(size, disk));
         // A replaced file only shrinks, so what is taken later belongs to other files.
@@ -121,13 +162,13 @@ impl Disks {
 
     /// Notes since when other files take the room to which a young log is going to grow. A volume that was always small does not count,
     /// and neither does the database or its copy.
-    fn note_other_files(&mut self, now: Duration, room: &Room, disk: &DiskSpace) {
-        let log_room = disk.log_free.saturating_add(disk.log_bytes);
-        self.log_room_max = self.log_room_max.max(log_room);
+    fn track_other_files(&mut self, now: Duration, room: &Room, disk: &DiskSpace) {
+        let wal_capacity = disk.log_free.saturating_add(disk.log_bytes);
+        self.wal_capacity_max = self.wal_capacity_max.max(wal_capacity);
         self.size_max = self.size_max.max(room.size + room.unwritten);
         let grown = GROWN_SEGMENTS * disk.segment_bytes;
-        let is_crowded = self.log_room_max >= grown + disk.segment_bytes
-            && log_room.saturating_add(2 * self.size_max) < grown
+        let is_crowded = self.wal_capacity_max >= grown + disk.segment_bytes
+            && wal_capacity.saturating_add(2 * self.size_max) < grown
             && !disk.has_hidden_limit;
         self.crowded_since = is_crowded.then(|| self.crowded_since.unwrap_or(now));
     }
@@ -163,16 +204,22 @@ impl Disks {
         self.voters.get(&id)?.limit
     }
 
-    /// Whether the other voters that have room are a quorum; `None` until enough of them have answered.
-    pub(super) fn have_others_room(&self, facts: &Facts) -> Option<bool> {
-        let is_quorum = |unknown: u64| {
-            let has_room = |id: &&u64| self.limit_of(**id).unwrap_or(unknown) > facts.room.in_use;
-            let count = facts.other_voters.iter().filter(has_room).count();
-            cluster::is_majority(count, facts.other_voters.len() + 1)
-                && !known_bug!("space-one-full-disk")
-        };
-        let is_sure = is_quorum(0);
-        (is_sure == is_quorum(u64::MAX)).then_some(is_sure)
+    /// Whether the cluster can accept writes without this member.
+    pub(super) fn peer_quorum(&self, facts: &Facts) -> PeerQuorum {
+        if known_bug!("one-full-disk-stops-writes") {
+            return PeerQuorum::LacksSpace;
+        }
+        let voters = facts.other_voters.len() + 1;
+        let limits = || facts.other_voters.iter().map(|id| self.limit_of(*id));
+        let with_space = limits().flatten().filter(|limit| *limit > facts.room.in_use).count();
+        let unknown = limits().filter(Option::is_none).count();
+        if cluster::is_majority(with_space, voters) {
+            PeerQuorum::HasSpace
+        } else if cluster::is_majority(with_space + unknown, voters) {
+            PeerQuorum::Unknown
+        } else {
+            PeerQuorum::LacksSpace
+        }
     }
 
     /// The voters that should lead instead of this member. They have a segment more room, so none hands the leadership back.

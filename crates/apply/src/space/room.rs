@@ -26,9 +26,12 @@ impl DiskSpace {
         2 * self.segment_bytes
     }
 
-    /// Whether the log has a disk of its own. Two measurements of one disk differ by what was written between them.
-    pub(super) fn is_log_apart(&self) -> bool {
-        self.free.abs_diff(self.log_free) > self.segment_bytes / 4
+    /// Guesses whether the WAL has a dedicated disk, by comparing the free space of both
+    /// directories. Two disks with about the same free space are mistaken for one.
+    pub(super) fn seems_to_have_wal_disk(&self) -> bool {
+        // Two measurements of one disk differ by what was written between them.
+        let tolerance = self.segment_bytes / 4;
+        self.free.abs_diff(self.log_free) > tolerance
     }
 
     /// Whether the log should be kept small: with short segments, and with snapshots that release them.

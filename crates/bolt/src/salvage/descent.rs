@@ -51,9 +51,17 @@ struct Spot {
     page: u64,
     /// The sound leaves under it, by index. Without any, the range begins at the next sound leaf.
     leaves: Range<usize>,
-    /// Its own rows: whether each is a bucket, its key, and its value.
-    rows: Vec<(bool, Vec<u8>, Vec<u8>)>,
+    /// The elements recovered from the page itself.
+    rows: Vec<Element>,
     lacks_rows: bool,
+}
+
+/// An element recovered from a corrupted leaf.
+#[derive(Debug)]
+struct Element {
+    is_bucket: bool,
+    key: Vec<u8>,
+    value: Vec<u8>,
 }
 
 /// What a parent says about the keys of a page. Any one of these may be wrong.
@@ -120,7 +128,7 @@ impl<'a, 's> Descent<'a, 's> {
     fn bucket(&mut self, path: Vec<Vec<u8>>, page: u64, value: &[u8], is_sealed: bool) {
         self.known = self.schema.buckets().into_iter().find(|name| path == [*name]);
         let stored = StoredBucket::decode(value, is_sealed).or(StoredBucket::decode(value, false));
-        let stored = stored.filter(|_| path.len() <= NESTING_MAX);
+        let stored = if path.len() <= NESTING_MAX { stored } else { None };
         self.current.path = path;
         let Some(StoredBucket { root, sequence }) = stored else {
             return self.current.add_gap(page);
@@ -165,7 +173,9 @@ impl<'a, 's> Descent<'a, 's> {
             let end = page.count().checked_sub(1).and_then(|last| page.row_data(last));
             let pages = end.map_or(1, |data| data.end.div_ceil(self.file.page_size() as usize));
             (id..id + pages as u64).for_each(|id| _ = self.tree.used.insert(id));
-            self.tree.corrected.extend(matches!(read, Read::Corrected { .. }).then_some(id));
+            if matches!(read, Read::Corrected { .. }) {
+                self.tree.corrected.push(id);
+            }
         }
         match (page.is_leaf(), &read) {
             (false, _) => self.visit_children(page, pointer, is_sound, hint, depth),
@@ -189,7 +199,7 @@ impl<'a, 's> Descent<'a, 's> {
         // A checksum that fails says nothing of how much is wrong. The page may even be an older one, which lacks children.
         let is_doubtful = is_sealed && !is_sound;
         let first = self.current.leaves.len();
-        let key = |index: usize| branch.key(index).filter(|_| index < branch.count());
+        let key = |index: usize| if index < branch.count() { branch.key(index) } else { None };
         for index in 0..branch.count() {
             let mut hint = Hint { first: key(index), is_doubtful, ..own };
             if !is_doubtful {
@@ -243,7 +253,7 @@ impl<'a, 's> Descent<'a, 's> {
 
     /// Keeps the rows of a leaf that can be read, and that the schema accepts or can guess.
     fn add_damaged_leaf(&mut self, leaf: Page<'_>) {
-        let mut rows: Vec<(bool, Vec<u8>, Vec<u8>)> = Vec::new();
+        let mut rows: Vec<Element> = Vec::new();
         // Rows that overlap could be far longer than their page.
         let mut bytes_left = 2 * leaf.bytes().len();
         for row in leaf.readable_rows() {
@@ -253,13 +263,17 @@ impl<'a, 's> Descent<'a, 's> {
             match self.known {
                 _ if key.is_empty() => {}
                 Some(name) if !self.schema.accepts(name, key, value) => {
-                    let before = rows.last().map(|(_, key, _)| &key[..]);
+                    let before = rows.last().map(|row| &row.key[..]);
                     let before = before.or(self.current.leaves.last().map(Leaf::last_key));
                     let mut guesses = self.schema.guesses(name, key, value).into_iter();
                     let guess = guesses.find(|(key, _)| Some(&key[..]) > before);
-                    rows.extend(guess.map(|(key, value)| (false, key, value)));
+                    rows.extend(guess.map(|(key, value)| Element { is_bucket: false, key, value }));
                 }
-                known => rows.push((bucket && known.is_none(), key.to_vec(), value.to_vec())),
+                known => rows.push(Element {
+                    is_bucket: bucket && known.is_none(),
+                    key: key.to_vec(),
+                    value: value.to_vec(),
+                }),
             }
         }
         let next = self.current.leaves.len();
@@ -323,9 +337,8 @@ impl Contents<'_> {
 
     /// The keys and values on damaged leaves.
     pub(super) fn doubtful_values(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let rows =
-            self.spots.iter().flat_map(|spot| &spot.rows).filter(|(is_bucket, ..)| !is_bucket);
-        rows.map(|(_, key, value)| (&key[..], &value[..]))
+        let rows = self.spots.iter().flat_map(|spot| &spot.rows).filter(|row| !row.is_bucket);
+        rows.map(|row| (&row.key[..], &row.value[..]))
     }
 
     /// One loss for the damaged pages between the same sound leaves.
@@ -342,7 +355,7 @@ impl Contents<'_> {
                 pages,
                 bucket: self.path.clone(),
                 between: [after, before].map(|key| key.map(<[u8]>::to_vec)),
-                doubtful: rows.map(|(_, key, value)| (key.clone(), value.clone())).collect(),
+                doubtful: rows.map(|row| (row.key.clone(), row.value.clone())).collect(),
                 found: Vec::new(),
                 lacks_rows: spots.iter().any(|spot| spot.lacks_rows),
             }
@@ -353,9 +366,9 @@ impl Contents<'_> {
     fn inner_buckets(&self) -> Vec<InnerBucket> {
         let sound = self.leaves.iter().flat_map(|leaf| leaf.rows().map(|row| (leaf.id, row)));
         let doubtful = self.spots.iter().flat_map(|spot| {
-            spot.rows
-                .iter()
-                .map(|(bucket, key, value)| (spot.page, LeafRow { bucket: *bucket, key, value }))
+            spot.rows.iter().map(|Element { is_bucket, key, value }| {
+                (spot.page, LeafRow { bucket: *is_bucket, key, value })
+            })
         });
         let rows = sound.chain(doubtful).filter(|(_, row)| row.bucket || self.path.is_empty());
         let path = |name: &[u8]| [&self.path[..], &[name.to_vec()]].concat();

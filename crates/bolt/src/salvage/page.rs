@@ -46,7 +46,9 @@ pub(super) fn roots(file: &RawFile) -> (Vec<Pointer>, Vec<u64>) {
         for candidate in [page.to_vec()].into_iter().chain(flipped) {
             if let Ok(meta) = Meta::decode(&candidate) {
                 metas.push(meta.with_seal(&candidate).unwrap_or(meta));
-                corrected.extend((candidate != page).then_some(id));
+                if candidate != page {
+                    corrected.push(id);
+                }
                 break;
             }
         }
@@ -56,7 +58,11 @@ pub(super) fn roots(file: &RawFile) -> (Vec<Pointer>, Vec<u64>) {
 }
 
 pub(super) fn read(file: &RawFile, Pointer { id, checksum }: Pointer) -> Read<'_> {
-    let Some(header) = file.header(id).ok().filter(|_| id >= 2) else { return Read::Unreadable };
+    // Pages 0 and 1 are the meta pages.
+    if id < 2 {
+        return Read::Unreadable;
+    }
+    let Ok(header) = file.header(id) else { return Read::Unreadable };
     let stated = file.page_bytes(id, header.overflow).ok();
     let matches = |bytes: &&[u8]| checksum.is_none_or(|sum| sum == crc32c::crc32c(bytes));
     if let Some(page) = stated.filter(matches).and_then(|bytes| well_formed(id, bytes))

@@ -199,7 +199,10 @@ impl KeyHistory {
         let earlier = self.starts.partition_point(|start| *start <= position);
         let start = self.starts[..earlier].last().copied().unwrap_or(0);
         let puts = i64::try_from(position - start).expect("a vector is shorter than 2^63");
-        let first = self.origin.filter(|_| start == 0).unwrap_or(Origin::of(self.changes[start]));
+        let first = match self.origin {
+            Some(origin) if start == 0 => origin,
+            _ => Origin::of(self.changes[start]),
+        };
         Origin { version: first.version.saturating_add(puts), ..first }
     }
 
@@ -211,7 +214,10 @@ impl KeyHistory {
             return Compacted { kept: false, empty: false };
         };
         let change = self.changes[newest];
-        let kept = !(change.is_tombstone() && (change.main < at || known_bug!("18089")));
+        let mut kept = !change.is_tombstone() || change.main == at;
+        if known_bug!("compaction-drops-tombstone") {
+            kept = !change.is_tombstone();
+        }
         let first = if kept { newest } else { after };
         self.origin = (!change.is_tombstone()).then(|| self.origin_at(newest));
         for change in self.changes.drain(..first) {

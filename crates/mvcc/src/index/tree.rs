@@ -180,7 +180,7 @@ impl Node {
             Bound::Unbounded => children.len() - 1,
         };
         in_direction(first..last + 1, is_backward).try_for_each(|number| {
-            let from = from.filter(|_| number == first);
+            let from = if number == first { from } else { None };
             let end = if number == last { end } else { Bound::Unbounded };
             children[number].parts(Route { from, end, is_backward }, suffices, visit)
         })

@@ -180,9 +180,7 @@ impl Account {
         if fresh > 0 {
             self.expiries.add(step_start((since + period).saturating_sub(lag), period), fresh);
         }
-        let is_over = known_bug!("space-own-periods")
-            && since.as_nanos() / period.as_nanos() < now.as_nanos() / period.as_nanos();
-        self.expiries.expire(if is_over { Duration::MAX } else { now });
+        self.expiries.expire(now);
         self.usage.written = self.expiries.bytes;
     }
 
@@ -224,7 +222,11 @@ impl Account {
         let ceiling = self.ceiling.unwrap_or(u64::MAX).min(with_margin(bytes));
         self.ceiling = limits.bytes.is_some_and(|limit| bytes >= limit).then_some(ceiling);
         let is_reached = self.reaches_limit(|used| used);
-        let level = if !is_reached || (limits.is_report_only && !known_bug!("space-report-only")) {
+        let mut is_enforced = !limits.is_report_only;
+        if known_bug!("report-only-quota-rejects") {
+            is_enforced = true;
+        }
+        let level = if !is_reached || !is_enforced {
             Level::Open
         } else if limits.written.is_some_and(|(limit, _)| written >= with_margin(limit)) {
             Level::Closed

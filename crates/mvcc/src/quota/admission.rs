@@ -110,7 +110,7 @@ impl Reader {
             match ledger.find(put.key) {
                 None => return Ok(Verdict::Go(None)),
                 // Far from the limits it does not matter whether the key exists, which only the index could tell.
-                Some((account, None)) if has_ample_room(account, sharing) => {
+                Some((account, None)) if has_ample_headroom(account, sharing) => {
                     let claim = Claim::of_put(&account.line, size(put.key, put.value));
                     return Ok(Verdict::Go(Some(claim)));
                 }
@@ -148,7 +148,7 @@ impl Reader {
             // The write that crosses a limit succeeds, but it has only one value that its client has not sent.
             let copies = claimed.copies + demand.load.copies.saturating_sub(1);
             let fits = claimed.puts == 0
-                || has_room(account, Load { copies, ..claimed }, demand.effect, sharing);
+                || has_headroom(account, Load { copies, ..claimed }, demand.effect, sharing);
             if !(is_next && fits) {
                 let number = number.unwrap_or_else(|| ledger.lines.next_number());
                 return Ok(Verdict::Wait(Place::new(line, number, is_next.then_some(claimed))));
@@ -167,7 +167,7 @@ impl Reader {
         let Some((first, _)) = ranges.first() else { return Ok(()) };
         let mut ledger = self.shared.quotas.ledger.write();
         let is_shut_out = ranges.iter().all(|(from, end)| is_full(&ledger, from, end));
-        if is_shut_out && !known_bug!("space-leases") { Err(ledger.refuse(first)) } else { Ok(()) }
+        if is_shut_out { Err(ledger.refuse(first)) } else { Ok(()) }
     }
 }
 
@@ -194,7 +194,11 @@ fn demands<'a>(
         let demand = demands.entry(prefix).or_insert(Demand { key, ..Demand::default() });
         demand.load.bytes += u64::from(sent);
         demand.load.puts += 1;
-        if ignore_value && !known_bug!("space-ignore-value") {
+        let mut copies_value = ignore_value;
+        if known_bug!("ignore-value-under-reserved") {
+            copies_value = false;
+        }
+        if copies_value {
             demand.load.copies += 1;
             demand.copied += u64::from(stored);
             demand.copied_max = demand.copied_max.max(stored.into());
@@ -215,15 +219,15 @@ fn copies_too_much(account: &Account, demand: &Demand<'_>) -> bool {
 
 /// Whether the account takes any put now.
 #[inline]
-fn has_ample_room(account: &Account, sharing: Sharing) -> bool {
+fn has_ample_headroom(account: &Account, sharing: Sharing) -> bool {
     !account.line.has_places()
         && !account.is_full()
-        && has_room(account, account.line.load(), Effect::Creates, sharing)
+        && has_headroom(account, account.line.load(), Effect::Creates, sharing)
 }
 
 /// Whether the account would still admit a write with this effect if each member added `claimed`.
 #[inline]
-fn has_room(account: &Account, claimed: Load, effect: Effect, sharing: Sharing) -> bool {
+fn has_headroom(account: &Account, claimed: Load, effect: Effect, sharing: Sharing) -> bool {
     let Sharing { members, request_bytes_max } = sharing;
     let usage = &account.usage;
     let fits = |claimed: u64, used: u64, end: u64| {
@@ -246,10 +250,12 @@ fn has_room(account: &Account, claimed: Load, effect: Effect, sharing: Sharing) 
         let end = if effect == Effect::Creates { limit } else { with_margin(limit) };
         fits(bytes, usage.written, end)
     };
-    known_bug!("space-unclaimed")
-        || (usage.limits.bytes.is_none_or(fits_bytes)
-            && usage.limits.keys.is_none_or(fits_keys)
-            && usage.limits.written.is_none_or(|(limit, _)| fits_written(limit)))
+    if known_bug!("quota-not-reserved") {
+        return true;
+    }
+    usage.limits.bytes.is_none_or(fits_bytes)
+        && usage.limits.keys.is_none_or(fits_keys)
+        && usage.limits.written.is_none_or(|(limit, _)| fits_written(limit))
 }
 
 /// Whether all keys from `from` on, and before `end` unless that is empty, are in full prefixes.

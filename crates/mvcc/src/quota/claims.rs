@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use known_bugs::known_bug;
 use parking_lot::Mutex;
 
 /// The sum of some puts.
@@ -208,9 +207,7 @@ pub struct Doubts {
 impl Doubts {
     /// Keeps a claim until a later probe is applied.
     pub fn add(&mut self, claim: Claim) {
-        if !known_bug!("space-doubted-claims") {
-            self.unprobed.push(claim);
-        }
+        self.unprobed.push(claim);
     }
 
     /// Whether there are no claims. Otherwise a probe must be proposed from time to time, because probes can be lost.

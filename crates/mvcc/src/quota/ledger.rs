@@ -73,7 +73,7 @@ impl Ledger {
 
     #[inline]
     pub(super) fn put(&mut self, key: &[u8], size: u32, rev: Rev, replaced: Option<Rev>) {
-        let lag = self.lag.filter(|_| rev.main > self.counted_revision);
+        let lag = if rev.main > self.counted_revision { self.lag } else { None };
         self.book(key, replaced, |account| {
             account.add(rev, size);
             if let Some(lag) = lag {
@@ -84,7 +84,11 @@ impl Ledger {
 
     /// Counts a row that a pass over the stored keys has found. A put may have counted it already.
     pub(super) fn count_stored(&mut self, key: &[u8], size: u32, rev: Rev) {
-        self.book(key, Some(rev).filter(|_| !known_bug!("space-counted-twice")), |account| {
+        let mut replaced = Some(rev);
+        if known_bug!("quota-counts-key-twice") {
+            replaced = None;
+        }
+        self.book(key, replaced, |account| {
             account.add(rev, size);
             account.renew_margin();
         });
@@ -116,7 +120,10 @@ impl Ledger {
         let is_parent = account.usage.scope.is_per_child;
         add(account);
         account.judge(&mut self.totals);
-        if let Some(rev) = replaced.filter(|_| !is_removed && !is_parent) {
+        if let Some(rev) = replaced
+            && !is_removed
+            && !is_parent
+        {
             // The row may be from a time when there were too many children.
             self.remove_from_parent(key, rev);
         }
@@ -152,17 +159,18 @@ impl Ledger {
             return Some((account, None));
         }
         let parent = self.parents.get(key)?;
-        let children = if known_bug!("space-shared-children") {
-            self.parents.accounts().map(|parent| parent.children).sum()
-        } else {
-            parent.children
-        };
-        Some((parent, parent.usage.scope.child_of(key).filter(|_| children < CHILDREN_MAX)))
+        if parent.children >= CHILDREN_MAX {
+            return Some((parent, None));
+        }
+        Some((parent, parent.usage.scope.child_of(key)))
     }
 
     /// The account that a put of this key would count for, if it exists already.
     pub(super) fn account(&self, key: &[u8]) -> Option<&Account> {
-        self.find(key).and_then(|(account, new_child)| new_child.is_none().then_some(account))
+        match self.find(key)? {
+            (account, None) => Some(account),
+            (_, Some(_new_child)) => None,
+        }
     }
 
     /// The account that a put of this key would open.

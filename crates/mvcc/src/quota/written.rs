@@ -8,7 +8,6 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use backend::Bucket;
-use known_bugs::known_bug;
 
 use super::ledger::Ledger;
 use super::size;
@@ -142,7 +141,7 @@ impl Store {
     /// been made when the record was saved. Returns false if the record is needed, but damaged.
     pub fn resume_written(&mut self, record: &[u8], now: Duration, unix_time: Duration) -> bool {
         let quotas = &self.reader.shared.quotas;
-        if !self.limits_writes() || known_bug!("space-written-restart") {
+        if !self.limits_writes() {
             return true;
         }
         let loaded = quotas.change(|ledger| load(ledger, record, now, unix_time));

@@ -72,14 +72,21 @@ impl Hub {
         out: &mut Vec<Response>,
     ) {
         let watcher = &mut self.watchers[key];
-        if batch.revision < watcher.min_revision && !known_bug!("20221") {
+        let mut starts_later = batch.revision < watcher.min_revision;
+        if known_bug!("future-watcher-gets-old-events") {
+            starts_later = false;
+        }
+        if starts_later {
             return;
         }
         let dropped = events.iter().filter(|event| watcher.drops(event.kind)).count();
         if dropped < events.len() {
             let is_full = self.streams[watcher.stream].is_full(&self.options, &self.reserve);
             if is_full || (watcher.prev_kv && !batch.with_prev) {
-                watcher.min_revision = batch.revision + i64::from(known_bug!("17529"));
+                watcher.min_revision = batch.revision;
+                if known_bug!("slow-watcher-skips-event") {
+                    watcher.min_revision += 1;
+                }
                 self.leave(key);
                 self.enqueue(key);
                 return;

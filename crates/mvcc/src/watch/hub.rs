@@ -192,11 +192,13 @@ impl Hub {
     ) -> WatcherKey {
         // Without a start revision, a watcher starts after the store's revision, not after the hub's, which may be older: the
         // client gets the store's revision with the `created` response.
-        let min_revision = match create.start_revision {
-            0 if known_bug!("20655") => self.revision + 1,
+        let mut min_revision = match create.start_revision {
             0 => current + 1,
             start => start,
         };
+        if known_bug!("new-watcher-gets-old-events") && create.start_revision == 0 {
+            min_revision = self.revision + 1;
+        }
         let watcher = self.watchers.insert(Watcher {
             stream,
             watch_id,
@@ -275,9 +277,12 @@ impl Hub {
         self.pending_events -= stream.acknowledge(responses, &mut self.reserve);
         // The watchers resume only when the stream has drained, not after each acknowledgement. Otherwise the watchers of a
         // slow stream would switch between stalled and behind all the time.
-        let may_resume =
+        let mut may_resume =
             !stream.stalled.is_empty() && stream.is_drained(&self.options, &self.reserve);
-        if may_resume && !known_bug!("17566") && self.resuming.insert(key) {
+        if known_bug!("slow-watcher-starves") {
+            may_resume = false;
+        }
+        if may_resume && self.resuming.insert(key) {
             self.resume(key);
         }
         self.answer_progress(out);

@@ -129,7 +129,7 @@ impl<'a> Pass<'a> {
             self.earlier_events = self.findings.events.len();
         }
         self.findings.rows += 1;
-        if tombstone && rev.main == self.compact && known_bug!("19179") {
+        if known_bug!("watch-skips-compacted-tombstone") && tombstone && rev.main == self.compact {
             return Ok(None);
         }
         let kv = decode(value)?;

@@ -95,7 +95,9 @@ impl Hub {
         let watcher = &self.watchers[key];
         let stream = &mut self.streams[watcher.stream];
         stream.notified.remove(&watcher.watch_id);
-        if let Some(deadline) = stream.progress_deadline.filter(|_| stream.notified.is_empty()) {
+        if let Some(deadline) = stream.progress_deadline
+            && stream.notified.is_empty()
+        {
             self.progress.deadlines.remove(&(deadline, watcher.stream));
         }
     }
@@ -198,12 +200,15 @@ impl Hub {
         if asking.compacted == asking.watchers.len() || starts_later {
             return true;
         }
-        let is_up_to_date = asking.is_synced()
+        let mut is_up_to_date = asking.is_synced()
             && (asking.min_revision_max <= self.revision + 1
                 || self
                     .active_watchers(stream)
                     .all(|watcher| watcher.is_up_to_date(self.revision)));
-        if !(is_up_to_date || known_bug!("15695")) || self.revision < revision {
+        if known_bug!("progress-ahead-of-events") {
+            is_up_to_date = true;
+        }
+        if !is_up_to_date || self.revision < revision {
             return false;
         }
         while self.streams[stream].progress_requests > 0 {

@@ -97,7 +97,7 @@ impl Reserve {
     }
 
     /// Whether a stream with these loans and so many watchers could still borrow if it had `factor` times as much.
-    pub(super) fn has_room(&self, loans: &Loans, watchers: usize, factor: usize) -> bool {
+    pub(super) fn has_capacity(&self, loans: &Loans, watchers: usize, factor: usize) -> bool {
         let of_watchers = watchers.saturating_mul(RESPONSE_WEIGHT_MAX);
         loans.bytes.saturating_mul(factor) < self.free().saturating_mul(SHARE_FACTOR)
             && loans.weight.saturating_mul(factor) < STREAM_WEIGHT_MAX.saturating_add(of_watchers)

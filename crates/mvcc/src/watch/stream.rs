@@ -114,14 +114,14 @@ impl Stream {
     /// Whether the stream gets no more events.
     pub(super) fn is_full(&self, options: &Options, reserve: &Reserve) -> bool {
         !self.has_allowance(options, reserve)
-            && !reserve.has_room(&self.unacknowledged.loans, self.watchers.len(), 1)
+            && !reserve.has_capacity(&self.unacknowledged.loans, self.watchers.len(), 1)
     }
 
     /// Whether enough was acknowledged for stalled watchers to resume: half of the allowance, or of what it may borrow.
     pub(super) fn is_drained(&self, options: &Options, reserve: &Reserve) -> bool {
         self.unacknowledged.sizes.len() <= self.responses_max(options) / 2
             && self.unacknowledged.bytes <= reserve.allowance(options) / 2
-            || reserve.has_room(&self.unacknowledged.loans, self.watchers.len(), 2)
+            || reserve.has_capacity(&self.unacknowledged.loans, self.watchers.len(), 2)
     }
 
     /// Counts a new response. Returns the number of its events.

@@ -36,10 +36,10 @@ impl Hub {
         for key in late {
             self.leave(key);
             let watcher = &mut self.watchers[key];
-            watcher.min_revision = match known_bug!("15271") {
-                true => watcher.start_revision.max(1),
-                false => watcher.min_revision.max(old_revision + 1),
-            };
+            watcher.min_revision = watcher.min_revision.max(old_revision + 1);
+            if known_bug!("watcher-rewinds-after-snapshot") {
+                watcher.min_revision = watcher.start_revision.max(1);
+            }
             self.go_on(key);
         }
     }
@@ -48,7 +48,7 @@ impl Hub {
     /// it.
     pub fn handle_restore(&mut self, reader: Reader) {
         self.reader = reader;
-        if known_bug!("9281") {
+        if known_bug!("watcher-misses-snapshot-events") {
             self.revision = self.revision.max(self.reader.current_revision());
             return;
         }

@@ -54,7 +54,7 @@ impl File for MemFile {
         let growth = self.growth(offset + buf.len() as u64);
         let mut disk = self.disk.lock();
         let result = disk.change(Operation::Write);
-        let result = result.and_then(|()| disk.expect_room(growth));
+        let result = result.and_then(|()| disk.check_free_space(growth));
         let done = match result {
             Ok(()) => buf,
             Err(_) => {
@@ -77,7 +77,7 @@ impl File for MemFile {
         let mut disk = self.disk.lock();
         disk.change(Operation::Write)?;
         if growth > 0 {
-            disk.expect_room(growth)?;
+            disk.check_free_space(growth)?;
         }
         self.content.lock().change_len(len as usize, disk.operations);
         Ok(())

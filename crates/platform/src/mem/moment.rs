@@ -158,8 +158,8 @@ impl Moment {
             }
         }
         // A name is lost if its directory is lost.
-        let folders: Vec<Name> = names.keys().cloned().collect();
-        for path in folders {
+        let dirs: Vec<Name> = names.keys().cloned().collect();
+        for path in dirs {
             let is_rooted = Path::new(&path).parent().is_none_or(|parent| {
                 let parent = parent.as_os_str();
                 parent.is_empty() || matches!(names.get(parent), Some(Place::Dir))

@@ -106,8 +106,8 @@ impl Appender {
 
     /// Adds zeros to the next write: no more than the short appends have had bytes, so that few are in vain if long ones follow.
     fn fill_ahead(&mut self) {
-        let room = (self.file_len - self.start).min(DIRECT_BYTES_MAX as u64) as usize;
-        let wanted = self.due.saturating_add(self.short_bytes).min(room);
+        let capacity = (self.file_len - self.start).min(DIRECT_BYTES_MAX as u64) as usize;
+        let wanted = self.due.saturating_add(self.short_bytes).min(capacity);
         self.due = wanted - wanted % ALIGNMENT;
         self.filled_end = self.start + self.due as u64;
     }

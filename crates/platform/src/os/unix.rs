@@ -18,7 +18,7 @@ pub(crate) fn set_file_mode(options: &mut OpenOptions, mode: u32) -> &mut OpenOp
     options.mode(mode)
 }
 
-pub(crate) fn set_folder_mode(builder: &mut DirBuilder, mode: u32) -> &mut DirBuilder {
+pub(crate) fn set_dir_mode(builder: &mut DirBuilder, mode: u32) -> &mut DirBuilder {
     builder.mode(mode)
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn open_folder(path: &Path) -> io::Result<File> {
     File::open(path)
 }
 
-pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
+pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
     open_folder(path)?.sync_all()
 }
 

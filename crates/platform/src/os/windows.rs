@@ -31,7 +31,7 @@ pub(crate) fn set_file_mode(options: &mut OpenOptions, _: u32) -> &mut OpenOptio
     options
 }
 
-pub(crate) fn set_folder_mode(builder: &mut DirBuilder, _: u32) -> &mut DirBuilder {
+pub(crate) fn set_dir_mode(builder: &mut DirBuilder, _: u32) -> &mut DirBuilder {
     builder
 }
 
@@ -44,18 +44,18 @@ pub(crate) fn inode(_: &Metadata) -> Option<Inode> {
 }
 
 pub(crate) fn open_folder(path: &Path) -> io::Result<File> {
-    folder_options().read(true).open(path)
+    dir_options().read(true).open(path)
 }
 
-fn folder_options() -> OpenOptions {
+fn dir_options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.custom_flags(FILE_FLAG_BACKUP_SEMANTICS);
     options
 }
 
 /// Flushing needs the right to add files or the right to add directories. In the root of a drive, users have only the second.
-pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
-    let open = |right| folder_options().access_mode(right).open(path);
+pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
+    let open = |right| dir_options().access_mode(right).open(path);
     match open(FILE_ADD_FILE).or_else(|_| open(FILE_ADD_SUBDIRECTORY))?.sync_all() {
         // Network shares cannot flush a directory.
         Err(error) if is(&error, ERROR_INVALID_FUNCTION) || is(&error, ERROR_NOT_SUPPORTED) => {

@@ -1,7 +1,5 @@
 //! Finds the commas with which a list of rules has two readings, and the comments that may not end where they were meant to.
 
-use known_bugs::known_bug;
-
 use super::{RulesError, excerpt, is_limit, parse_rule};
 
 /// What ends a line in some editors, but does not end a comment.
@@ -16,9 +14,6 @@ const RULE_AFTER_COMMENT: &str =
     "ends at its first comma, so the rules after that apply; put it on a line of its own";
 
 pub(super) fn check(text: &str) -> Result<(), RulesError> {
-    if known_bug!("space-rule-commas") {
-        return Ok(());
-    }
     text.lines().try_for_each(check_line)
 }
 

@@ -2,8 +2,6 @@
 //!
 //! Keys may have any bytes, so each check looks at the text as it was typed, and an escape like `\x3a` passes it.
 
-use known_bugs::known_bug;
-
 use super::is_limit;
 
 /// A character, and what is wrong with it.
@@ -19,9 +17,6 @@ const LABELS: [&str; 6] =
 
 /// The first doubtful character in the first word of a rule.
 pub(super) fn in_prefix(word: &str) -> Option<Mark> {
-    if known_bug!("space-rule-marks") {
-        return None;
-    }
     let checks: [fn(&str) -> Option<Mark>; 7] =
         [in_word, label, joined_limit, placeholder, at_start, at_end, empty_name];
     checks.into_iter().find_map(|check| check(word))
@@ -128,11 +123,11 @@ fn at_end(word: &str) -> Option<Mark> {
     if word.ends_with(';') {
         return Some((';', separator));
     }
-    let (folders, tail) = word.rsplit_once('/')?;
+    let (parents, tail) = word.rsplit_once('/')?;
     if tail.starts_with('=') {
         return Some(('=', separator));
     }
-    if tail.ends_with(':') && !folders.contains(':') && tail.matches(':').count() == 1 {
+    if tail.ends_with(':') && !parents.contains(':') && tail.matches(':').count() == 1 {
         return Some((':', separator));
     }
     if !tail.chars().all(|c| c.is_ascii_punctuation()) {
