@@ -30,8 +30,11 @@ const DEPTH_MAX: usize = 2 * TXNS_MAX + 1;
 /// [`DecodeError`] when the operation is not a valid message of its type.
 #[inline]
 pub fn entry(request: &InternalRequestRef<'_>) -> Result<Vec<u8>, DecodeError> {
+    if known_bug!("request-not-canonicalised") {
+        return Ok(request.encode_to_vec());
+    }
     match request.op {
-        Some(op) if !is_canonical(op) && !known_bug!("client-bytes") => rewrite(request, op),
+        Some(op) if !is_canonical(op) => rewrite(request, op),
         _ => Ok(request.encode_to_vec()),
     }
 }

@@ -81,8 +81,10 @@ fn append_prefix(out: &mut Vec<u8>, len: usize) -> Result<(), TooLarge> {
 ///
 /// [`TooLarge`].
 pub fn prefix(len: usize) -> Result<[u8; PREFIX_BYTES], TooLarge> {
-    let announced = u32::try_from(len).ok().filter(|_| len <= MESSAGE_BYTES_MAX);
-    let [a, b, c, d] = announced.ok_or(TooLarge { len })?.to_be_bytes();
+    let [a, b, c, d] = match u32::try_from(len) {
+        Ok(announced) if len <= MESSAGE_BYTES_MAX => announced.to_be_bytes(),
+        _ => return Err(TooLarge { len }),
+    };
     Ok([0, a, b, c, d])
 }
 

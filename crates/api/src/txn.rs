@@ -178,15 +178,15 @@ impl Decoder<'_> {
         while let Some(Field { number, value }) = reader.next_field()? {
             match (number, value) {
                 (1, Value::Bytes(part)) => {
-                    self.check_room(txn.compare.len())?;
+                    self.check_op_count(txn.compare.len())?;
                     txn.compare.push(self.compare(part)?);
                 }
                 (2, Value::Bytes(part)) => {
-                    self.check_room(txn.success.len())?;
+                    self.check_op_count(txn.success.len())?;
                     txn.success.push(self.request_op(part, depth)?);
                 }
                 (3, Value::Bytes(part)) => {
-                    self.check_room(txn.failure.len())?;
+                    self.check_op_count(txn.failure.len())?;
                     txn.failure.push(self.request_op(part, depth)?);
                 }
                 _ => {}
@@ -195,7 +195,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn check_room(&self, len: usize) -> Result<(), DecodeError> {
+    fn check_op_count(&self, len: usize) -> Result<(), DecodeError> {
         if len < self.ops_max { Ok(()) } else { Err(DecodeError::TooManyOps) }
     }
 

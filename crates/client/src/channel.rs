@@ -81,7 +81,7 @@ struct Shared {
     state: Mutex<State>,
     closed: watch::Sender<bool>,
     /// Wakes new calls that wait because the server allows no more at a time. One that gives up leaves nothing behind.
-    room: Notify,
+    capacity_freed: Notify,
 }
 
 #[derive(Debug)]
@@ -90,7 +90,7 @@ struct State {
     /// The wakers of calls that wait for a response.
     call_wakers: FxHashMap<CallId, Waker>,
     /// Whether a call may be waiting for [`Shared::room`].
-    is_room_awaited: bool,
+    is_capacity_awaited: bool,
     /// The waker of the connection's task; `None` if the task is already awake.
     task_waker: Option<Waker>,
     /// Why the connection has ended; `None` if it is open.
@@ -226,7 +226,7 @@ impl Channel {
         let fields = Fields::new(metadata)?;
         let length_max = self.options.receive_bytes_max;
         let id = loop {
-            let room = {
+            let capacity_freed = {
                 let mut state = self.handle.0.state();
                 match state.connection.start(path, fields.list(), kind, length_max) {
                     Ok(id) => {
@@ -235,8 +235,8 @@ impl Channel {
                         break id;
                     }
                     Err(Unopened::Full) => {
-                        state.is_room_awaited = true;
-                        self.handle.0.room.notified()
+                        state.is_capacity_awaited = true;
+                        self.handle.0.capacity_freed.notified()
                     }
                     Err(Unopened::Ending) => {
                         let reason = state.end_reason.clone();
@@ -247,7 +247,7 @@ impl Channel {
                     }
                 }
             };
-            room.await;
+            capacity_freed.await;
         };
         Ok(Call { id, handle: Arc::clone(&self.handle), pump: None, has_ended: false })
     }
@@ -346,8 +346,8 @@ impl Drop for Call {
         let mut state = self.handle.0.state();
         state.connection.cancel(self.id);
         state.call_wakers.remove(&self.id);
-        if std::mem::take(&mut state.is_room_awaited) {
-            self.handle.0.room.notify_waiters();
+        if std::mem::take(&mut state.is_capacity_awaited) {
+            self.handle.0.capacity_freed.notify_waiters();
         }
         if !self.has_ended {
             state.wake_task();

@@ -133,7 +133,7 @@ impl Stream for BaseStream {
             || syncer.range(from.clone()).limit(PART_KEYS).revision(syncer.revision).into_future();
         let part = ready!(reading.poll(context, read))?;
         let after = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
-        let last = part.kvs.last().filter(|_| part.more);
+        let last = if part.more { part.kvs.last() } else { None };
         *next = last.map(|kv| after(&kv.key));
         Poll::Ready(Some(Ok(part)))
     }

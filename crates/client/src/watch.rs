@@ -202,10 +202,10 @@ impl Stream for Watcher {
     type Item = Result<WatchResponse>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Some(Popped { response, has_room_again }) = ready!(self.queue.poll_pop(context)) else {
+        let Some(Popped { response, should_resume }) = ready!(self.queue.poll_pop(context)) else {
             return Poll::Ready(None);
         };
-        if has_room_again {
+        if should_resume {
             // Sending fails only if the runtime is shutting down.
             let _ = self.commands.send(Command::Resume(self.queue.key()));
         }
@@ -256,7 +256,11 @@ enum StreamEnd {
     Dropped,
     /// There are no watchers left.
     Idle,
-    Broken(Error),
+    Broken {
+        error: Error,
+        /// Whether any response arrived on the stream, which resets the backoff.
+        has_worked: bool,
+    },
 }
 
 async fn run(
@@ -273,12 +277,12 @@ async fn run(
         }
         let (error, has_worked) = match serve(&caller, &options, &mut watches, &mut commands).await
         {
-            (StreamEnd::Dropped, _) => return,
-            (StreamEnd::Idle, _) => {
+            StreamEnd::Dropped => return,
+            StreamEnd::Idle => {
                 watches.on_stream_end();
                 continue;
             }
-            (StreamEnd::Broken(error), has_worked) => (error, has_worked),
+            StreamEnd::Broken { error, has_worked } => (error, has_worked),
         };
         debug!(%error, "the watch stream ended");
         watches.on_stream_end();
@@ -293,13 +297,13 @@ async fn run(
     }
 }
 
-/// Serves one stream to its end. Also returns whether any response has arrived.
+/// Serves one stream to its end.
 async fn serve(
     caller: &Caller,
     options: &CallOptions,
     watches: &mut Watches,
     commands: &mut mpsc::UnboundedReceiver<Command>,
-) -> (StreamEnd, bool) {
+) -> StreamEnd {
     let (requests, receiver) = mpsc::unbounded_channel::<WatchRequest>();
     let opening = caller.streaming(options, WATCH, receiver);
     let mut opening = std::pin::pin!(opening);
@@ -311,11 +315,11 @@ async fn serve(
             let _ = requests.send(request);
         }
         if watches.is_empty() {
-            return (StreamEnd::Idle, has_worked);
+            return StreamEnd::Idle;
         }
         let response = tokio::select! {
             command = commands.recv() => {
-                let Some(command) = command else { return (StreamEnd::Dropped, has_worked) };
+                let Some(command) = command else { return StreamEnd::Dropped };
                 watches.handle_command(command);
                 continue;
             }
@@ -324,7 +328,7 @@ async fn serve(
                     responses = Some(opened);
                     continue;
                 }
-                Err(error) => return (StreamEnd::Broken(error), has_worked),
+                Err(error) => return StreamEnd::Broken { error, has_worked },
             },
             response = ResponseStream::next_when_open(&mut responses) => response,
         };
@@ -334,14 +338,14 @@ async fn serve(
                 if let Err(error) =
                     watches.handle_response(response, |error| caller.wants_login(error))
                 {
-                    return (StreamEnd::Broken(error), has_worked);
+                    return StreamEnd::Broken { error, has_worked };
                 }
             }
             Ok(None) => {
                 let status = Status::fixed(Code::Unavailable, "the server closed the watch stream");
-                return (StreamEnd::Broken(status.into()), has_worked);
+                return StreamEnd::Broken { error: status.into(), has_worked };
             }
-            Err(status) => return (StreamEnd::Broken(status.into()), has_worked),
+            Err(status) => return StreamEnd::Broken { error: status.into(), has_worked },
         }
     }
 }

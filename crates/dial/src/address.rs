@@ -11,7 +11,7 @@ const LABEL_BYTES_MAX: usize = 63;
 /// Splits `host:port`, and removes the brackets around the host.
 pub(crate) fn split(address: &str) -> Result<(&str, u16), Error> {
     let invalid = |why| Error::Address(address.to_owned(), why);
-    let parts = address.rsplit_once(':').filter(|_| !address.ends_with(']'));
+    let parts = if address.ends_with(']') { None } else { address.rsplit_once(':') };
     let (host, port) = parts.ok_or_else(|| invalid("missing port in address"))?;
     let port = port.parse().map_err(|_| invalid("invalid port"))?;
     Ok((host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host), port))

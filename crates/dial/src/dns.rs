@@ -82,8 +82,10 @@ async fn look_up<T>(
     settings: &Settings,
     ask: impl AsyncFnOnce(Name, Servers) -> Result<T, NetError>,
 ) -> Result<T, Error> {
-    let name = Name::from_ascii(text).ok().filter(|_| is_domain_name(text));
-    let name = name.ok_or_else(|| Error::lookup(text, Reason::NotFound))?;
+    let name = match Name::from_ascii(text) {
+        Ok(name) if is_domain_name(text) => name,
+        _ => return Err(Error::lookup(text, Reason::NotFound)),
+    };
     let servers = Servers::new(name.clone(), settings.clone());
     let _permit = PERMITS.acquire().await;
     ask(name, servers.clone()).await.map_err(|_| match servers.last_failure() {

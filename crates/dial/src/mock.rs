@@ -76,11 +76,11 @@ pub(crate) fn answer(query: &Message, zone: &[(Name, RData)]) -> Message {
 
 /// Encodes an answer. One that is too long for the client's datagrams is cut off, even within a record.
 pub(crate) fn encode(query: &Message, answer: &Message, is_udp: bool) -> Vec<u8> {
-    let room = usize::from(if is_udp { query.max_payload() } else { u16::MAX });
+    let size_max = usize::from(if is_udp { query.max_payload() } else { u16::MAX });
     let mut answer = answer.clone();
-    answer.metadata.truncation |= answer.to_vec().is_ok_and(|bytes| bytes.len() > room);
+    answer.metadata.truncation |= answer.to_vec().is_ok_and(|bytes| bytes.len() > size_max);
     let mut bytes = answer.to_vec().unwrap_or_default();
-    bytes.truncate(room);
+    bytes.truncate(size_max);
     bytes
 }
 

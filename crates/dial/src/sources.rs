@@ -59,7 +59,9 @@ pub(crate) fn in_order(nsswitch: &str, library: Library) -> Vec<Source> {
             _ => {
                 listed.push(Source::Library);
                 // As in Go, a module such as `resolve` stands for DNS if the line has no `dns`.
-                listed.extend((!modules.contains(&"dns")).then_some(Source::Dns));
+                if !modules.contains(&"dns") {
+                    listed.push(Source::Dns);
+                }
             }
         }
     }

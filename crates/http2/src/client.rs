@@ -132,14 +132,14 @@ impl Connection<ClientHalf> {
 
     /// Handles the header block of a response.
     fn handle_response<'i>(&mut self, id: u32, end: bool, block: &[u8]) -> FrameResult<'i> {
-        let verdict = self.decode(ListKind::Answer, block)?;
+        let validity = self.decode(ListKind::Answer, block)?;
         let status = self.inbound.head.status();
         let length = self.inbound.head.content_length();
         let is_interim = status < 200;
         // These have no content, even if they have a `content-length` (RFC 9113 8.1.1).
-        let length = length.filter(|_| !(end && matches!(status, 204 | 304)));
+        let length = if end && matches!(status, 204 | 304) { None } else { length };
         let Some(stream) = self.streams.get_mut(id) else { return Ok(None) };
-        match fault_of_head(verdict, end, length) {
+        match fault_of_head(validity, end, length) {
             Some(fault) => self.fail_stream(id, fault)?,
             None if end && is_interim => self.fail_stream(id, ErrorCode::PROTOCOL_ERROR)?,
             // An interim response; the final one follows.

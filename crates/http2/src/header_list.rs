@@ -140,11 +140,11 @@ pub(crate) enum Unusable {
 /// Returns the stream error, if any, of a message with these headers. With `end` there is no body, so `announced` (its
 /// `content-length`) must not be above 0.
 pub(crate) fn fault_of_head(
-    verdict: Result<(), Unusable>,
+    validity: Result<(), Unusable>,
     end: bool,
     announced: Option<u64>,
 ) -> Option<ErrorCode> {
-    match verdict {
+    match validity {
         // grpc-go answers a list above its limit with this code.
         Err(Unusable::TooLarge) => Some(ErrorCode::FRAME_SIZE_ERROR),
         Err(Unusable::Malformed) => Some(ErrorCode::PROTOCOL_ERROR),
@@ -160,7 +160,7 @@ pub(crate) struct ListBuilder<'a> {
     head: &'a mut HeaderList,
     kind: ListKind,
     /// What is left of the limit on the list's size, in bytes.
-    room: usize,
+    bytes_left: usize,
     saw_regular: bool,
     unusable: Option<Unusable>,
 }
@@ -168,15 +168,15 @@ pub(crate) struct ListBuilder<'a> {
 impl<'a> ListBuilder<'a> {
     pub(crate) fn new(head: &'a mut HeaderList, kind: ListKind, list_max: usize) -> Self {
         head.clear();
-        Self { head, kind, room: list_max, saw_regular: false, unusable: None }
+        Self { head, kind, bytes_left: list_max, saw_regular: false, unusable: None }
     }
 
     pub(crate) fn add(&mut self, field: FieldRef<'_>) {
         let size = field.text.len() + field.value.len() + ENTRY_OVERHEAD;
-        match self.room.checked_sub(size) {
-            Some(room) => self.room = room,
+        match self.bytes_left.checked_sub(size) {
+            Some(bytes_left) => self.bytes_left = bytes_left,
             None => {
-                self.room = 0;
+                self.bytes_left = 0;
                 self.unusable = Some(Unusable::TooLarge);
             }
         }
@@ -239,8 +239,10 @@ impl<'a> ListBuilder<'a> {
             return None;
         }
         if self.kind == ListKind::Answer {
-            let is_first = field.name == Name::Status && self.head.status.is_none();
-            self.head.status = Some(parse_status(field.value).filter(|_| is_first)?);
+            if field.name != Name::Status || self.head.status.is_some() {
+                return None;
+            }
+            self.head.status = Some(parse_status(field.value)?);
             return Some(());
         }
         let value = self.head.push(field.value);

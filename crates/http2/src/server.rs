@@ -117,14 +117,14 @@ impl Connection<ServerHalf> {
 
     /// Handles the header block of a new request.
     fn handle_request<'i>(&mut self, id: u32, end: bool, block: &[u8]) -> FrameResult<'i> {
-        let verdict = self.decode(ListKind::Request, block)?;
+        let validity = self.decode(ListKind::Request, block)?;
         self.last_stream = id;
         if matches!(self.half.drain, Drain::Final { .. }) {
             self.charge_reset()?;
             return Ok(None);
         }
         let length = self.inbound.head.content_length();
-        match fault_of_head(verdict, end, length) {
+        match fault_of_head(validity, end, length) {
             Some(fault) => self.fail_stream(id, fault)?,
             None if self.is_full() => self.fail_stream(id, ErrorCode::REFUSED_STREAM)?,
             None => {

@@ -134,7 +134,7 @@ impl Config {
             return Err(ConfigError::MaxInflightBytes);
         }
         let needs_check = self.read_only_option == ReadOnlyOption::LeaseBased;
-        if needs_check && !self.check_quorum && !known_bugs::known_bug!("R11") {
+        if needs_check && !self.check_quorum {
             return Err(ConfigError::LeaseWithoutCheckQuorum);
         }
         Ok(())

@@ -112,7 +112,10 @@ impl<S: Storage> RaftLog<S> {
 
     pub(crate) fn matches(&self, id: EntryId) -> bool {
         let term = self.term(id.index);
-        term == Ok(id.term) || (term.is_err() && id.term == 0 && known_bugs::known_bug!("R1"))
+        if known_bugs::known_bug!("append-after-compacted-entry") && term.is_err() {
+            return id.term == 0;
+        }
+        term == Ok(id.term)
     }
 
     /// Whether a log that ends with `theirs` is at least as up-to-date as this one, which a voter demands of a
@@ -131,9 +134,6 @@ impl<S: Storage> RaftLog<S> {
     pub(crate) fn find_conflict_by_term(&self, theirs: EntryId) -> EntryId {
         for index in (1..=theirs.index).rev() {
             match self.term(index) {
-                Err(error) if known_bugs::known_bug!("R2") => {
-                    panic!("no term at {index}: {error:?}")
-                }
                 Err(_) => return EntryId { term: 0, index },
                 Ok(term) if term <= theirs.term => return EntryId { term, index },
                 Ok(_) => {}
@@ -265,17 +265,12 @@ impl<S: Storage> RaftLog<S> {
         self.applying_size = self.applying_size.saturating_add(size);
         // If the limit left committed entries out, pause even though it is not quite reached. Otherwise the next
         // hand-out could be a single small entry.
-        self.applying_paused = !known_bugs::known_bug!("R4")
-            && (self.applying_size >= self.applying_size_max
-                || index < self.appliable_index(allow_unstable));
+        self.applying_paused = self.applying_size >= self.applying_size_max
+            || index < self.appliable_index(allow_unstable);
     }
 
     fn appliable_index(&self, allow_unstable: bool) -> u64 {
-        if allow_unstable || known_bugs::known_bug!("R23") {
-            self.committed
-        } else {
-            self.committed.min(self.unstable.offset - 1)
-        }
+        if allow_unstable { self.committed } else { self.committed.min(self.unstable.offset - 1) }
     }
 
     pub(crate) fn has_next_committed_entries(&self, allow_unstable: bool) -> bool {

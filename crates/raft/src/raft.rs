@@ -145,9 +145,7 @@ impl<S: Storage> Raft<S> {
                 term = snapshot_term;
                 vote = NONE;
             }
-            if !known_bugs::known_bug!("R27") {
-                commit = commit.max(self.log.committed);
-            }
+            commit = commit.max(self.log.committed);
             check("state.commit", commit, self.log.committed, last.index)?;
             self.log.committed = commit;
             self.term = term;
@@ -198,13 +196,14 @@ impl<S: Storage> Raft<S> {
 
     /// Queues a message in the current term.
     fn send(&mut self, m: Message) {
-        let event = TraceEventType::of_sent(m.msg_type).filter(|_| self.tracer.is_some());
+        let event = if self.tracer.is_some() { TraceEventType::of_sent(m.msg_type) } else { None };
         let is_late = self.outbox.send(self.term, m);
         let Some(event) = event else { return };
         let queue = if is_late { &self.outbox.msgs_after_append } else { &self.outbox.msgs };
         let Some(m) = queue.last() else { return };
-        let progress = self.trk.progress.get(m.from);
-        let properties = match progress.filter(|_| m.msg_type == MessageType::App) {
+        let progress =
+            if m.msg_type == MessageType::App { self.trk.progress.get(m.from) } else { None };
+        let properties = match progress {
             None => TraceProperties::None,
             Some(progress) => TraceProperties::Progress {
                 match_index: progress.match_index,
@@ -302,11 +301,9 @@ impl<S: Storage> Raft<S> {
             }
             // While pre-vote is being enabled one member at a time, two members could wait for each other for ever if
             // the one with the lower term got no response.
-            MessageType::PreVote if !known_bugs::known_bug!("R12") => self.reject_vote(&m),
+            MessageType::PreVote => self.reject_vote(&m),
             MessageType::StorageAppendResp => {
-                if m.index != 0 && known_bugs::known_bug!("R16") {
-                    self.log.stable_to(m.entry_id(), &mut self.logger);
-                } else if m.index != 0 {
+                if m.index != 0 {
                     self.ignore_stable_entries(m.term);
                 }
                 // A snapshot contains only committed state, so its acknowledgement is valid in any term.

@@ -61,7 +61,6 @@ impl ReadOnly {
     }
 
     pub(crate) fn receive_ack(&mut self, from: u64, count: u64) {
-        let count = if known_bugs::known_bug!("R14") { self.accepted() } else { count };
         let acked = self.acks.entry(from).or_default();
         *acked = count.max(*acked);
     }

@@ -114,8 +114,8 @@ impl MemoryStorage {
         if index != 0 && index >= snapshot.metadata.index {
             return Err(StorageError::SnapOutOfDate);
         }
-        let term = if known_bugs::known_bug!("R25") { 0 } else { snapshot.metadata.term };
-        self.before_first = EntryId { term, index: snapshot.metadata.index };
+        self.before_first =
+            EntryId { term: snapshot.metadata.term, index: snapshot.metadata.index };
         self.entries.clear();
         self.snapshot = snapshot;
         Ok(())

@@ -120,8 +120,8 @@ impl ProgressTracker {
         self.votes.get(&id) == Some(&true)
     }
 
-    /// Returns the number of votes granted, the number of votes rejected, and the result.
-    pub(crate) fn tally_votes(&self) -> (usize, usize, VoteResult) {
+    /// Counts the votes of the current election.
+    pub(crate) fn tally_votes(&self) -> VoteTally {
         let cast = self
             .progress
             .iter()
@@ -130,6 +130,13 @@ impl ProgressTracker {
         let (granted, rejected) =
             cast.fold((0, 0), |(yes, no), &vote| if vote { (yes + 1, no) } else { (yes, no + 1) });
         let result = self.config.voters.vote_result(|id| self.votes.get(&id).copied());
-        (granted, rejected, result)
+        VoteTally { granted, rejected, result }
     }
+}
+
+/// The votes received in an election so far, and their result.
+pub(crate) struct VoteTally {
+    pub(crate) granted: usize,
+    pub(crate) rejected: usize,
+    pub(crate) result: VoteResult,
 }

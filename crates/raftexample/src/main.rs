@@ -116,9 +116,10 @@ fn run(options: &Options) -> Result<Ended, String> {
     spawn("accept", move || accept(&peers, &accepted))?;
 
     let store = Arc::new(Store::default());
-    let founders = (!options.join).then_some(options.cluster.len() as u64);
+    let initial_members = (!options.join).then_some(options.cluster.len() as u64);
     let seed = RandomState::new().hash_one(options.id);
-    let member = Member::new(options.id, seed, founders, opened, transport, Arc::clone(&store));
+    let member =
+        Member::new(options.id, seed, initial_members, opened, transport, Arc::clone(&store));
     let member = member.map_err(|e| e.to_string())?;
     let ended = start(member, Inbox { proposals, events })?;
     serve(options.port, Api { store, proposals: proposer }, ended)

@@ -82,7 +82,7 @@ impl Member {
     pub(crate) fn new(
         id: u64,
         seed: u64,
-        founders: Option<u64>,
+        initial_members: Option<u64>,
         opened: Opened,
         transport: Arc<Transport>,
         store: Arc<Store>,
@@ -103,9 +103,9 @@ impl Member {
             ..Config::new(id)
         };
         let mut node = RawNode::new(config, storage)?;
-        if let (false, Some(founders)) = (is_old, founders) {
+        if let (false, Some(initial_members)) = (is_old, initial_members) {
             let peers: Vec<Peer> =
-                (1..=founders).map(|id| Peer { id, ..Peer::default() }).collect();
+                (1..=initial_members).map(|id| Peer { id, ..Peer::default() }).collect();
             node.bootstrap(&peers)?;
         }
         Ok(Self {

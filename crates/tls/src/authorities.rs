@@ -28,7 +28,8 @@ impl Authorities {
     pub(crate) fn new(roots: Roots, file: Option<&Path>) -> Self {
         let all = || roots.certificates().iter().map(Certificate::subject);
         let fits = all().map(|subject| 2 + subject.len()).sum::<usize>() <= SUBJECT_BYTES_MAX;
-        let subjects = all().filter(|_| fits).map(|subject| subject.to_vec().into()).collect();
+        let subjects =
+            if fits { all().map(|subject| subject.to_vec().into()).collect() } else { Vec::new() };
         Self { roots, subjects, file: file.map(Path::to_owned) }
     }
 

@@ -210,7 +210,7 @@ fn client_config(
     sessions: Arc<Sessions>,
 ) -> Result<Arc<ClientConfig>, Error> {
     let name = name.or(options.server_name.as_deref()).map(str::to_owned);
-    let allowed = AllowedNames::of(options).filter(|_| options.has_cert());
+    let allowed = if options.has_cert() { AllowedNames::of(options) } else { None };
     let verifier = ServerVerifier { authorities, name, allowed, sessions };
     let builder = ClientConfig::builder_with_provider(Arc::new(options.provider()))
         .with_protocol_versions(&options.versions()?)

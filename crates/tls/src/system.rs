@@ -19,7 +19,7 @@ const FILES: &[&str] = &[
     "/etc/ssl/cert.pem",
 ];
 /// Folders with certificates, for systems without a bundle.
-const FOLDERS: &[&str] = &["/etc/ssl/certs", "/etc/pki/tls/certs"];
+const DIRECTORIES: &[&str] = &["/etc/ssl/certs", "/etc/pki/tls/certs"];
 
 /// Reads the CAs that the system trusts, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Invalid certificates are
 /// skipped, because the user of a client has not chosen them.
@@ -30,13 +30,15 @@ pub(crate) fn authorities() -> Authorities {
         None => FILES.iter().map(PathBuf::from).collect(),
     };
     let found = files.iter().any(|path| add(&mut roots, path));
-    let folders = env::var_os("SSL_CERT_DIR").filter(|paths| !paths.is_empty());
-    let folders: Vec<PathBuf> = match folders {
+    let directories = env::var_os("SSL_CERT_DIR").filter(|paths| !paths.is_empty());
+    let directories: Vec<PathBuf> = match directories {
         Some(paths) => env::split_paths(&paths).collect(),
         None if found => Vec::new(),
-        None => FOLDERS.iter().map(PathBuf::from).collect(),
+        None => DIRECTORIES.iter().map(PathBuf::from).collect(),
     };
-    for entry in folders.iter().filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten() {
+    for entry in
+        directories.iter().filter_map(|directory| fs::read_dir(directory).ok()).flatten().flatten()
+    {
         add(&mut roots, &entry.path());
     }
     Authorities::new(roots, None)

@@ -46,7 +46,7 @@ pub(crate) async fn open_socket(
         failed(io::Error::other("no certificate for this listener"));
         return None;
     }
-    let secure = tls.filter(|_| is_secure);
+    let secure = if is_secure { tls } else { None };
     let (address, remote, accepted) = match socket {
         Socket::Tcp(stream) | Socket::Tls(stream) => {
             let stream = open(stream).map_err(failed).ok()?;

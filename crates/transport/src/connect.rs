@@ -53,8 +53,10 @@ async fn open(
         let stream = within(timeout, UnixStream::connect(address)).await?;
         if url.is_secure() {
             // As in etcd, the socket of `unixs://name:port` needs a certificate for that name. A path has no name.
-            let named = address.rsplit_once(':').filter(|_| !address.contains('/'));
-            let host = named.map_or("localhost", |(host, _)| host);
+            let host = match address.rsplit_once(':') {
+                Some((host, _)) if !address.contains('/') => host,
+                _ => "localhost",
+            };
             return within(for_handshake, tls.ok_or_else(needs_tls)?.connect(host, stream)).await;
         }
         return Ok(Box::new(stream));

@@ -72,7 +72,7 @@ pub async fn decline_or_donate(
             ids: id(SERVER_FROM).zip(id(RAFT_TO)),
         });
         let (head, mut body) = request.into_parts();
-        let donor = donor.clone().filter(|_| head.uri.path() == PeerPage::Rows.path());
+        let donor = if head.uri.path() == PeerPage::Rows.path() { donor.clone() } else { None };
         async move {
             Ok::<_, Infallible>(match donor {
                 None => response::error(StatusCode::SERVICE_UNAVAILABLE, text),

@@ -22,7 +22,7 @@ use crate::peer::Peer;
 use crate::response::{Early, Page, early, error, no_content, with_cluster_id, wrong_method};
 use crate::shared::{MessageOutcome, Shared};
 use crate::snapshot::receive;
-use crate::snapshot::resume::{self, Standing, Transfer};
+use crate::snapshot::resume::{self, Transfer, TransferState};
 use crate::stream_writer::{Requested, StreamType};
 
 /// Checks the version, the cluster and the introduction of the sender. Remembers the URLs of a sender that is not known yet.
@@ -111,10 +111,12 @@ pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> Page
         return *page;
     }
     let transfer = Transfer::from_headers(headers);
-    match transfer.map_or(Standing::Unknown, |transfer| shared.latest_transfer.standing(transfer)) {
-        Standing::Unknown => error(StatusCode::NOT_FOUND, "unknown transfer"),
-        Standing::Busy => error(StatusCode::CONFLICT, "the previous connection is still open"),
-        Standing::At(offset) => {
+    match transfer
+        .map_or(TransferState::Unknown, |transfer| shared.latest_transfer.state_of(transfer))
+    {
+        TransferState::Unknown => error(StatusCode::NOT_FOUND, "unknown transfer"),
+        TransferState::Busy => error(StatusCode::CONFLICT, "the previous connection is still open"),
+        TransferState::At(offset) => {
             let mut page = no_content();
             page.headers_mut().insert(resume::OFFSET, offset.into());
             page

@@ -38,18 +38,18 @@ pub(crate) trait Incomplete: Send {
 
 /// The member's folder of snapshots.
 #[derive(Debug)]
-pub(crate) struct Folder<D: platform::Disk> {
+pub(crate) struct SnapshotDir<D: platform::Disk> {
     snapshotter: Snapshotter<D>,
     received: AtomicU64,
 }
 
-impl<D: platform::Disk> Folder<D> {
+impl<D: platform::Disk> SnapshotDir<D> {
     pub(crate) fn new(snapshotter: Snapshotter<D>) -> Self {
         Self { snapshotter, received: AtomicU64::new(0) }
     }
 }
 
-impl<D: platform::Disk> Store for Folder<D> {
+impl<D: platform::Disk> Store for SnapshotDir<D> {
     fn create(&self, index: u64, bytes: u64) -> Result<Box<dyn Incomplete>, wal::Error> {
         self.snapshotter.check_room(bytes)?;
         let unique = self.received.fetch_add(1, Ordering::Relaxed);

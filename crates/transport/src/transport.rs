@@ -29,7 +29,7 @@ use crate::shared::{Members, Shared};
 use crate::snapshot::resume::Latest;
 use crate::snapshot::send::{self, Outgoing};
 use crate::snapshot::thread::SnapshotThread;
-use crate::snapshot::{Folder, OutSnapshot, SnapshotDb};
+use crate::snapshot::{OutSnapshot, SnapshotDb, SnapshotDir};
 use crate::url::PeerUrl;
 
 /// How long connections have to send what is queued when the transport stops.
@@ -69,7 +69,7 @@ impl Transport {
             probes: Grid::new(origin, probe::period(&config)),
             config,
             owner,
-            store: Arc::new(Folder::new(snapshotter)),
+            store: Arc::new(SnapshotDir::new(snapshotter)),
             metrics,
             handle: runtime.handle().clone(),
             snapshots: snapshots.handle().clone(),

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use der::{Tag, Tagged as _};
-use known_bugs::known_bug;
 
 use crate::extensions::Extensions;
 use crate::schema::{self, Encoded, TbsEnd, UniqueIds, Value, unsigned};
@@ -44,7 +43,7 @@ impl Certificate {
         }
         let signed = &whole.signed.value;
         let version = signed.version.0.as_ref().map_or(1, |field| field.0.saturating_add(1));
-        if !(1..=3).contains(&version) || (version == 1 && known_bug!("version-1")) {
+        if !(1..=3).contains(&version) {
             return Err(Error::malformed("invalid version"));
         }
         let serial =
@@ -167,9 +166,7 @@ impl Certificate {
     /// Checks that it may sign other certificates.
     pub(crate) fn check_may_sign(&self) -> Result<(), Error> {
         let is_authority = self.extensions.is_authority || !self.is_version_3;
-        if (is_authority || known_bug!("any-root-signs"))
-            && (!self.extensions.forbids_signing || known_bug!("key-usage"))
-        {
+        if is_authority && !self.extensions.forbids_signing {
             return Ok(());
         }
         Err(Error::invalid(

@@ -2,8 +2,6 @@
 //!
 //! Issuers are tried in Go's order and against Go's limit, so that both give up on the same chains.
 
-use known_bugs::known_bug;
-
 use crate::key::RSA_BITS_MAX;
 use crate::{Certificate, Error, Roots, Validity, constraints, policies};
 
@@ -66,7 +64,7 @@ impl Roots {
             sent_candidates: 0,
             refusals: Refusals::default(),
         };
-        let found = if self.contains(&leaf) { search.judge_path() } else { search.extend_path() };
+        let found = if self.contains(&leaf) { search.check_path() } else { search.extend_path() };
         let validity = found.map_err(|miss| search.refusals.explain(miss))?;
         if !leaf.key().is_for_tls() {
             return Err(Error::invalid("the certificate has a key of an unsupported type"));
@@ -159,15 +157,13 @@ impl<'a> Search<'a> {
             return Err(Miss::DeadEnd(Error::invalid(text)));
         }
         let intermediates = self.path.len() as u64 - 1;
-        if issuer.extensions.path_length.is_some_and(|max| intermediates > max)
-            && !(known_bug!("path-length") && source == Source::Trusted)
-        {
+        if issuer.extensions.path_length.is_some_and(|max| intermediates > max) {
             let text = "too many intermediates for path length constraint";
             return Err(Miss::DeadEnd(Error::invalid(text)));
         }
         self.path.push(issuer);
         let found = match source {
-            Source::Trusted => self.judge_path(),
+            Source::Trusted => self.check_path(),
             Source::Sent => self.extend_path(),
         };
         self.path.pop();
@@ -175,18 +171,16 @@ impl<'a> Search<'a> {
     }
 
     /// Checks a path that has reached a trusted certificate.
-    fn judge_path(&mut self) -> Result<Validity, Miss> {
+    fn check_path(&mut self) -> Result<Validity, Miss> {
         let path = &self.path[..];
-        let with_usage = if known_bug!("issuer-usage") { &path[..1] } else { path };
         if !policies::are_met(path) {
             self.refusals.policies += 1;
-        } else if !with_usage.iter().all(|it| it.extensions.allows(self.role)) {
+        } else if !path.iter().all(|it| it.extensions.allows(self.role)) {
             self.refusals.usages += 1;
         } else if let Err(error) = constraints::check(path) {
             self.refusals.names.get_or_insert(error);
         } else {
-            let dated = if known_bug!("issuer-dates") { &path[..1] } else { path };
-            return Ok(dated
+            return Ok(path
                 .iter()
                 .map(|it| it.validity())
                 .fold(Validity::ALWAYS, Validity::intersect));

@@ -9,8 +9,6 @@ mod networks;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use known_bugs::known_bug;
-
 use crate::names::{GeneralName, Mailbox, Names, is_domain, quoted};
 use crate::schema::{Encoded, GeneralSubtree, NameConstraints, parse};
 use crate::{Certificate, Error};
@@ -52,9 +50,6 @@ impl Constraints {
         let permitted = Subtrees::parse(&permitted, Wildcards::MatchWholly)?;
         let excluded = Subtrees::parse(&excluded, Wildcards::MatchPartly)?;
         let is_complete = !permitted.has_other_kinds && !excluded.has_other_kinds;
-        if known_bug!("subject-constraints") && !is_complete {
-            return Err(Error::malformed(INVALID));
-        }
         Ok(Self { permitted, excluded, is_complete })
     }
 
@@ -71,25 +66,24 @@ impl Constraints {
             let is_permitted =
                 permitted.networks.is_empty() || permitted.networks.find(address).is_some();
             let name = address.to_canonical();
-            judge("IP address", &name, is_permitted, excluded.networks.find(address))?;
+            check_subtrees("IP address", &name, is_permitted, excluded.networks.find(address))?;
         }
         for name in &names.dns {
             if !is_domain(name) {
                 return Err(format!("x509: cannot parse dnsName {}", quoted(name)));
             }
             let is_permitted = permitted.dns.is_empty() || permitted.dns.find(name).is_some();
-            judge("DNS name", name, is_permitted, excluded.dns.find(name))?;
+            check_subtrees("DNS name", name, is_permitted, excluded.dns.find(name))?;
         }
         for (uri, domain) in domains {
-            let is_permitted = permitted.uris.is_empty()
-                || (permitted.uris.find(domain).is_some() && !known_bug!("uri-constraints"));
-            judge("URI", &uri.text, is_permitted, excluded.uris.find(domain))?;
+            let is_permitted = permitted.uris.is_empty() || permitted.uris.find(domain).is_some();
+            check_subtrees("URI", &uri.text, is_permitted, excluded.uris.find(domain))?;
         }
         for mailbox in &mailboxes {
             let is_permitted = (permitted.mailboxes.is_empty()
                 && permitted.mail_domains.is_empty())
-                || (permitted.find_mailbox(mailbox).is_some() && !known_bug!("mail-constraints"));
-            judge("email address", mailbox, is_permitted, excluded.find_mailbox(mailbox))?;
+                || permitted.find_mailbox(mailbox).is_some();
+            check_subtrees("email address", mailbox, is_permitted, excluded.find_mailbox(mailbox))?;
         }
         Ok(())
     }
@@ -109,7 +103,7 @@ pub(crate) fn check(path: &[&Certificate]) -> Result<(), Error> {
     Ok(())
 }
 
-fn judge(
+fn check_subtrees(
     kind: &str,
     name: &impl ToString,
     is_permitted: bool,

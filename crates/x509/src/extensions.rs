@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use der::asn1::OctetStringRef;
-use known_bugs::known_bug;
 
 use crate::constraints::Constraints;
 use crate::names::Names;
@@ -86,10 +85,7 @@ impl Extensions {
             "2.5.29.31" => {
                 parse::<Vec<DistributionPoint<'_>>>(value, "invalid CRL distribution points")?;
             }
-            "2.5.29.32" => {
-                self.policies.read_policies(value)?;
-                return Ok(!known_bug!("critical-policies"));
-            }
+            "2.5.29.32" => self.policies.read_policies(value)?,
             "2.5.29.33" => self.policies.read_mappings(value)?,
             "2.5.29.35" => {
                 never_critical("authority key identifier")?;
@@ -119,7 +115,7 @@ impl Extensions {
             Role::Server { .. } => "1.3.6.1.5.5.7.3.1",
             Role::Client => "1.3.6.1.5.5.7.3.2",
         };
-        let fits = |usage: &String| usage == wanted || (usage == ANY && !known_bug!("usage-any"));
+        let fits = |usage: &String| usage == wanted || usage == ANY;
         self.usages.is_empty() || self.usages.iter().any(fits)
     }
 }

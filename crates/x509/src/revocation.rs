@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use der::asn1::IntRef;
-use known_bugs::known_bug;
 
 use crate::schema::{CertificateList, Encoded, parse, unsigned};
 use crate::{Certificate, Error};
@@ -36,9 +35,7 @@ impl Revoked {
         }
         let mut lists = 0;
         for block in gotext::pem::blocks(rest).filter(|block| block.label == LABEL) {
-            if (lists == 0 || !known_bug!("first-list"))
-                && revoked.add(&block.bytes)? < block.bytes.len()
-            {
+            if revoked.add(&block.bytes)? < block.bytes.len() {
                 return Err(Error::Malformed(format!("{MALFORMED}: trailing data")));
             }
             lists += 1;

@@ -164,7 +164,7 @@ impl Decoder<'_> {
                 let is_trimmed = text.trim().len() == text.len();
                 let text = text.as_bytes();
                 let number = number::len(text).and_then(|len| text.get(..len));
-                number.filter(|_| is_trimmed).and_then(number::integer).and_then(int)
+                if is_trimmed { number.and_then(number::integer).and_then(int) } else { None }
             }
             (Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64, Some(b'-' | b'0'..=b'9')) => {
                 self.number().and_then(int)
@@ -329,13 +329,13 @@ impl Decoder<'_> {
     }
 
     /// Reserves a place for a length.
-    fn open(&mut self) -> (usize, usize) {
+    fn open(&mut self) -> OpenLength {
         self.marks.push(Mark { at: self.out.len(), len: 0 });
-        (self.marks.len() - 1, self.extra)
+        OpenLength { mark: self.marks.len() - 1, extra: self.extra }
     }
 
     /// Sets a reserved length to the size of everything that was written since then.
-    fn close(&mut self, (mark, extra): (usize, usize)) {
+    fn close(&mut self, OpenLength { mark, extra }: OpenLength) {
         let Some(mark) = self.marks.get_mut(mark) else { return };
         mark.len = self.out.len() - mark.at + (self.extra - extra);
         self.extra += varint_len(mark.len);
@@ -352,6 +352,15 @@ impl Decoder<'_> {
         whole.extend_from_slice(self.out.get(from..).unwrap_or_default());
         whole
     }
+}
+
+/// A length prefix that is reserved, and whose value is not known yet.
+#[derive(Clone, Copy)]
+struct OpenLength {
+    /// Its index in `marks`.
+    mark: usize,
+    /// The total size of the finished length prefixes when it was reserved.
+    extra: usize,
 }
 
 const UNEXPECTED_END: &str = "proto: unexpected EOF";

@@ -44,7 +44,7 @@ pub(super) async fn open(
     let state = State {
         connection,
         call_wakers: FxHashMap::default(),
-        is_room_awaited: false,
+        is_capacity_awaited: false,
         task_waker: None,
         end_reason: None,
         is_abandoned: false,
@@ -52,7 +52,7 @@ pub(super) async fn open(
     let shared = Arc::new(Shared {
         state: Mutex::new(state),
         closed: watch::Sender::new(false),
-        room: Notify::new(),
+        capacity_freed: Notify::new(),
     });
     let now = Instant::now();
     tokio::spawn(Driver {
@@ -311,7 +311,7 @@ impl Driver {
             for call in state.connection.close(reason) {
                 state.wake_call(call);
             }
-            self.shared.room.notify_waiters();
+            self.shared.capacity_freed.notify_waiters();
         }
         drop(state);
         self.shared.closed.send_replace(true);

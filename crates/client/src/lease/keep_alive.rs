@@ -102,7 +102,7 @@ struct Lease {
     deadline: Duration,
     /// Whether `deadline` comes from a response. An assumption does not change it then.
     is_confirmed: bool,
-    next_renewal: Duration,
+    next_keep_alive: Duration,
     /// The TTL of the last response, or the assumed one.
     ttl: Duration,
     /// When the requests were sent that are not answered yet.
@@ -115,7 +115,7 @@ impl Leases {
             listeners: Vec::new(),
             deadline: now,
             is_confirmed: false,
-            next_renewal: now,
+            next_keep_alive: now,
             ttl: listener.deadline.get().saturating_sub(now),
             unanswered: VecDeque::new(),
         };
@@ -141,9 +141,9 @@ impl Leases {
     /// Returns the leases to renew now. They are due again after a while, in case there is no response. Until the
     /// stream is open, requests only wait, so one for each lease is enough.
     fn due(&mut self, now: Duration, is_open: bool) -> Vec<i64> {
-        let due = self.0.iter_mut().filter(|(_, lease)| lease.next_renewal <= now);
+        let due = self.0.iter_mut().filter(|(_, lease)| lease.next_keep_alive <= now);
         due.filter_map(|(&id, lease)| {
-            lease.next_renewal = now + RETRY_WAIT;
+            lease.next_keep_alive = now + RETRY_WAIT;
             if !is_open && !lease.unanswered.is_empty() {
                 return None;
             }
@@ -155,7 +155,7 @@ impl Leases {
 
     /// When the next lease has to be renewed, or expires.
     fn next_time(&self) -> Option<Duration> {
-        self.0.values().map(|lease| lease.next_renewal.min(lease.deadline)).min()
+        self.0.values().map(|lease| lease.next_keep_alive.min(lease.deadline)).min()
     }
 
     /// The time until the first lease expires.
@@ -188,7 +188,7 @@ impl Leases {
         // deadline is near.
         let last_asked = lease.unanswered.back().copied().unwrap_or(asked);
         let left = lease.deadline.saturating_sub(now);
-        lease.next_renewal = (last_asked + ttl / 3).min(now + left / 3);
+        lease.next_keep_alive = (last_asked + ttl / 3).min(now + left / 3);
         for listener in &lease.listeners {
             listener.deadline.set(lease.deadline);
             // A listener that has too many unread renewals does not get this one.
@@ -219,7 +219,7 @@ impl Leases {
     /// Prepares for a new stream: all leases are renewed there at once.
     fn on_reopen(&mut self, now: Duration) {
         for lease in self.0.values_mut() {
-            lease.next_renewal = lease.next_renewal.min(now);
+            lease.next_keep_alive = lease.next_keep_alive.min(now);
             lease.unanswered.clear();
         }
     }

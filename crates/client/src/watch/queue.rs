@@ -48,7 +48,7 @@ struct State {
 pub(crate) struct Popped {
     pub(crate) response: Result<WatchResponse>,
     /// The watcher was paused, and must be created again on the stream.
-    pub(crate) has_room_again: bool,
+    pub(crate) should_resume: bool,
 }
 
 impl Queue {
@@ -85,9 +85,9 @@ impl Queue {
         state.bytes += bytes;
         let all_bytes = self.all_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         state.is_paused = state.bytes > QUEUE_BYTES_MAX && all_bytes > ALL_BYTES_MAX;
-        let has_room = !state.is_paused;
+        let has_capacity = !state.is_paused;
         wake_owner(state);
-        has_room
+        has_capacity
     }
 
     /// Whether the watcher is cancelled on the server until there is room.
@@ -124,13 +124,13 @@ impl Queue {
         if let Some((response, bytes)) = state.responses.pop_front() {
             state.bytes -= bytes;
             self.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
-            let has_room_again = state.is_paused && state.bytes <= QUEUE_BYTES_MAX / 2;
-            state.is_paused &= !has_room_again;
-            return Poll::Ready(Some(Popped { response: Ok(response), has_room_again }));
+            let should_resume = state.is_paused && state.bytes <= QUEUE_BYTES_MAX / 2;
+            state.is_paused &= !should_resume;
+            return Poll::Ready(Some(Popped { response: Ok(response), should_resume }));
         }
         if let Some(error) = state.end.take() {
             state.is_over = true;
-            return Poll::Ready(Some(Popped { response: Err(error), has_room_again: false }));
+            return Poll::Ready(Some(Popped { response: Err(error), should_resume: false }));
         }
         if state.is_over {
             return Poll::Ready(None);

@@ -190,13 +190,13 @@ impl Watches {
             return Ok(());
         }
         let Some(entry) = self.entries.get_mut(&key) else { return Ok(()) };
-        let has_room = if response.events.is_empty() && !response.fragment && entry.parts.is_empty()
-        {
-            entry.deliver_progress(header)
-        } else {
-            entry.deliver_events(header, response.events, response.fragment)
-        };
-        if !has_room {
+        let has_capacity =
+            if response.events.is_empty() && !response.fragment && entry.parts.is_empty() {
+                entry.deliver_progress(header)
+            } else {
+                entry.deliver_events(header, response.events, response.fragment)
+            };
+        if !has_capacity {
             entry.is_requested = false;
             entry.id = None;
             self.by_id.remove(&response.watch_id);

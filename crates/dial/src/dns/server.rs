@@ -94,7 +94,8 @@ impl Server {
         let Lookup { name, settings, sequence, last_failure, .. } = &*self.lookup;
         let _guard = if settings.is_sequential { Some(sequence.lock().await) } else { None };
         let question = request.queries.first().cloned().unwrap_or_default();
-        let answer = self.exchange(request).await.and_then(|answer| judge(answer, &question));
+        let answer =
+            self.exchange(request).await.and_then(|answer| check_response(answer, &question));
         if question.name.eq_ignore_root(name) {
             let reason = answer.as_ref().err().cloned().unwrap_or(Reason::NotFound);
             *last_failure.lock() = Some((self.address, reason));
@@ -149,7 +150,7 @@ impl Server {
 }
 
 /// Returns an answer with only the records that were asked for, or the reason to ask another server.
-fn judge(mut answer: Message, question: &Query) -> Result<Message, Reason> {
+fn check_response(mut answer: Message, question: &Query) -> Result<Message, Reason> {
     let is_empty = answer.answers.is_empty() && answer.additionals.is_empty();
     let knows = answer.authoritative || answer.recursion_available || answer.edns.is_some();
     match answer.response_code {

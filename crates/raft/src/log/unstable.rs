@@ -126,9 +126,11 @@ impl Unstable {
     }
 
     pub(crate) fn stable_snapshot_to(&mut self, index: u64) {
-        let is_it =
-            |snapshot: &Snapshot| snapshot.metadata.index == index || known_bugs::known_bug!("R22");
-        if self.snapshot.as_ref().is_some_and(is_it) {
+        if known_bugs::known_bug!("stale-snapshot-ack") && self.snapshot.is_some() {
+            self.snapshot = None;
+            self.snapshot_in_progress = false;
+        }
+        if self.snapshot.as_ref().is_some_and(|snapshot| snapshot.metadata.index == index) {
             self.snapshot = None;
             self.snapshot_in_progress = false;
         }

@@ -11,6 +11,7 @@ use crate::logger::log_line;
 use crate::pb::{Message, MessageType};
 use crate::quorum::VoteResult;
 use crate::storage::Storage;
+use crate::tracker::VoteTally;
 
 /// The kind of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,8 +37,7 @@ impl<S: Storage> Raft<S> {
     /// replaced by a snapshot.
     pub(super) fn is_promotable(&self) -> bool {
         let progress = self.trk.progress.get(self.config.id);
-        progress
-            .is_some_and(|progress| !progress.is_learner || known_bugs::known_bug!("R9-campaign"))
+        progress.is_some_and(|progress| !progress.is_learner)
             && !self.log.has_next_or_in_progress_snapshot()
     }
 
@@ -138,8 +138,7 @@ impl<S: Storage> Raft<S> {
         let can_vote = self.vote == m.from
             || (self.vote == NONE && self.lead == NONE)
             || (m.msg_type == MessageType::PreVote && m.term > self.term);
-        let is_deaf = known_bugs::known_bug!("R9-vote") && self.is_learner;
-        if !can_vote || !self.log.is_up_to_date(m.entry_id()) || is_deaf {
+        if !can_vote || !self.log.is_up_to_date(m.entry_id()) {
             return self.reject_vote(m);
         }
         self.log_vote(m, "cast", "for", format_args!(""));
@@ -240,7 +239,7 @@ impl<S: Storage> Raft<S> {
             self.term
         );
         self.trk.record_vote(m.from, !m.reject);
-        let (granted, rejected, result) = self.trk.tally_votes();
+        let VoteTally { granted, rejected, result } = self.trk.tally_votes();
         log_line!(
             self.logger,
             Info,

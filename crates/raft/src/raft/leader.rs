@@ -19,9 +19,6 @@ impl<S: Storage> Raft<S> {
             MessageType::Prop => return self.handle_proposal(m.entries),
             MessageType::ReadIndex => self.handle_read_index(m),
             MessageType::ForgetLeader => {}
-            _ if known_bugs::known_bug!("R24") && !self.trk.progress.contains(m.from) => {
-                panic!("no progress of {:x}", m.from)
-            }
             // all other messages concern the sender's progress
             _ if !self.trk.progress.contains(m.from) => log_line!(
                 self.logger,
@@ -51,7 +48,7 @@ impl<S: Storage> Raft<S> {
             self.become_follower(self.term, NONE);
         }
         for (member, progress) in self.trk.progress.iter_mut() {
-            progress.recent_active &= member == id || known_bugs::known_bug!("R21");
+            progress.recent_active &= member == id;
         }
     }
 
@@ -144,9 +141,6 @@ impl<S: Storage> Raft<S> {
         }
         let last = first + entries.len() as u64 - 1;
         self.log.append(entries, first, &mut self.logger);
-        if known_bugs::known_bug!("R13") {
-            self.handle_append_ack(self.config.id, last);
-        }
         // The leader's own log counts towards the quorum, but only once it is durable. So the leader sends itself an
         // acknowledgement, which waits for the write.
         self.send(Message {
@@ -216,15 +210,14 @@ impl<S: Storage> Raft<S> {
             return false;
         }
         let index = progress.next_index - 1;
-        let log_term = match self.log.term(index) {
-            Ok(term) => term,
-            Err(_)
-                if known_bugs::known_bug!("R1") && progress.state == ProgressState::Replicate =>
-            {
-                0
-            }
-            Err(_) => return self.maybe_send_snapshot(to),
-        };
+        let mut log_term = self.log.term(index);
+        if known_bugs::known_bug!("append-after-compacted-entry")
+            && log_term.is_err()
+            && progress.state == ProgressState::Replicate
+        {
+            log_term = Ok(0);
+        }
+        let Ok(log_term) = log_term else { return self.maybe_send_snapshot(to) };
         // While the window is full, only empty appends are sent. Eventually one arrives, and the response frees the
         // window even if all messages in it were lost.
         let throttled = progress.state == ProgressState::Replicate && progress.inflights.is_full();
@@ -260,7 +253,7 @@ impl<S: Storage> Raft<S> {
     /// Sends `to` the entries that the storage has just loaded.
     pub(crate) fn resume_appends(&mut self, to: u64) {
         let is_follower = self.is_leader() && to != self.config.id;
-        if let Some(progress) = self.trk.progress.get_mut(to).filter(|_| is_follower) {
+        if is_follower && let Some(progress) = self.trk.progress.get_mut(to) {
             progress.msg_app_flow_paused = progress.inflights.is_full();
             while self.maybe_send_append(to, false) {}
         }
@@ -393,11 +386,7 @@ impl<S: Storage> Raft<S> {
             ProgressState::Probe => progress.become_replicate(),
             // The follower may have applied another snapshot than the one sent, even one from another member. It is
             // enough that this log contains the entries that follow it.
-            ProgressState::Snapshot
-                if progress.match_index + 1 >= self.log.first_index()
-                    && !(known_bugs::known_bug!("R17")
-                        && progress.match_index < progress.pending_snapshot) =>
-            {
+            ProgressState::Snapshot if progress.match_index + 1 >= self.log.first_index() => {
                 log_line!(
                     self.logger,
                     Debug,
@@ -437,9 +426,9 @@ impl<S: Storage> Raft<S> {
     /// Advances the commit index to what a quorum has in its logs. Returns whether it has changed.
     pub(super) fn maybe_commit(&mut self) -> bool {
         let at = EntryId { term: self.term, index: self.trk.committed() };
-        let is_news = self.log.maybe_commit(at);
+        let has_advanced = self.log.maybe_commit(at);
         self.trace(TraceEventType::Commit);
-        is_news
+        has_advanced
     }
 
     fn handle_heartbeat_response(&mut self, m: &Message) -> Result<(), Error> {

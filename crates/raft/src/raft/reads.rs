@@ -14,12 +14,10 @@ impl<S: Storage> Raft<S> {
         //
         // DIFF(etcd): here a single voter waits too. Right after a restart its commit index is the last one that it
         // saved, which may be lower than what it had acknowledged.
-        if !self.has_committed_in_term() {
-            if !known_bugs::known_bug!("R20") {
-                self.pending_read_index.push(m);
-            }
-        } else {
+        if self.has_committed_in_term() {
             self.confirm_read(m);
+        } else {
+            self.pending_read_index.push(m);
         }
     }
 
@@ -33,7 +31,10 @@ impl<S: Storage> Raft<S> {
     }
 
     fn has_committed_in_term(&self) -> bool {
-        known_bugs::known_bug!("7331") || self.log.term_or_zero(self.log.committed) == self.term
+        if known_bugs::known_bug!("read-index-before-first-commit") {
+            return true;
+        }
+        self.log.term_or_zero(self.log.committed) == self.term
     }
 
     fn confirm_read(&mut self, m: Message) {
@@ -71,8 +72,7 @@ impl<S: Storage> Raft<S> {
     }
 
     fn answer_read(&mut self, m: Message, index: u64) {
-        let is_lost = known_bugs::known_bug!("R10") && self.trk.is_singleton();
-        if m.from != NONE && m.from != self.config.id && !is_lost {
+        if m.from != NONE && m.from != self.config.id {
             return self.send(Message {
                 msg_type: MessageType::ReadIndexResp,
                 to: m.from,

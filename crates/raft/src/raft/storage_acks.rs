@@ -70,9 +70,7 @@ impl<S: Storage> Raft<S> {
         self.log.applied_to(applied, size);
         if self.state == StateType::Leader
             && self.trk.config.auto_leave
-            && applied
-                >= self.leader_state.pending_conf_index + u64::from(known_bugs::known_bug!("R7"))
-            && !(known_bugs::known_bug!("R8") && applied > self.leader_state.pending_conf_index)
+            && applied >= self.leader_state.pending_conf_index
         {
             self.leave_joint_automatically();
         }

@@ -34,8 +34,7 @@ impl<S: Storage> Raft<S> {
 
     pub(super) fn trace_new_conf(&mut self, config: &crate::tracker::Config) {
         if self.tracer.is_some() {
-            let voters = if known_bugs::known_bug!("R18") { &self.trk.config } else { config };
-            let properties = TraceProperties::NewConf(voters.voters.incoming.clone());
+            let properties = TraceProperties::NewConf(config.voters.incoming.clone());
             self.trace_with(TraceEventType::ApplyConfChange, None, properties);
         }
     }

@@ -11,7 +11,7 @@ impl<S: Storage> Raft<S> {
         let id = self.config.id;
         let term = self.term;
         let Some(progress) = self.trk.progress.get(to) else { return };
-        if progress.is_learner && !known_bugs::known_bug!("R26-learner") {
+        if progress.is_learner {
             log_line!(self.logger, Debug, "{id:x} is learner. Ignored transferring leadership");
             return;
         }
@@ -66,9 +66,7 @@ impl<S: Storage> Raft<S> {
     }
 
     pub(super) fn abort_transfer_unless_voter(&mut self) {
-        if !self.trk.config.voters.contains(self.leader_state.transferee)
-            && !known_bugs::known_bug!("R26-removed")
-        {
+        if !self.trk.config.voters.contains(self.leader_state.transferee) {
             self.leader_state.transferee = NONE;
         }
     }

@@ -75,7 +75,7 @@ fn validate_append(m: &Message) -> Result<(), &'static str> {
     let mut index = m.index;
     let mut term = m.log_term;
     for entry in &m.entries {
-        if entry.index != index + 1 && !known_bugs::known_bug!("R5") {
+        if entry.index != index + 1 {
             return Err("gap in entries");
         }
         if entry.term < term || entry.term == 0 {

@@ -97,7 +97,10 @@ impl<S: Storage> RawNode<S> {
         ready.snapshot = raft.log.next_unstable_snapshot().cloned();
         ready.must_sync = !ready.entries.is_empty()
             || hard_state.vote != prev.vote
-            || (hard_state.term != prev.term && !known_bugs::known_bug!("R19"));
+            || hard_state.term != prev.term;
+        if known_bugs::known_bug!("term-not-fsynced") {
+            ready.must_sync = !ready.entries.is_empty() || hard_state.vote != prev.vote;
+        }
 
         let sizes = EntrySizes::of(&ready.committed_entries);
         if self.async_storage_writes {

@@ -8,12 +8,19 @@ use std::collections::VecDeque;
 /// would block the follower for ever.
 #[derive(Clone, Debug)]
 pub struct Inflights {
-    /// Last entry index and size of each message. Invariant: the indexes do not decrease.
-    window: VecDeque<(u64, u64)>,
+    /// Invariant: the indexes do not decrease.
+    window: VecDeque<Inflight>,
     /// Invariant: the sum of the sizes in `window`.
     bytes: u64,
     count_max: usize,
     bytes_max: u64,
+}
+
+/// An unacknowledged append message.
+#[derive(Clone, Copy, Debug)]
+struct Inflight {
+    last_index: u64,
+    bytes: u64,
 }
 
 impl Inflights {
@@ -25,14 +32,14 @@ impl Inflights {
     /// Records a sent message whose last entry is at `index`. Panics if the window is full.
     pub fn add(&mut self, index: u64, bytes: u64) {
         assert!(!self.is_full(), "cannot add into a Full inflights");
-        self.window.push_back((index, bytes));
+        self.window.push_back(Inflight { last_index: index, bytes });
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
     /// Removes the messages whose last entry is at or before `index`, because the follower has acknowledged them.
     pub fn free_le(&mut self, index: u64) {
-        while let Some(&(first, bytes)) = self.window.front() {
-            if index < first {
+        while let Some(&Inflight { last_index, bytes }) = self.window.front() {
+            if index < last_index {
                 return;
             }
             self.window.pop_front();
@@ -58,13 +65,11 @@ impl Inflights {
 
     #[cfg(test)]
     pub(super) fn sizes(&self) -> impl Iterator<Item = u64> {
-        self.window.iter().map(|&(_, bytes)| bytes)
+        self.window.iter().map(|message| message.bytes)
     }
 
     pub(super) fn reset(&mut self) {
         self.window.clear();
-        if !known_bugs::known_bug!("R3") {
-            self.bytes = 0;
-        }
+        self.bytes = 0;
     }
 }

@@ -159,8 +159,7 @@ impl Progress {
             return false;
         }
         let hint = rejected.min(match_hint.saturating_add(1));
-        let least = if known_bugs::known_bug!("R6") { 1 } else { self.match_index + 1 };
-        self.next_index = hint.max(least);
+        self.next_index = hint.max(self.match_index + 1);
         self.sent_commit = self.sent_commit.min(self.next_index - 1);
         self.msg_app_flow_paused = false;
         true

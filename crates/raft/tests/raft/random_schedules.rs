@@ -131,7 +131,9 @@ impl Member {
         if !hard_state.is_empty() {
             self.disk.set_hard_state(hard_state);
         }
-        if let Some(snapshot) = snapshot.filter(|_| kept > 0) {
+        if kept > 0
+            && let Some(snapshot) = snapshot
+        {
             self.disk.apply_snapshot(snapshot.clone()).expect("newer than the one here");
         }
         self.disk.append(&entries[..kept.min(entries.len())]);

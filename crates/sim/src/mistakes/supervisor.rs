@@ -29,11 +29,10 @@ impl World {
     /// Whether the start that is due has `--force-new-cluster`. A program that restarts itself drops the flag.
     pub(crate) fn take_force_flag(&mut self, site: usize) -> bool {
         let machine = &mut self.sites[site].machine;
-        if !machine.restarts_itself {
-            machine.runs_forced = machine.says_force;
-        } else if !known_bug!("heal-force") {
-            machine.runs_forced = false;
+        if known_bug!("heal-repeats-force-new-cluster") && machine.restarts_itself {
+            return machine.runs_forced;
         }
+        machine.runs_forced = machine.says_force && !machine.restarts_itself;
         machine.runs_forced
     }
 

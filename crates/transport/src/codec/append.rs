@@ -83,7 +83,7 @@ enum Step {
         entries: Vec<Entry>,
         left: u64,
         /// How many bytes the remaining entries may have.
-        room: u64,
+        bytes_left: u64,
     },
     Message,
 }
@@ -136,7 +136,7 @@ impl AppendDecoder {
                         return Err(CodecError::LimitExceeded);
                     }
                     let entries = Vec::new();
-                    self.step = Step::Entries { entries, left, room: MESSAGE_BYTES_MAX };
+                    self.step = Step::Entries { entries, left, bytes_left: MESSAGE_BYTES_MAX };
                 }
                 Step::Entries { left: 0, entries, .. } => {
                     let Some(commit) = self.arrived.number() else { return Ok(None) };
@@ -144,9 +144,9 @@ impl AppendDecoder {
                     self.step = Step::Type;
                     return self.continued(entries, commit).map(Some);
                 }
-                Step::Entries { entries, left, room } => {
-                    let Some(bytes) = self.arrived.sized(*room)? else { return Ok(None) };
-                    *room -= bytes.len() as u64;
+                Step::Entries { entries, left, bytes_left } => {
+                    let Some(bytes) = self.arrived.sized(*bytes_left)? else { return Ok(None) };
+                    *bytes_left -= bytes.len() as u64;
                     *left -= 1;
                     entries.push(Entry::decode(bytes)?);
                 }

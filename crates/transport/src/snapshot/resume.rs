@@ -43,7 +43,7 @@ pub(crate) struct Transfer {
 }
 
 /// What the receiver has of a transfer.
-pub(crate) enum Standing {
+pub(crate) enum TransferState {
     Unknown,
     /// It has not noticed yet that the connection broke.
     Busy,
@@ -114,12 +114,12 @@ impl Latest {
         taken.map(|(partial, _)| partial)
     }
 
-    pub(crate) fn standing(&self, transfer: Transfer) -> Standing {
+    pub(crate) fn state_of(&self, transfer: Transfer) -> TransferState {
         let slot = self.0.lock();
         match &slot.parked {
-            _ if slot.transfer != Some(transfer) => Standing::Unknown,
-            Some((partial, _)) => Standing::At(partial.len()),
-            None => Standing::Busy,
+            _ if slot.transfer != Some(transfer) => TransferState::Unknown,
+            Some((partial, _)) => TransferState::At(partial.len()),
+            None => TransferState::Busy,
         }
     }
 }
@@ -134,9 +134,9 @@ pub(super) async fn find_offset(
         tokio::time::sleep(RETRY_INTERVAL).await;
         let url = peer.picker.pick();
         match ask(peer, url.clone(), transfer).await {
-            Ok(Standing::At(offset)) => return (offset <= transfer.size).then_some(offset),
-            Ok(Standing::Unknown) => return None,
-            Ok(Standing::Busy) => {}
+            Ok(TransferState::At(offset)) => return (offset <= transfer.size).then_some(offset),
+            Ok(TransferState::Unknown) => return None,
+            Ok(TransferState::Busy) => {}
             // The receiver's process has ended, and its next start removes the partial file.
             Err(err) if err.kind() == io::ErrorKind::ConnectionRefused => return None,
             Err(_) => peer.picker.unreachable(&url),
@@ -145,7 +145,7 @@ pub(super) async fn find_offset(
     None
 }
 
-async fn ask(peer: &Peer, url: PeerUrl, transfer: Transfer) -> io::Result<Standing> {
+async fn ask(peer: &Peer, url: PeerUrl, transfer: Transfer) -> io::Result<TransferState> {
     let config = peer.config();
     let mut all = HeaderMap::from_iter(transfer.headers());
     headers::identify(config, &mut all);
@@ -154,8 +154,8 @@ async fn ask(peer: &Peer, url: PeerUrl, transfer: Transfer) -> io::Result<Standi
     call.headers.extend(all.iter().map(|(name, value)| (name.clone(), value.clone())));
     let answer = call.send().await?;
     Ok(match number(&answer.headers, &OFFSET) {
-        Some(offset) => Standing::At(offset),
-        None if answer.status == StatusCode::CONFLICT => Standing::Busy,
-        None => Standing::Unknown,
+        Some(offset) => TransferState::At(offset),
+        None if answer.status == StatusCode::CONFLICT => TransferState::Busy,
+        None => TransferState::Unknown,
     })
 }

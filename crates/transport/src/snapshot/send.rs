@@ -197,7 +197,10 @@ async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), Post
             // A proxy reports a broken connection with a status, and so does a receiver that has waited too long.
             PostError::Io(_) | PostError::Status { .. } => true,
         };
-        let Some(transfer) = transfer.filter(|_| may_have_part) else { return Err(err) };
+        if !may_have_part {
+            return Err(err);
+        }
+        let Some(transfer) = transfer else { return Err(err) };
         let Ok(Some(readable)) = reading.await else { return Err(err) };
         let since = *stuck_since.get_or_insert_with(Instant::now);
         let Some(next) = resume::find_offset(peer, transfer, since).await else { return Err(err) };

@@ -56,8 +56,10 @@ impl Framing {
             str::from_utf8(text).ok().filter(|text| !text.starts_with('+'))?.parse().ok()
         });
         let Some(first) = lengths.next() else { return Ok(Self::UntilClose) };
-        let length = first.filter(|_| lengths.all(|other| other == first));
-        length.map(Self::Length).ok_or_else(|| invalid("bad Content-Length"))
+        match first {
+            Some(length) if lengths.all(|other| other == first) => Ok(Self::Length(length)),
+            _ => Err(invalid("bad Content-Length")),
+        }
     }
 
     const fn gap(expected: Expected) -> Self {

@@ -154,10 +154,10 @@ impl Input {
         self.buffer.copy_within(self.unread.clone(), 0);
         self.unread = 0..self.unread.len();
         poll_fn(|cx| {
-            let mut room = ReadBuf::new(&mut self.buffer[self.unread.end..]);
-            if Pin::new(&mut self.connection).poll_read(cx, &mut room)?.is_ready() {
-                self.unread.end += room.filled().len();
-                return Poll::Ready(Ok(room.filled().len()));
+            let mut spare = ReadBuf::new(&mut self.buffer[self.unread.end..]);
+            if Pin::new(&mut self.connection).poll_read(cx, &mut spare)?.is_ready() {
+                self.unread.end += spare.filled().len();
+                return Poll::Ready(Ok(spare.filled().len()));
             }
             loop {
                 ready!(self.timer.as_mut().poll(cx));

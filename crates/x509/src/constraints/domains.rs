@@ -48,7 +48,8 @@ impl Domains {
         let key = key(name);
         let before = self.sorted.partition_point(|(own, _)| *own <= key).checked_sub(1);
         let covering = before.filter(|at| covers(&self.sorted[*at].0, &key));
-        let overlapping = || self.by_parent.get(parent(&key).filter(|_| name.starts_with('*'))?);
+        let overlapping =
+            || if name.starts_with('*') { self.by_parent.get(parent(&key)?) } else { None };
         covering.or_else(|| overlapping().copied()).map(|at| self.sorted[at].1.as_str())
     }
 }

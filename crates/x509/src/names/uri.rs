@@ -97,12 +97,18 @@ fn unescape_host(scheme: &str, host: &str) -> Option<String> {
         let is_valid = address.parse::<Ipv6Addr>().is_ok()
             && zone != Some("")
             && (port.is_empty() || is_port(port.strip_prefix(':')?));
-        return unescape(host, |it| is_in_host(it) || it == b'%').filter(|_| is_valid);
+        if !is_valid {
+            return None;
+        }
+        return unescape(host, |it| is_in_host(it) || it == b'%');
     }
     // Databases have lists of hosts and ports in their URIs, so only HTTP is limited to one colon.
     let is_http = ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it));
     let split = if is_http { host.split_once(':') } else { host.rsplit_once(':') };
-    unescape(host, |it| it == b'%').filter(|_| split.is_none_or(|(_, port)| is_port(port)))
+    if split.is_some_and(|(_, port)| !is_port(port)) {
+        return None;
+    }
+    unescape(host, |it| it == b'%')
 }
 
 /// Replaces each `%xx` with its character; `None` if one is malformed, or stands for a byte that is not allowed.
@@ -111,7 +117,10 @@ fn unescape(text: &str, is_allowed: fn(u8) -> bool) -> Option<String> {
     let mut plain = parts.next()?.to_owned();
     for part in parts {
         let (digits, rest) = part.split_at_checked(2)?;
-        let byte = u8::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'));
+        if digits.starts_with('+') {
+            return None;
+        }
+        let byte = u8::from_str_radix(digits, 16).ok();
         plain.push(char::from(byte.filter(|byte| is_allowed(*byte))?));
         plain.push_str(rest);
     }

@@ -37,17 +37,17 @@ impl Inbound {
         self.decoder
             .decode(block, |field| builder.add(field))
             .map_err(|error| Error::new(ErrorCode::COMPRESSION_ERROR, error.0))?;
-        let verdict = builder.finish();
+        let validity = builder.finish();
         if is_head {
             self.head_generation = None;
-            if verdict.is_ok() && block.len() <= REPEATED_BLOCK_MAX {
+            if validity.is_ok() && block.len() <= REPEATED_BLOCK_MAX {
                 self.head_block.clear();
                 self.head_block.extend_from_slice(block);
                 // If the block itself changed the table, this generation never returns, and the next block is decoded.
                 self.head_generation = Some(generation);
             }
         }
-        Ok(verdict)
+        Ok(validity)
     }
 }
 
@@ -120,7 +120,7 @@ impl<H: Half> Connection<H> {
         end: bool,
         block: &[u8],
     ) -> FrameResult<'i> {
-        let verdict = self.decode(ListKind::Trailers, block)?;
+        let validity = self.decode(ListKind::Trailers, block)?;
         let Some(stream) = self.streams.get_mut(id) else {
             return match H::how_ended(self, id) {
                 Ended::ByUs => self.charge_idle_frames(1).map(|()| None),
@@ -132,7 +132,7 @@ impl<H: Half> Connection<H> {
         };
         let fault = if !stream.receiving {
             Some(ErrorCode::STREAM_CLOSED)
-        } else if !end || verdict.is_err() || stream.length_left.is_some_and(|left| left > 0) {
+        } else if !end || validity.is_err() || stream.length_left.is_some_and(|left| left > 0) {
             Some(ErrorCode::PROTOCOL_ERROR)
         } else {
             None
