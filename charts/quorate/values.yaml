@@ -3,11 +3,11 @@
 # The number of members: 1, 3, 5 or 7. The default is 3. Change it with `helm upgrade`, never with `kubectl scale`.
 replicas:
 
-# With OnDelete, an upgrade restarts no pod, and you delete them in an order of your own.
+# With OnDelete, an upgrade restarts no pod, and you delete them manually, in the order you choose.
 updateStrategy: {type: RollingUpdate}
 
 image:
-  # Required: the image in a registry of yours, such as registry.example.com/quorate/etcd.
+  # Required: the image in your own registry, such as registry.example.com/quorate/etcd.
   repository: ""
   # The default is the chart's appVersion.
   tag: ""
@@ -19,32 +19,32 @@ nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# Whether pods that are all empty found a cluster (new), or wait (existing). With auto, that is new until an upgrade finds a ready pod.
+# Whether pods that all have empty volumes bootstrap a cluster (new), or wait (existing). With auto, that is new until an upgrade finds a ready pod.
 initialClusterState: auto
 
-# Further flags of the server, without their dashes, such as {auto-compaction-retention: 1h}. Only prefix-quotas may be a list.
+# Additional server flags, without their dashes, such as {auto-compaction-retention: 1h}. Only prefix-quotas may be a list.
 settings:
-  # Near the quota, members drop the history that is older than this, and free its space. 0 turns this off.
+  # Near the quota, members compact history older than this and defragment. 0 disables it.
   auto-free-retention: 5m
 extraEnv: []
 
-# Kubernetes does not let these change after the installation.
+# These are immutable after installation.
 persistence:
   size: 8Gi
-  # The default is global.defaultStorageClass, or else that of the cluster. "-" is for volumes without a class.
+  # The default is global.defaultStorageClass, or else the cluster's default StorageClass. "-" is for volumes without a class.
   storageClass: ""
   selector: {}
   accessModes: [ReadWriteOnce]
   labels: {}
   annotations: {}
 
-# Each side takes its certificate from existingSecret, or else from cert-manager.
+# Client and peer certificates each come from existingSecret, or else from cert-manager.
 tls:
-  # For cert-manager, such as {name: my-authority, kind: ClusterIssuer}. The issuer must fill in ca.crt.
+  # For cert-manager, such as {name: my-ca, kind: ClusterIssuer}. The issuer must fill in ca.crt.
   issuerRef: {}
   client:
     enabled: false
-    # Whether clients need a certificate from the same authority.
+    # Require mTLS: clients must present a certificate signed by the same CA.
     requireCertificate: false
     existingSecret: ""
     # The keys in the secret.
@@ -53,65 +53,65 @@ tls:
     enabled: false
     existingSecret: ""
     keys: {cert: tls.crt, key: tls.key, ca: ca.crt}
-    # The common name in existingSecret. If it is set, peers are recognized by it, and not by reverse lookups of their addresses.
+    # The common name in existingSecret. If it is set, peers are authenticated by CN instead of reverse DNS lookups of their addresses.
     commonName: ""
 
 auth:
   # The default is false.
   enabled:
-  # The secret with root's password. Without one, the chart makes a secret, and keeps it when it is uninstalled.
+  # The secret with root's password. Without one, the chart generates a secret, and keeps it when it is uninstalled.
   existingSecret: ""
   existingSecretKey: etcd-root-password
-  # simple or jwt. For jwt, the chart makes a key unless jwtSecret names a secret with an RSA key in jwt-token.pem.
+  # simple or jwt. For jwt, the chart generates a key unless jwtSecret names a secret with an RSA key in jwt-token.pem.
   token: simple
   jwtSecret: ""
-  # Such as {app: {passwordSecret: {name: app, key: password}, roles: [app]}}. A user without a password needs a certificate.
+  # RBAC users, such as {app: {passwordSecret: {name: app, key: password}, roles: [app]}}. A user without a password needs a certificate.
   users: {}
-  # Such as {app: [{access: readwrite, prefix: /app/}, {access: read, key: version}]}.
+  # RBAC roles, such as {app: [{access: readwrite, prefix: /app/}, {access: read, key: version}]}.
   roles: {}
 
-# Runs `etcdutl backup follow`.
+# Continuous backup for point-in-time recovery. Runs `etcdutl backup follow`.
 backup:
   enabled: false
-  # s3://BUCKET/PREFIX. Without it, the store is on a volume, which stays when the chart is uninstalled.
+  # s3://BUCKET/PREFIX. Without it, the store is on a volume, which is retained when the chart is uninstalled.
   store: ""
   size: 20Gi
   storageClass: ""
-  # A secret with variables for S3, such as AWS_ACCESS_KEY_ID.
+  # A secret with environment variables for S3, such as AWS_ACCESS_KEY_ID.
   envSecret: ""
   serviceAccountName: ""
   keep: 7d
   keepDaily: 30d
-  # Public keys of age, to which the backup is encrypted.
+  # The age public keys to which the backup is encrypted.
   recipients: []
   extraArgs: []
   resources: {}
 
 # The job that restores pod 0. These are only for `helm template --is-upgrade`; see docs/tasks/restore-helm.md.
 restore:
-  # Set one of these three: a point of the backup (latest, a revision or a time), the path of a snapshot within `claim`, or
+  # Set one of these three: a recovery point (latest, a revision or a time), the path of a snapshot within `claim`, or
   # the name of a pod that still has its data.
   at: ""
   snapshot: ""
   survivor: ""
-  # The claim with the snapshot, or with the backup of another release.
+  # The PersistentVolumeClaim with the snapshot, or with the backup of another release.
   claim: ""
   # The timeline of the backup; 0 for the newest.
   timeline: 0
-  # For an encrypted backup: a secret with private keys of age, under the name key.txt.
+  # For an encrypted backup: a secret with age private keys, under the name key.txt.
   identitySecret: ""
-  # Raises the revision by this much and marks it as compacted, so that clients with caches start over.
+  # Bumps the revision by this much and marks it as compacted, so that clients invalidate their caches.
   bumpRevision: 0
   extraArgs: []
 
-# The job that tries the image, the secrets and the settings of an upgrade before any member gets them.
+# The job that validates the image, the secrets and the settings of an upgrade before any member gets them.
 checkHook:
   enabled: true
 
-# The job that removes members before their pods go.
+# The job that removes members before a scale-down deletes their pods.
 scaleHook:
   enabled: true
-  # How long it waits for the members that stay to be healthy.
+  # Timeout for the remaining members to become healthy.
   wait: 1m
 
 # This also takes externalTrafficPolicy, loadBalancerClass, loadBalancerIP and loadBalancerSourceRanges, as in a Service.
@@ -130,9 +130,9 @@ networkPolicy:
   enabled: true
   # The sources that may reach the client port besides the chart's own pods, as in a NetworkPolicy. Empty means all.
   clients: []
-  # The same for the port with the metrics.
+  # The same for the metrics port.
   metrics: []
-  # Rules for the members' own connections, as in a NetworkPolicy. They must admit DNS and the other members. Empty means all.
+  # Egress rules for the members, as in a NetworkPolicy. They must allow DNS and the other members. Empty means all.
   egress: []
 
 podDisruptionBudget:
@@ -143,7 +143,7 @@ resources:
 podLabels: {}
 podAnnotations: {}
 priorityClassName: ""
-# The default prefers a node of its own for each member.
+# The default is a soft anti-affinity that spreads members across nodes.
 affinity: {}
 topologySpreadConstraints: []
 

@@ -1,4 +1,4 @@
-//! Reads bases from the store, and inspects local copies of them.
+//! Downloads base snapshots from the store, and inspects local copies.
 
 use std::fs::File;
 use std::io::{Seek, Write};
@@ -18,7 +18,7 @@ use crate::{
     resident,
 };
 
-/// Copies the database of a base to `out`, and checks each part on the way.
+/// Copies a base snapshot to `out`, verifying each part.
 pub(crate) async fn download(
     store: &Store,
     id: TimelineId,
@@ -35,10 +35,11 @@ pub(crate) async fn download(
     Ok(())
 }
 
-/// Checks the checksums of a base's parts, which needs no key. Where a key fits, it also unpacks them.
+/// Verifies the checksums of a base snapshot's parts, which needs no key. With a matching key, it
+/// also decrypts and decompresses them.
 pub(crate) async fn check(store: &Store, id: TimelineId, base: &Base) -> Result {
     let mut progress = Progress::new("checking a base", base.parts());
-    // One part at a time, because the backup process calls this, too.
+    // One part at a time, because the backup process also calls this.
     for index in 0..base.parts() {
         check_part(store, &id.path(Name::Part(base.mark, index))).await?;
         progress.advance(1);
@@ -54,7 +55,8 @@ pub(crate) async fn check_part(store: &Store, name: &str) -> Result {
     Ok(())
 }
 
-/// Records that a base has wrong data. A prune then does not rely on it, and a restore prefers an earlier one.
+/// Marks a base snapshot as bad. Pruning then does not rely on it, and a restore prefers an earlier
+/// one.
 pub(crate) async fn reject(store: &Store, id: TimelineId, mark: Mark, reason: &str) -> Result {
     store.put(&id.path(Name::Rejected(mark)), &reason.to_owned()).await
 }
@@ -98,14 +100,15 @@ pub(crate) async fn download_for<'a>(
     }))
 }
 
-/// Creates a file without a name, so that a killed process leaves nothing behind.
+/// Creates an anonymous temporary file, so that a killed process leaves nothing behind.
 pub(crate) fn scratch_file(work_dir: &Path) -> Result<File> {
     tempfile::tempfile_in(work_dir).map_err(|error| {
         std::io::Error::other(format!("{work_dir:?}: {}", gotext::os_error(&error))).into()
     })
 }
 
-/// Calls `visit` with each change in a database, in order, and with its revision. Keys and values stay in the file's map.
+/// Calls `visit` with each change in a database, in order, and with its revision. Keys and values
+/// borrow from the memory map.
 pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(i64, Change)) -> Result {
     resident::scan(database, |row| {
         row.change(database)?.into_iter().for_each(|change| visit(row.rev.main, change));

@@ -7,13 +7,14 @@ use prost::Message;
 
 use crate::{Encryption, Error, Result};
 
-/// zstd's level. Higher ones gain little on values of Kubernetes, and would not keep up with a busy cluster.
+/// The zstd compression level. Higher levels gain little on Kubernetes objects, and would not keep
+/// up with a busy cluster.
 const LEVEL: i32 = 5;
 
 /// A message that is compressed, and encrypted if it has recipients. It can be moved between objects without a key.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Block {
-    /// A frame of zstd, or a file of age that holds one.
+    /// A zstd frame, or an age file that contains one.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) body: Bytes,
     /// The size of the message.
@@ -54,7 +55,8 @@ impl Block {
             return Err(damaged("its content is too large"));
         }
         let frame = encryption.decrypt(name, &self.recipients, &self.body)?;
-        // One more byte shows that the content is longer than announced, without inflating it.
+        // Reading one extra byte detects content that exceeds its declared size, without
+        // decompressing all of it.
         let read = zstd::Decoder::new(frame)
             .and_then(|it| it.take(self.plain_bytes + 1).read_to_end(plain));
         match read {

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-/// Why a cluster does not continue a timeline. The texts are stored, so they are part of the format.
+/// Why a cluster does not continue a timeline. The messages are stored, so they are part of the
+/// format.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Discontinuity {
-    /// The cluster has another id than the timeline.
+    /// The cluster ID differs from the timeline's.
     #[error("the cluster's id changed from {old:x} to {new:x}")]
     OtherId {
-        /// The timeline's id of the cluster.
+        /// The cluster ID recorded in the timeline.
         old: u64,
-        /// The present id.
+        /// The current cluster ID.
         new: u64,
     },
     /// The cluster is at an earlier revision than it was.
@@ -18,13 +19,14 @@ pub enum Discontinuity {
     EarlierRevision {
         /// The revision that it had reached.
         old: i64,
-        /// The present revision.
+        /// The current revision.
         new: i64,
     },
-    /// The cluster has other changes in this revision than the backup.
+    /// The cluster and the backup disagree about the changes in this revision.
     #[error("the cluster's revision {0} differs from the backup's")]
     OtherChanges(i64),
-    /// The timeline has ended for this reason, and the cluster's log shows that it was also restored.
+    /// The timeline has ended for this reason, and the cluster's Raft log shows that it was also
+    /// restored.
     #[error("{0}; it was restored, since its log differs from the backup's")]
     OtherLog(Box<Self>),
     /// The clock of the backup process was set back by this much.
@@ -58,7 +60,8 @@ pub enum Discontinuity {
 }
 
 impl Discontinuity {
-    /// Whether the cluster has another history than the timeline. Otherwise the backup only has a gap.
+    /// Whether the cluster's history has diverged from the timeline. Otherwise the backup only has
+    /// a gap.
     pub(crate) fn is_fork(&self) -> bool {
         match self {
             Self::OtherId { .. }

@@ -1,4 +1,4 @@
-//! The keys with which a store is encrypted and decrypted, in the format of age.
+//! The age keys that encrypt and decrypt a store.
 //!
 //! The store never holds a whole public key, only its first characters, the *label*. A reader of the store therefore
 //! lacks the secret that hides the fingerprints of revisions, which the backup process must compare without a private key.
@@ -29,7 +29,7 @@ const SECRET_ID_BYTES: usize = 8;
 /// The public keys for writing and the private keys for reading. Without any, a store is only compressed.
 #[derive(Default)]
 pub struct Encryption {
-    /// By their texts, so that neither order nor repetition counts as a change.
+    /// Keyed by the encoded key, so that neither order nor duplicates count as a change.
     recipients: BTreeMap<String, Box<dyn age::Recipient + Send + Sync>>,
     /// With the label of each public key.
     identities: Vec<(String, Box<dyn age::Identity + Send + Sync>)>,
@@ -91,7 +91,8 @@ impl Encryption {
         self.recipients.keys().map(|key| label(key)).collect()
     }
 
-    /// Whether an object with these labels is not encrypted, or one of the private keys fits it.
+    /// Whether an object with these labels is not encrypted, or one of the private keys decrypts
+    /// it.
     #[must_use]
     pub fn can_read(&self, labels: &[String]) -> bool {
         labels.is_empty() || self.identities.iter().any(|(label, _)| labels.contains(label))
@@ -149,8 +150,9 @@ impl Encryption {
         Base { fingerprint: self.hide(&base.fingerprint), recipients: self.labels(), ..base }
     }
 
-    /// Turns a [`fingerprint`] into its stored form. Without recipients, that is the digest. With them it is the shape,
-    /// an id of the recipients, and a hash of the digest for which the whole public keys are needed.
+    /// Turns a [`fingerprint`] into its stored form. Without recipients, that is the digest. With
+    /// them it is the shape, an ID of the recipients, and a hash of the digest for which the whole
+    /// public keys are needed.
     pub(crate) fn hide(&self, fingerprint: &[u8]) -> Vec<u8> {
         let Some((digest, shape)) = fingerprint.split_at_checked(DIGEST_BYTES) else {
             return Vec::new();
@@ -196,7 +198,7 @@ pub(crate) async fn check_recipients(store: &Store) -> Result {
     }
     for id in ids.into_iter().rev() {
         let timeline = Timeline::load_recent(store, id).await?;
-        // The others stand in for a head that is lost.
+        // Falls back on the other objects if the head is lost.
         let base = timeline.bases.last().map(|base| Name::Base(base.mark));
         let segment =
             timeline.segments().try_fold(None, |_, it| it.map(Name::Segment).map(Some))?;

@@ -21,13 +21,13 @@ pub enum Error {
     /// An object or a range of revisions is not in the store.
     #[error("missing from the store: {0}")]
     Missing(Loss),
-    /// The object with this name is not as it was written.
+    /// The named object is corrupted.
     #[error("{0} is damaged: {1}")]
     Damaged(String, &'static str),
     /// None of the given private keys decrypts an object. The text names the keys that do.
     #[error("{0}")]
     Key(String),
-    /// The store has refused a deletion, or has not performed it.
+    /// The store has rejected a deletion, or has not performed it.
     #[error(
         "cannot delete {0}: {1}. The store may be locked, read-only or unreachable, or the credentials may not allow \
          deletions. Every point that was to be kept is still restorable"
@@ -36,7 +36,7 @@ pub enum Error {
     /// A snapshot is not an intact database.
     #[error("the snapshot failed verification: {0}")]
     Snapshot(String),
-    /// The parts of a base are as they were written, but do not make an intact database.
+    /// A base snapshot's parts have valid checksums, but do not form a valid database.
     #[error("the snapshot failed verification: revision {revision} of {timeline}: {reason}")]
     InvalidBase {
         /// The base's timeline.
@@ -46,22 +46,24 @@ pub enum Error {
         /// What is wrong with the database.
         reason: String,
     },
-    /// The operation cannot succeed as it was requested. The text says what to do instead.
+    /// The operation cannot succeed as it was requested. The message says what to do instead.
     #[error("{0}")]
     Refused(String),
-    /// The cluster has refused a write with `database space exceeded`. The text says what to do.
+    /// The cluster has rejected a write with `database space exceeded`. The message says what to
+    /// do.
     #[error("{0}")]
     NoSpace(String),
     /// The cluster does not continue the timeline.
     #[error(transparent)]
     Discontinuity(#[from] Discontinuity),
-    /// The endpoints belong to another cluster than the store. The text says what to do.
+    /// The endpoints belong to a different cluster from the one in the store. The message says what
+    /// to do.
     #[error("{0}")]
     OtherCluster(String),
-    /// The data of members, or pieces of the backup, contradict each other.
+    /// The members' data, or objects in the backup, are inconsistent with each other.
     #[error("{0}")]
     Disputed(String),
-    /// A call to the cluster has failed.
+    /// An RPC to the cluster failed.
     #[error(transparent)]
     Cluster(#[from] client::Error),
     /// The local copy of a database could not be read or written.
@@ -101,7 +103,7 @@ pub enum Loss {
 }
 
 impl Error {
-    /// Whether a piece of the backup is lost, so that trying again does not help.
+    /// Whether backup data is lost, so that a retry cannot help.
     pub(crate) fn is_loss(&self) -> bool {
         matches!(
             self,

@@ -1,10 +1,12 @@
-//! The backup process: copies a cluster's revisions and bases to a store, and recovers from the failures of both.
+//! Continuous backup: streams a cluster's revisions and base snapshots to a store, and recovers
+//! from failures of either side.
 //!
-//! A *session* lasts as long as one watch stream on one member. It begins by choosing that member ([`members`]), and by
-//! checking that the cluster continues the newest timeline ([`start`]). Then four loops run side by side on one thread:
-//! [`clock`] notes when the cluster was at which revision, [`recorder`] writes segments, [`bases`] takes snapshots, and
-//! [`audit`] compares the members' hashes. So a large base holds up no revisions. [`upkeep`], [`pages`] and the
-//! [`transfer`] of a base outlive sessions.
+//! A *session* lasts as long as one watch stream on one member. It begins by choosing that member
+//! ([`members`]), and by checking that the cluster continues the newest timeline ([`start`]). Then
+//! four loops run concurrently on one thread: [`clock`] timestamps revisions, [`recorder`] writes
+//! segments, [`bases`] takes snapshots, and [`audit`] compares the members' hashes. A large base
+//! snapshot therefore does not block revisions. Pruning and merging ([`upkeep`]), the HTTP
+//! endpoints ([`pages`]) and the [`transfer`] of a base outlive sessions.
 
 mod audit;
 mod bases;
@@ -46,32 +48,33 @@ use start::{Past, Start};
 use status::Status;
 use writer::Writer;
 
-/// How long the backup process waits for the store after it was asked to stop.
+/// The timeout for the final writes to the store at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the cluster may send nothing on a stream on which data is due.
+/// The read timeout for a stream on which data is expected.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often the error about another cluster is repeated.
+/// How often the cluster ID mismatch is logged.
 const REMINDER_PAUSE: Duration = Duration::from_secs(60);
 
-/// How a cluster is followed.
+/// Options for continuous backup.
 #[derive(Clone, Debug)]
 pub struct FollowOptions {
     /// The members, in the order of preference.
     pub endpoints: Vec<Endpoint>,
-    /// The id of a cluster that may take the place of the store's.
+    /// The ID of a cluster that may replace the one recorded in the store.
     pub accepted_cluster: Option<u64>,
     /// How long revisions wait in memory before they are written.
     pub flush_interval: Duration,
-    /// How often the cluster is asked for its revision. This is the precision of the recorded times.
+    /// How often the cluster's revision is polled. This is the precision of the recorded
+    /// timestamps.
     pub probe_interval: Duration,
     /// The age of the newest base at which another is taken, if the cluster has changed.
     pub base_interval: Duration,
     /// The longest time between two writes while the cluster is idle.
     pub idle_interval: Duration,
-    /// The longest time between two comparisons of the members' hashes. With `None`, only bases are compared.
+    /// The maximum interval between hash checks. With `None`, only base snapshots are checked.
     pub hash_interval: Option<Duration>,
-    /// What the backup process keeps of its timeline. With `None`, it removes no point.
+    /// The retention policy for the current timeline. `None` disables pruning.
     pub retention: Option<Retention>,
     /// The age at which segments are merged. With `None`, they stay as they are.
     pub merge_after: Option<Duration>,
@@ -81,7 +84,7 @@ pub struct FollowOptions {
     pub work_dir: PathBuf,
 }
 
-/// What all parts of the backup process work with.
+/// State shared by all tasks of the backup process.
 #[derive(Clone, Copy)]
 struct Context<'a> {
     options: &'a FollowOptions,
@@ -92,8 +95,8 @@ struct Context<'a> {
 /// Follows a cluster until `stop` completes, and then writes the revisions that are still in memory.
 ///
 /// # Errors
-/// If the store is unusable at the start or the stop, the cluster denies access or is not the store's at the start, or
-/// another backup process takes over. Other failures are logged and retried.
+/// If the store is unusable at startup or shutdown, the cluster denies access or does not match the
+/// store at startup, or another backup process takes over. Other failures are logged and retried.
 pub async fn follow(
     store: &Store,
     options: &FollowOptions,
@@ -121,7 +124,9 @@ fn announce(store: &Store) {
     let encryption =
         if labels.is_empty() { "none".to_owned() } else { format!("to {}", labels.join(" ")) };
     info!(store = store.name(), encryption, "starting the follower");
-    if let Some(variable) = location::endpoint_variable().filter(|_| store.is_new_directory()) {
+    if let Some(variable) = location::endpoint_variable()
+        && store.is_new_directory()
+    {
         warn!(
             variable,
             "the new store is a local directory, although an endpoint for S3 is set. For a bucket, write s3://BUCKET/PREFIX"
@@ -257,7 +262,7 @@ fn stalled() -> Error {
     client::Error::Unexpected("a stream on which the member has stopped sending").into()
 }
 
-/// Spaces out attempts. The first begins at once, and so does one that follows a long attempt.
+/// Retry backoff. There is no delay before the first attempt, or after a long one.
 struct Backoff {
     due: Instant,
     pause: Duration,

@@ -30,7 +30,7 @@ pub struct Mark {
     pub until: Nanos,
 }
 
-/// The description of a snapshot. It is written after all its parts.
+/// The metadata of a base snapshot. It is written after all the parts.
 #[derive(Clone, PartialEq, Message)]
 pub struct Base {
     /// The snapshot's revision and time.
@@ -61,7 +61,8 @@ pub struct Base {
 }
 
 impl Base {
-    /// Whether a prune may give up earlier bases for this one, as far as its description tells.
+    /// Whether, according to its metadata, this base snapshot is safe to keep in place of earlier
+    /// ones.
     pub(crate) fn is_trusted(&self) -> bool {
         self.bytes > 0 && !self.is_disputed
     }
@@ -104,7 +105,7 @@ pub struct Change {
     /// Whether the key was deleted.
     #[prost(bool, tag = "1")]
     pub is_delete: bool,
-    /// The row as etcd stores it. That of a deletion has only the key.
+    /// The key-value pair as etcd stores it. A tombstone has only the key.
     #[prost(message, required, tag = "2")]
     pub kv: KeyValue,
 }
@@ -126,7 +127,8 @@ pub(crate) struct Head {
     /// The cluster's hashes at recent revisions, oldest first.
     #[prost(message, repeated, tag = "21")]
     pub(crate) hashes: Vec<RecordedHash>,
-    /// Whether the timeline has another history than the one before it; `None` if an earlier release has written the head.
+    /// Whether the timeline diverges from the one before it; `None` if an earlier release has
+    /// written the head.
     #[prost(bool, optional, tag = "22")]
     pub(crate) is_fork: Option<bool>,
     /// A value that the cluster's [surplus](crate::lineage) has reached.

@@ -1,8 +1,9 @@
 //! Compares a database with the result of a cluster's HashKV.
 //!
-//! HashKV covers each row after the compact revision, and of the earlier rows those that are current at the hashed revision.
-//! A member finds the latter in its index. An index grows with the database, so this module sorts the keys into scratch
-//! files instead, and holds one of them and one bit per row in memory.
+//! HashKV covers each record after the compact revision, and of the earlier records those that are
+//! current at the hashed revision. A member finds the latter in its index. An index grows with the
+//! database, so this module partitions the keys into scratch files instead, and holds one of them
+//! and one bit per record in memory.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -20,15 +21,15 @@ use crate::base::{invalid, scratch_file};
 use crate::block::Block;
 use crate::{Nanos, Result, Store, now, resident};
 
-/// How much of a database shares one scratch file.
+/// The bytes of database per partition.
 const SHARE_BYTES: u64 = 8 << 20;
-/// The most scratch files. Each takes a file descriptor.
+/// The maximum number of partitions. Each takes a file descriptor.
 const SHARES_MAX: u64 = 256;
 
 /// The result of HashKV, on which most of the members that were asked agree.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ClusterHash {
-    /// The revision up to which rows are hashed.
+    /// The revision up to which records are hashed.
     #[prost(int64, tag = "1")]
     pub revision: i64,
     /// The compact revision at the time; -1 if there was none.
@@ -43,8 +44,8 @@ pub struct ClusterHash {
 }
 
 impl ClusterHash {
-    /// Whether a database has this hash. `None` if that cannot be told, mostly because a later compaction has removed rows
-    /// that the hash covers.
+    /// Whether a database has this hash. `None` if that cannot be determined, mostly because a
+    /// later compaction has removed records that the hash covers.
     pub(crate) fn matches(&self, database: &ReadTx, work_dir: &Path) -> Result<Option<bool>> {
         let compact = self.compact_revision;
         if compact.max(0) < compact_revision(database)? {
@@ -54,7 +55,7 @@ impl ClusterHash {
         if compact > 0 {
             current = current_rows(database, self.revision, work_dir)?;
         }
-        // If no key exists, etcd hashes all rows that the compaction has not removed yet.
+        // If no key exists, etcd hashes all records that the compaction has not removed yet.
         let is_ambiguous = compact > 0 && current.0.is_empty();
         if is_ambiguous {
             current = current_rows(database, compact, work_dir)?;
@@ -92,7 +93,7 @@ impl RecordedHash {
         Ok(Self { revision: hash.revision, members: hash.members, time: now(), sealed })
     }
 
-    /// Returns `None` if no private key fits.
+    /// Returns `None` if no private key matches.
     pub(crate) async fn open(&self, store: &Store) -> Result<Option<ClusterHash>> {
         if !store.encryption().can_read(&self.sealed.recipients) {
             return Ok(None);
@@ -110,7 +111,7 @@ pub(crate) fn compact_revision(database: &ReadTx) -> Result<i64> {
     Ok(Rev::from_key(mark).ok_or_else(|| invalid("a malformed compact revision"))?.0.main)
 }
 
-/// A set of rows, by their positions in the bucket.
+/// A set of records, by their positions in the bucket.
 #[derive(Default)]
 struct RowSet(Vec<u8>);
 

@@ -1,8 +1,9 @@
-//! Tells readers what the silence of a backup process means.
+//! Lets readers distinguish an idle backup process from a dead one.
 //!
-//! While the cluster is idle, the backup process seldom writes. Its head then holds a *promise*: the time of its next write at the
-//! latest. The backup process withdraws the promise when it stops, falls behind or loses the cluster. A killed backup process cannot, so
-//! the head also names its process, which a reader on the same machine looks up.
+//! While the cluster is idle, the backup process seldom writes. Its head then holds a heartbeat
+//! deadline (`promise`), by which it will write again. The process clears the deadline when it
+//! stops, falls behind or loses its connection to the cluster. A killed process cannot, so the head
+//! also has its PID, which a reader on the same machine can check.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const LATENESS_MAX: Duration = Duration::from_secs(30);
 /// The backup process that has written a head.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Presence {
-    /// The time of its next write at the latest; 0 if it cannot tell that the store has every revision.
+    /// The deadline for its next write; 0 if it cannot confirm that the store has every revision.
     #[prost(int64, tag = "1")]
     pub(crate) promise: Nanos,
     /// How long it keeps a revision in memory.
@@ -30,7 +31,7 @@ pub(crate) struct Presence {
     machine: String,
     #[prost(uint32, tag = "4")]
     process: u32,
-    /// When the process was started, in ticks since the boot. This tells it from a later one with the same id.
+    /// The process start time, in ticks since boot. It guards against PID reuse.
     #[prost(uint64, tag = "5")]
     started: u64,
 }
@@ -47,7 +48,7 @@ impl Presence {
     /// Whether the process runs; `None` if that cannot be seen from here.
     fn is_running(&self) -> Option<bool> {
         process_scope().filter(|machine| *machine == self.machine)?;
-        // With `hidepid`, the processes of other users are hidden, and so is the first.
+        // With `hidepid`, the processes of other users are hidden, and so is PID 1.
         let state = process_state(self.process);
         let is_hidden = state.is_none() && process_state(1).is_none();
         if is_hidden {
@@ -58,7 +59,7 @@ impl Presence {
 }
 
 impl Timeline {
-    /// The backup process of the head, unless it is known to have ended.
+    /// The backup process of the head, unless it is known to have exited.
     fn presence(&self) -> Option<&Presence> {
         self.head.as_ref()?.presence.as_ref().filter(|it| it.is_running() != Some(false))
     }
@@ -71,8 +72,8 @@ impl Timeline {
         })
     }
 
-    /// The time up to which the timeline has every revision, if its backup process keeps the promise. Without one, that is the
-    /// recorded time.
+    /// The time up to which the timeline has every revision, if its backup process meets its
+    /// heartbeat deadline. Without one, that is the recorded time.
     #[must_use]
     pub fn presumed_until(&self) -> Nanos {
         let promised = |it: &Presence| it.promise.min(now().saturating_sub(it.flush_interval));

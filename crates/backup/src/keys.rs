@@ -1,4 +1,4 @@
-//! Reads the keys as they were at a point.
+//! Reads the keys as of a recovery point.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,15 +1,17 @@
-//! Point-in-time backups: follows a cluster as a client, keeps every revision with its time, and rebuilds the database
-//! at any of them. `etcdutl backup` is the command line, and `docs/internals/backup.md` describes the format.
+//! Continuous backup and point-in-time recovery: watches a cluster as a client, keeps every
+//! revision with its timestamp, and rebuilds the database at any of them. `etcdutl backup` is the
+//! command line, and `docs/internals/backup.md` describes the format.
 //!
-//! A [`Store`] holds *timelines*. A [`Timeline`] is an unbroken run of revisions of one cluster. It consists of *bases*,
-//! which are snapshots, and *segments*, which hold consecutive revisions. [`follow()`] writes them. A reader loads the
-//! [`Catalog`], turns a [`Point`] into a [`Target`] with [`resolve()`], and passes that to [`rebuild()`] or [`keys_at`].
-//! [`Revisions`] reads the history, [`verify()`] checks it, [`prune()`] thins it out, and [`merge()`] joins small segments.
-//! Keys, values and password hashes are compressed, and may be encrypted ([`Encryption`]). Only restoring and searching
-//! need the private key.
+//! A [`Store`] holds *timelines*. A [`Timeline`] is a contiguous range of revisions of one cluster.
+//! It consists of *base snapshots* (bases) and *segments*, which hold consecutive revisions.
+//! [`follow()`] writes them. A reader loads the [`Catalog`], turns a [`Point`] into a [`Target`]
+//! with [`resolve()`], and passes that to [`rebuild()`] or [`keys_at`]. [`Revisions`] reads the
+//! history, [`verify()`] checks it, [`prune()`] applies the retention policy, and [`merge()`] joins
+//! small segments. Keys, values and password hashes are compressed, and may be encrypted
+//! ([`Encryption`]). Only restoring and searching need the private key.
 //!
-//! Bases and segments never change, and segments may overlap. So a write that is repeated, or arrives late, does no harm,
-//! and the store needs neither locks nor conditional writes.
+//! Base snapshots and segments are immutable, and segments may overlap. Retried or delayed writes
+//! are therefore harmless, and the store needs neither locks nor conditional writes.
 
 mod base;
 mod block;

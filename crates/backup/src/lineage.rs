@@ -1,8 +1,9 @@
-//! Tells whether a timeline continues the history of the one before it. If not, the cluster may have lost its data, and the
-//! earlier timeline may be the only copy.
+//! Determines whether a timeline continues the history of the one before it. If not, the cluster
+//! may have lost its data, and the earlier timeline may be the only copy.
 //!
-//! After a compaction, revisions cannot be compared. A restore then shows in the cluster's *surplus*: the index of its log minus
-//! its revision. An entry makes at most one revision, so the surplus never falls, unless a restore begins a new log.
+//! After a compaction, revisions cannot be compared. A restore then shows in the cluster's
+//! *surplus*: its Raft index minus its revision. An entry creates at most one revision, so the
+//! surplus never decreases, unless a restore begins a new Raft log.
 
 use crate::discontinuity::is_reason_a_fork;
 use crate::{Catalog, Timeline};
@@ -14,7 +15,7 @@ impl Timeline {
         self.head.is_none() && (is_pruned || !self.has_data)
     }
 
-    /// Whether `next` has another history than this timeline, or nothing shows any longer that it has the same.
+    /// Whether `next` diverges from this timeline, or continuity can no longer be proved.
     pub(crate) fn is_abandoned_by(&self, next: &Self) -> bool {
         let is_unknown = next.head.is_none() || next.id.number.abs_diff(self.id.number) != 1;
         let recorded = next.head.as_ref().and_then(|head| head.is_fork);
@@ -22,7 +23,8 @@ impl Timeline {
         !self.is_remnant() && (is_unknown || is_fork || next.start() < self.end().revision)
     }
 
-    /// Whether the cluster has begun a new log since this timeline followed it. `surplus` is an upper bound of its present one.
+    /// Whether the cluster has begun a new Raft log since this timeline followed it. `surplus` is
+    /// an upper bound of its current one.
     pub(crate) fn has_other_log(&self, surplus: i64) -> bool {
         let recorded = self.head.as_ref().and_then(|head| head.surplus);
         // No index is negative, which gives a bound even for a head that records none.

@@ -1,4 +1,5 @@
-//! A sorted list of the names and sizes of objects. Years of history have millions, so a long list is kept in a scratch file.
+//! A sorted list of the names and sizes of objects. Years of history have millions, so a long list
+//! spills to a scratch file.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -18,7 +19,7 @@ const FAN_IN: usize = 8;
 /// The five numbers of a name, and the size.
 const ENTRY_BYTES: usize = 48;
 
-/// An object in a timeline's folder.
+/// An object in a timeline's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) name: Name,
@@ -138,7 +139,8 @@ impl Listing {
     }
 }
 
-/// One file without a name for the pages of all listings of a store, which may have more timelines than a process may open files.
+/// One anonymous file for the pages of all listings of a store, which may have more timelines than
+/// a process may open files.
 #[derive(Debug, Default)]
 pub(crate) struct Scratch {
     work_dir: PathBuf,

@@ -1,4 +1,4 @@
-//! Finds the directory or bucket that the name of a store means, and refuses names and settings that may mean another.
+//! Resolves a store's name to a directory or bucket, and rejects ambiguous names and settings.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
@@ -14,7 +14,7 @@ use crate::name::OWNER;
 use crate::store::{Bucket, Directory, Lister};
 use crate::{StoreOptions, TimelineId, host_lookup};
 
-/// How often a request to S3 is repeated before the caller sees the error.
+/// How many times a request to S3 is retried before the caller sees the error.
 const RETRIES: usize = 3;
 /// The schemes by which other tools name remote storage.
 const SCHEMES: [&str; 16] = [
@@ -23,14 +23,15 @@ const SCHEMES: [&str; 16] = [
 ];
 /// The variables in which other tools expect the endpoint.
 const FOREIGN_ENDPOINTS: [&str; 3] = ["AWS_S3_ENDPOINT", "AWS_S3_ENDPOINT_URL", "AWS_ENDPOINTS"];
-/// The settings of `object_store` with which the server's certificate is not checked, or by which another stands in for it.
+/// The `object_store` settings that disable certificate verification or let another server
+/// impersonate the store.
 const WEAKEN_TLS: [ClientConfigKey; 2] =
     [ClientConfigKey::AllowInvalidCertificates, ClientConfigKey::ProxyCaCertificate];
 /// The domain of Amazon's regions in China, which `object_store` does not know.
 const CHINA: &str = "amazonaws.com.cn";
 
 type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
-/// The variables `AWS_*` that are not empty.
+/// The non-empty `AWS_*` environment variables.
 type Variables = BTreeMap<String, String>;
 
 /// The clients of an opened store.
@@ -67,16 +68,23 @@ pub(crate) fn open(location: &Path, options: &StoreOptions) -> Result<Clients> {
     }
 }
 
-/// The absolute path or the URL of a store, and whether it is a directory that is absent or empty.
-pub(crate) fn describe(location: &Path) -> (String, bool) {
+/// A store's location, as log messages report it.
+pub(crate) struct Description {
+    /// The absolute path or the URL.
+    pub(crate) name: String,
+    /// Whether the store is a directory that is missing or empty.
+    pub(crate) is_new_directory: bool,
+}
+
+pub(crate) fn describe(location: &Path) -> Description {
     let text = location.to_string_lossy();
     if text.starts_with("s3://") {
-        return (text.into_owned(), false);
+        return Description { name: text.into_owned(), is_new_directory: false };
     }
     let path = text.strip_prefix("file://").map_or(location, Path::new);
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let has_entries = path.read_dir().is_ok_and(|mut entries| entries.next().is_some());
-    (absolute.display().to_string(), !has_entries)
+    Description { name: absolute.display().to_string(), is_new_directory: !has_entries }
 }
 
 /// A variable that names an endpoint for S3, if one is set.
@@ -182,8 +190,8 @@ fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
     if !has_keys {
         check_role(&variables)?;
     }
-    if let Some(region) =
-        chinese_region(&variables).filter(|_| !variables.contains_key("AWS_ENDPOINT_URL_STS"))
+    if let Some(region) = chinese_region(&variables)
+        && !variables.contains_key("AWS_ENDPOINT_URL_STS")
     {
         builder = builder.with_config(Key::StsEndpoint, format!("https://sts.{region}.{CHINA}"));
     }
@@ -234,7 +242,7 @@ fn check_credentials(builder: &AmazonS3Builder, options: &StoreOptions) -> Resul
                     --s3-role-credentials to use the role of this machine or pod"
             .into());
     }
-    // These go into headers, and `object_store` panics if they don't fit there.
+    // These go into headers, and `object_store` panics if they are not valid header values.
     for key in [Key::AccessKeyId, Key::Token, Key::Region] {
         if setting(key).is_some_and(|value| !value.bytes().all(|byte| byte.is_ascii_graphic())) {
             let variable = key.as_ref().to_uppercase();
@@ -246,7 +254,8 @@ fn check_credentials(builder: &AmazonS3Builder, options: &StoreOptions) -> Resul
     Ok(has_keys)
 }
 
-/// Refuses half of the settings for a role. `object_store` would silently take the role of the instance instead.
+/// Rejects an incomplete IAM role configuration. `object_store` would silently fall back to the
+/// instance role.
 fn check_role(variables: &Variables) -> Result<()> {
     for (name, needed) in [
         ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),

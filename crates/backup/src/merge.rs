@@ -1,8 +1,8 @@
 //! Merges many small segments into few large ones. It moves their blocks as they are, so it needs no key.
 //!
-//! A segment is removed only after a larger one that holds its revisions was read from the store. The largest always
-//! stays, so a merge may be interrupted, and may run beside a backup process, a prune or another merge. A reader that misses a
-//! segment lists the timeline again.
+//! A segment is removed only after a larger one that holds its revisions was read from the store.
+//! The largest always stays, so a merge may be interrupted, and may run concurrently with a backup
+//! process, a prune or another merge. A reader that misses a segment lists the timeline again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -26,7 +26,8 @@ pub const MERGE_AFTER: Duration = Duration::from_secs(3600);
 const STORED_BYTES_MAX: u64 = 4 << 20;
 /// The largest unpacked size of a merged segment. It bounds the memory of a reader.
 const PLAIN_BYTES_MAX: u64 = 16 << 20;
-/// A segment above this size is written again only if that adds a quarter to it, which bounds the copies of a revision.
+/// A segment above this size is rewritten only if that adds a quarter to it, which bounds write
+/// amplification.
 const SMALL_BYTES: u64 = 64 << 10;
 /// How many segments are planned at a time.
 const BATCH_SEGMENTS: usize = if cfg!(test) { 32 } else { 2048 };
@@ -44,7 +45,7 @@ pub struct Merged {
 /// With `dry_run`, it only estimates the numbers.
 ///
 /// # Errors
-/// If the store fails. Segments that are missing or damaged are left as they are.
+/// If the store fails. Segments that are missing or corrupted are left as they are.
 pub async fn merge(
     store: &Store,
     timeline: Option<u64>,
@@ -87,7 +88,8 @@ pub(crate) async fn merge_next(
         total.written += runs.len() as u64;
     } else {
         let mut merger = Merger { store, id: timeline.id, total };
-        // This comes first, so that a store which refuses deletions does not gain a copy with each merge.
+        // This comes first, so that a store which rejects deletions does not gain a copy with each
+        // merge.
         for (cover, segments) in covered {
             merger.remove_covered(cover, &segments).await?;
         }
@@ -209,7 +211,8 @@ struct Merger<'a> {
 }
 
 impl Merger<'_> {
-    /// Writes a run as one segment, or as several where a piece is lost, the keys change, or the content is too large.
+    /// Writes a run as one segment, or as several where a segment is lost, the keys change, or the
+    /// content is too large.
     async fn merge_run(&mut self, run: &[Extent], progress: &mut Progress) -> Result {
         let store = self.store;
         let id = self.id;
@@ -282,7 +285,7 @@ impl Merger<'_> {
     }
 }
 
-/// Returns `None` for a segment that is damaged, or that another merge or prune has removed.
+/// Returns `None` for a segment that is corrupted, or that another merge or prune has removed.
 async fn read(store: &Store, id: TimelineId, extent: Extent) -> Result<Option<Object>> {
     match store.read(&id.path(Name::Segment(extent))).await {
         Err(crate::Error::Missing(_)) => Ok(None),

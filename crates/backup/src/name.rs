@@ -7,12 +7,12 @@ use crate::Mark;
 /// The object that names the backup process which may write to the store.
 pub(crate) const OWNER: &str = "owner";
 
-/// Identifies a timeline. It is displayed as the name of the timeline's folder.
+/// Identifies a timeline. It is displayed as the name of the timeline's directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TimelineId {
     /// Counts the timelines of a store, from 1.
     pub number: u64,
-    /// The id of the cluster.
+    /// The ID of the cluster.
     pub cluster: u64,
 }
 
@@ -37,7 +37,7 @@ impl TimelineId {
     /// Reverses [`Self::path`]; `None` for an object of another timeline.
     pub(crate) fn name_in(self, path: &str) -> Option<Name> {
         let (folder, name) = path.split_once('/')?;
-        Name::parse(name).filter(|_| Self::parse(folder) == Some(self))
+        if Self::parse(folder) == Some(self) { Name::parse(name) } else { None }
     }
 }
 
@@ -190,7 +190,7 @@ impl Name {
         matches!(self, Self::Pruned | Self::PrunedTo(_))
     }
 
-    /// Returns `None` for the files of other programs.
+    /// Returns `None` for unrelated files.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut words = text.split('-');
         let kind = words.next()?;

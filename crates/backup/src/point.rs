@@ -1,4 +1,4 @@
-//! Parses points in a cluster's history as people write them.
+//! Parses human-readable recovery points.
 
 mod calendar;
 
@@ -7,7 +7,7 @@ use jiff::{Timestamp, ZonedDateTime};
 use crate::time::{before, nanos_of};
 use crate::{Error, Nanos, Result, parse_age};
 
-/// A point in a cluster's history.
+/// A recovery point in a cluster's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Point {
     /// The newest revision that was backed up.

@@ -1,7 +1,7 @@
 //! Restores the keys under one prefix into a running cluster.
 //!
-//! The keys of the point are held as [`keys_at`] returns them. The cluster's keys are read in pages, and each difference
-//! is handled as it is found, so no plan is kept in memory.
+//! The keys at the recovery point are held as [`keys_at`] returns them. The cluster's keys are read
+//! with pagination, and each difference is handled as it is found, so no plan is kept in memory.
 
 mod compare;
 mod live;
@@ -36,11 +36,11 @@ pub struct PrefixOptions<'a> {
     pub prefix: &'a [u8],
     /// The directory for the copy of a base.
     pub work_dir: &'a Path,
-    /// Whether keys stay that did not exist at the point.
+    /// Whether to keep keys that did not exist at the recovery point.
     pub keep_new_keys: bool,
-    /// Whether keys whose lease has ended are put without one, instead of being skipped.
+    /// Whether keys whose lease no longer exists are put without one, instead of being skipped.
     pub drop_ended_leases: bool,
-    /// Whether the cluster may have another id than the backup.
+    /// Whether the cluster ID may differ from the backup's.
     pub allow_other_cluster: bool,
 }
 
@@ -53,7 +53,7 @@ pub enum Action {
     Change,
     /// Deletes a key that did not exist at the point.
     Delete,
-    /// Leaves the key as it is, since its lease has ended.
+    /// Leaves the key as it is, since its lease no longer exists.
     Skip,
 }
 
@@ -86,7 +86,7 @@ pub struct Counts {
     pub changed: u64,
     /// Keys that are deleted.
     pub deleted: u64,
-    /// Keys whose lease has ended.
+    /// Keys whose lease no longer exists.
     pub skipped: u64,
 }
 
@@ -107,7 +107,7 @@ impl Counts {
     }
 }
 
-/// The keys of a point, and the cluster that is to get them.
+/// The keys at a recovery point, and the cluster to restore them into.
 #[derive(Debug)]
 pub struct PrefixRestore<'a> {
     options: &'a PrefixOptions<'a>,
@@ -118,7 +118,7 @@ pub struct PrefixRestore<'a> {
 }
 
 impl<'a> PrefixRestore<'a> {
-    /// Connects to the cluster, checks its id, and reads the keys of the point.
+    /// Connects to the cluster, checks its ID, and reads the keys of the point.
     pub async fn prepare(
         store: &Store,
         target: &Target<'_>,
@@ -154,7 +154,8 @@ impl<'a> PrefixRestore<'a> {
     /// preview it deletes nothing. Reports each key after it was written.
     ///
     /// # Errors
-    /// If one of the keys was changed by another client, or the cluster fails. The text says how much was written.
+    /// If one of the keys was changed by another client, or the cluster fails. The message says how
+    /// much was written.
     pub async fn apply(
         &self,
         previewed: Option<i64>,

@@ -1,8 +1,9 @@
-//! Thins out a store.
+//! Applies a retention policy to a store.
 //!
-//! The *anchor* of a cluster is its newest trusted base from before the period in which every revision is kept. Only
-//! objects from before the anchor are removed. No kept point depends on them and the backup process writes only after it, so a
-//! prune may be interrupted, and may run beside the backup process. Of two prunes, neither removes the newer one's anchor.
+//! The *anchor* of a cluster is its newest trusted base snapshot from before the retention window.
+//! Only objects from before the anchor are removed. No kept point depends on them and the backup
+//! process writes only after it, so a prune may be interrupted, and may run concurrently with the
+//! backup process. Of two prunes, neither removes the newer one's anchor.
 //!
 //! A timeline whose history the next one does not continue has an anchor of its own, until the operator drops it.
 
@@ -34,7 +35,7 @@ const ATTEMPTS_MAX: usize = 3;
 /// What a prune keeps.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
-    /// Every point of at most this age stays restorable.
+    /// The retention window: every point up to this age stays restorable.
     pub everything: Duration,
     /// The first base of each day (in UTC) stays until it has this age.
     pub daily: Duration,
@@ -47,17 +48,18 @@ pub struct Pruned {
     pub objects: u64,
     /// Their total size.
     pub bytes: u64,
-    /// The numbers of the timelines that go completely.
+    /// The numbers of the timelines that are deleted entirely.
     pub timelines: Vec<u64>,
     /// The number and the last revision of each timeline that stays because the next does not continue its history.
     pub spared: Vec<(u64, i64)>,
 }
 
-/// Removes what `retention` does not keep at the time `now`. With `dry_run`, it only counts.
-/// The timelines with the numbers `dropped` may go although the next one does not continue their history.
+/// Removes what `retention` does not keep at the time `now`. With `dry_run`, it only counts. The
+/// timelines with the numbers `dropped` may be deleted even if the next one does not continue their
+/// history.
 ///
 /// # Errors
-/// If the store fails, or the base on which the oldest kept points depend is damaged.
+/// If the store fails, or the base on which the oldest kept points depend is corrupted.
 pub async fn prune(
     store: &Store,
     dropped: &[u64],
@@ -210,12 +212,12 @@ fn first_of_each_day(bases: impl Iterator<Item = Mark>, since: Nanos) -> Vec<Mar
 /// What to remove from one timeline.
 struct Plan<'a> {
     timeline: &'a Timeline,
-    /// The revision up to which segments go.
+    /// The revision up to which segments are deleted.
     revision: i64,
     /// Without an anchor, only daily bases stay.
     anchor: Option<Mark>,
     daily: BTreeSet<Mark>,
-    /// Whether no base stays, so that the markers go, too.
+    /// Whether no base stays, so that the markers are deleted too.
     removes_all: bool,
     objects: u64,
     bytes: u64,
@@ -252,7 +254,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The bases that go.
+    /// The base snapshots to delete.
     fn bases(&self) -> impl Iterator<Item = Mark> {
         self.timeline.described.iter().copied().filter(|mark| self.removes(Name::Base(*mark)))
     }
@@ -266,7 +268,7 @@ impl<'a> Plan<'a> {
         loop {
             consume_budget().await;
             let next = entries.next().transpose()?.map(|entry| entry.name);
-            // Objects of one kind do not refer to each other, so they may go in any order.
+            // Objects of one kind do not refer to each other, so they may be deleted in any order.
             if let Some(first) = batch.first()
                 && (batch.len() == READ_AHEAD || next.is_none_or(|it| it.kind() != first.kind()))
             {
@@ -323,7 +325,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Deletes an object, and checks that it is gone. A merge beside the prune may write a segment again.
+/// Deletes an object, and checks that it is gone. A concurrent merge may write a segment again.
 async fn delete(store: &Store, id: TimelineId, name: Name) -> Result {
     let path = id.path(name);
     store.delete(&path).await?;

@@ -1,4 +1,4 @@
-//! Rebuilds the database of a point: a base, followed by the same rows that the cluster wrote after it.
+//! Rebuilds the database at a recovery point by replaying revisions onto a base snapshot.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -17,7 +17,7 @@ use crate::{Change, Nanos, Result, Store, Target, base};
 
 /// The TTL, in seconds, of a lease that ended before the backup process could ask for it.
 const FALLBACK_TTL: i64 = 60;
-/// Revisions only ascend, so their pages need little room for later rows (etcd's value).
+/// Revisions are append-only, so pages need little free space for later inserts (etcd's value).
 const FILL_PERCENT: f64 = 0.9;
 
 /// Writes the database of a target to a new file, and returns the time of the base that it used. After an error

@@ -1,4 +1,4 @@
-//! Reads the local copy of a database in bounded resident memory: the pages of its map are released along the way.
+//! Scans a local copy of a database with bounded RSS, by releasing mapped pages as it goes.
 
 use std::fs::File;
 
@@ -15,7 +15,7 @@ use crate::{Change, Result};
 /// How many bytes of pages are read between two releases. The kernel also maps the neighbours of each page.
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// A row of the bucket of keys.
+/// A record of the key bucket.
 pub(crate) struct Row<'a> {
     pub(crate) rev: Rev,
     pub(crate) is_delete: bool,
@@ -24,7 +24,8 @@ pub(crate) struct Row<'a> {
 }
 
 impl Row<'_> {
-    /// Decodes the row. Its key and value stay in the map. `None` for the empty row that `--bump-revision` leaves.
+    /// Decodes the record. Its key and value stay in the map. `None` for the empty record that
+    /// `--bump-revision` leaves.
     pub(crate) fn change(&self, database: &ReadTx) -> Result<Option<Change>> {
         if self.value.is_empty() {
             return Ok(None);
@@ -48,7 +49,7 @@ pub(crate) fn open_checked(file: &File) -> Result<ReadTx> {
     problems.first().map_or(Ok(database), |damage| Err(invalid(damage)))
 }
 
-/// Calls `visit` with each row of the bucket of keys, in the order of revisions.
+/// Calls `visit` with each record of the key bucket, in the order of revisions.
 pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(Row<'_>) -> Result) -> Result {
     let mut rows =
         database.cursor(Bucket::Key.name())?.ok_or_else(|| invalid("no bucket of keys"))?;

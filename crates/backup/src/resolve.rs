@@ -1,4 +1,5 @@
-//! Finds the revision that a point stands for, and the bases from which it can be restored.
+//! Resolves a recovery point to a revision, and finds the base snapshots from which it can be
+//! restored.
 
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ pub struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// The newest base alone. Unlike a rebuilt point, it is a state that a member has had, with the index of its log.
+    /// The newest base alone. Unlike a rebuilt point, it is a state that a member has had, with its
+    /// Raft index.
     #[must_use]
     pub fn newest_base(mut self) -> Self {
         self.bases.truncate(1);
@@ -96,7 +98,7 @@ fn latest(catalog: &Catalog) -> Result<(&Timeline, i64)> {
     Ok((timeline, timeline.end().revision))
 }
 
-/// A backup always ends before the present, so `now` cannot be refused for that.
+/// A backup always ends before the present, so `now` cannot be rejected for that.
 fn warn_if_behind(end: Mark, tolerance: Duration) {
     let doubt = between(end.until, now());
     if doubt > tolerance {
@@ -110,7 +112,7 @@ fn warn_if_behind(end: Mark, tolerance: Duration) {
     }
 }
 
-/// Says how a Unix time is written, if a number is within ten years of the present one.
+/// Says how a Unix time is written, if a number is within ten years of the current one.
 #[must_use]
 pub fn unix_time_hint(number: i64) -> Option<String> {
     let is_near = number.abs_diff(now() / 1_000_000_000) < 10 * 365 * 24 * 3600;
@@ -216,7 +218,10 @@ impl Bounds {
 
     /// A time that the backup covers is accepted, since the backup process's clock may be ahead of this one.
     fn refuse_future(&self) -> Result {
-        match describe_future(self.time).filter(|_| self.high.is_none()) {
+        if self.high.is_some() {
+            return Ok(());
+        }
+        match describe_future(self.time) {
             Some(future) => Err(Error::Refused(format!(
                 "{future}. By then the cluster will be at revision {} or later. Check the day and the time zone, \
                  or write \"yesterday HH:MM\" or \"latest\"",

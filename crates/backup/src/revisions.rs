@@ -20,7 +20,7 @@ pub struct Revisions<'a> {
     store: &'a Store,
     timeline: &'a Timeline,
     segments: BoxStream<'a, Result<(Extent, Result<Segment>)>>,
-    /// The segments that were missing or damaged.
+    /// The segments that were missing or corrupted.
     lost: BTreeSet<Extent>,
     next: i64,
     last: i64,
@@ -61,7 +61,7 @@ impl<'a> Revisions<'a> {
     /// Returns the next revisions, or `None` after the last.
     ///
     /// # Errors
-    /// If the store fails, or a revision is missing or damaged.
+    /// If the store fails, or a revision is missing or corrupted.
     pub async fn next(&mut self) -> Result<Option<Vec<Revision>>> {
         Ok(self.next_segment().await?.map(|segment| segment.revisions))
     }
@@ -210,8 +210,8 @@ pub(crate) async fn last_fingerprint(
     Ok(store.encryption().hide(&fingerprint(&last.changes)))
 }
 
-/// Checks the checksums of a timeline's segments, and their revisions where a key fits. Returns what is lost.
-/// `visit` gets each intact segment, or `None` if no key fits it.
+/// Checks the checksums of a timeline's segments, and their revisions where a key matches. Returns
+/// what is lost. `visit` gets each intact segment, or `None` if no key matches it.
 pub(crate) async fn check_segments(
     store: &Store,
     timeline: &Timeline,

@@ -35,7 +35,7 @@ const PART_MESSAGE_BYTES_MAX: u64 = PART_BYTES + 16;
 pub struct StoreOptions {
     /// Whether a missing directory is created.
     pub create: bool,
-    /// How long one request may take.
+    /// The request timeout.
     pub timeout: Duration,
     /// The URL of an S3-compatible server. It overrides `AWS_ENDPOINT_URL`.
     pub s3_endpoint: Option<String>,
@@ -54,9 +54,9 @@ pub struct Store {
     scratch: Arc<Scratch>,
     timeout: Duration,
     encryption: Arc<Encryption>,
-    /// Whether the bucket has refused a write without a checksum, and accepted it with one.
+    /// Whether the bucket has rejected a write without a checksum, and accepted it with one.
     needs_checksums: AtomicBool,
-    /// Whether the bucket keeps versions, once a read has shown it.
+    /// Whether the bucket has versioning enabled, once a read has shown it.
     keeps_versions: OnceLock<bool>,
     #[cfg(test)]
     cost: std::sync::Mutex<tests::Cost>,
@@ -65,7 +65,7 @@ pub struct Store {
 impl Store {
     /// Opens a directory, or `s3://BUCKET/PREFIX` with the settings in the variables `AWS_*`.
     pub fn open(location: &std::path::Path, options: &StoreOptions) -> Result<Self> {
-        let (name, is_new_directory) = location::describe(location);
+        let location::Description { name, is_new_directory } = location::describe(location);
         let clients = location::open(location, options).map_err(|error| {
             Error::Refused(format!("cannot open the store {location:?}: {error}"))
         })?;
@@ -107,7 +107,8 @@ impl Store {
         &self.encryption
     }
 
-    /// Whether a write has shown that the bucket keeps versions. Then a deletion frees no space.
+    /// Whether a write has shown that the bucket has versioning enabled. Then a deletion frees no
+    /// space.
     #[must_use]
     pub fn keeps_versions(&self) -> bool {
         self.keeps_versions.get() == Some(&true)
@@ -211,7 +212,7 @@ impl Store {
         if !is_version(written.version.as_deref()) || self.keeps_versions.get().is_some() {
             return Ok(());
         }
-        // Cloudflare's R2 has no versions. It names one in its answer to a write, but not in that to a read.
+        // Cloudflare R2 has no versioning. It returns a version ID for a write, but not for a read.
         let Ok(read) = self.request("read", name, client.get(&name.into())).await else {
             return Ok(());
         };
@@ -226,7 +227,8 @@ impl Store {
         Ok(())
     }
 
-    /// Reads an object and checks its checksum. It counts as damaged only if the store itself has the bad bytes.
+    /// Reads an object and checks its checksum. It counts as corrupted only if the store itself has
+    /// the bad bytes.
     pub(crate) async fn read(&self, name: &str) -> Result<Object> {
         let first = self.read_bytes(name).await?;
         match Object::from_bytes(name, &first) {
@@ -276,9 +278,11 @@ impl Store {
         }
         if let Some((id, name)) = TimelineId::of_path(name).zip(Name::of_path(name)) {
             let revisions = name.revision()..=name.revision();
-            let listing = match name.kind().filter(|_| !name.is_marker()) {
-                Some(kind) => self.list_spans(id, &[Span::new(kind, revisions)]).await?,
-                None => self.list(id).await?,
+            let listing = match name.kind() {
+                Some(kind) if !name.is_marker() => {
+                    self.list_spans(id, &[Span::new(kind, revisions)]).await?
+                }
+                _ => self.list(id).await?,
             };
             let entry = listing.entries(name).next().transpose()?;
             return Ok(entry.filter(|entry| entry.name == name).map(|entry| entry.bytes));
@@ -314,7 +318,8 @@ impl Store {
         }
     }
 
-    /// Removes the temporary files that killed writers have left in the folders that were listed. A bucket has none.
+    /// Removes the temporary files that killed writers have left in the directories that were
+    /// listed. A bucket has none.
     pub(crate) async fn remove_temporary_files(&self) -> Result {
         let Lister::Directory(directory) = &self.clients.lister else { return Ok(()) };
         let directory = Arc::clone(directory);
@@ -322,7 +327,7 @@ impl Store {
         self.request("delete", "temporary files", removing).await
     }
 
-    /// Runs a step of the listing of a folder.
+    /// Runs a step of the listing of a directory.
     async fn on_disk<T: Send + 'static>(
         &self,
         id: TimelineId,
@@ -348,7 +353,7 @@ impl Store {
     }
 }
 
-/// Notes a write at its end. One that fails or is cancelled may have taken place, too.
+/// Records a write at its end. One that fails or is cancelled may have taken place, too.
 struct WriteNote<'a> {
     store: &'a Store,
     name: &'a str,
@@ -399,7 +404,8 @@ fn is_version(id: Option<&str>) -> bool {
     id.is_some_and(|id| !["", "null"].contains(&id))
 }
 
-/// Whether the reason for a refused write may be that the bucket has Object Lock, and the request had no checksum.
+/// Whether the reason for a rejected write may be that the bucket has Object Lock, and the request
+/// had no checksum.
 fn asks_for_checksum(reason: &str) -> bool {
     let reason = reason.to_ascii_lowercase();
     ["400 bad request", "content-md5", "x-amz-checksum"].iter().any(|sign| reason.contains(sign))

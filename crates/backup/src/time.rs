@@ -1,4 +1,4 @@
-//! Times of the wall clock, and ages.
+//! Wall-clock timestamps and durations.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ pub fn now() -> Nanos {
     nanos_of(Timestamp::now())
 }
 
-/// A wall clock that does not follow jumps ahead.
+/// A wall clock that ignores forward jumps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SteadyClock {
     wall: Nanos,

@@ -12,14 +12,14 @@ use crate::name::{Extent, Kind, Name};
 use crate::object::OBJECT_BYTES_MIN;
 use crate::{Base, Error, Loss, Mark, Result, TimelineId};
 
-/// An unbroken run of revisions of one cluster, as a listing of the store shows it.
+/// A contiguous range of revisions of one cluster, as a listing of the store shows it.
 #[derive(Debug, Default)]
 pub struct Timeline {
     /// Its number and cluster.
     pub id: TimelineId,
     /// The bases that have all their parts, oldest first.
     pub bases: Vec<Base>,
-    /// What is missing or damaged, as far as that shows without reading segments and parts.
+    /// What is missing or corrupted, as far as that shows without reading segments and parts.
     pub problems: Vec<Error>,
     pub(crate) head: Option<Head>,
     /// The revision up to which segments were removed on purpose.

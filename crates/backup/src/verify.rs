@@ -1,4 +1,4 @@
-//! Reads everything in a store, and reports what is missing, damaged or contradictory.
+//! Reads everything in a store, and reports what is missing, corrupted or inconsistent.
 
 mod digest_file;
 mod restored;
@@ -17,14 +17,14 @@ pub use restored::{Restored, verify_restore};
 pub struct Verified {
     /// The problems in addition to [`Timeline::problems`].
     pub problems: Vec<Error>,
-    /// The bases of which only the checksums were checked, because no private key fits them.
+    /// The bases of which only the checksums were checked, because no private key matches them.
     pub sealed_bases: u64,
     /// The same for segments.
     pub sealed_segments: u64,
 }
 
-/// Checks the checksums and revisions of a timeline's objects, and the pages and rows of its bases. Compares each base with
-/// the segments, and with the hash that the cluster had.
+/// Checks the checksums and revisions of a timeline's objects, and the pages and records of its
+/// bases. Compares each base with the segments, and with the hash that the cluster had.
 ///
 /// # Errors
 /// If the store or the local disk fails, so that the state of the backup is unknown.

@@ -364,7 +364,8 @@ impl<A: Copy> Program<A> {
         } else if let Err(why) = input.parse(&found.words) {
             return refuse(&why.0);
         }
-        let Some(step) = command.action.filter(|_| !input.bool("help")) else {
+        let action = if input.bool("help") { None } else { command.action };
+        let Some(step) = action else {
             let stdout = usage::help(self, &found.path);
             return Outcome::Print(Text { stdout, ..Text::default() });
         };

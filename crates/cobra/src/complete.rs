@@ -89,7 +89,7 @@ fn candidates<A: Copy>(
         return Ok(Candidates { lines: Vec::new(), directive: Directive::NoFiles });
     }
     let text = String::from_utf8_lossy(last);
-    let flag = position.flag.filter(|_| flags_allowed);
+    let flag = if flags_allowed { position.flag } else { None };
     if flag.is_none() && flags_allowed && text.starts_with('-') && !text.contains('=') {
         let mut lines = missing_flag_names(&input, &text);
         if lines.is_empty() {

@@ -117,7 +117,7 @@ fn separate_refused(mut arguments: &[String]) -> (Vec<String>, Vec<Problem>) {
     let mut accepted = Vec::new();
     let mut problems = Vec::new();
     while let [first, rest @ ..] = arguments {
-        let next = rest.first().filter(|_| !first.contains('='));
+        let next = if first.contains('=') { None } else { rest.first() };
         let pair = &arguments[..1 + usize::from(next.is_some())];
         let result = commandline::parse(&arguments[..1]).map(|_| 1);
         let count = match result.or_else(|_| commandline::parse(pair).map(|_| pair.len())) {

@@ -278,7 +278,8 @@ fn check(name: &str, value: &str) -> Result<Given, String> {
         }
         Ok(()) => plain(setting, value),
         Err(why) => {
-            let bytes = size::parse(value).filter(|_| is_size).ok_or_else(|| {
+            let bytes = if is_size { size::parse(value) } else { None };
+            let bytes = bytes.ok_or_else(|| {
                 let expected = if is_size { size::EXPECTED.to_owned() } else { setting.expected() };
                 format!("invalid value {value:?} for {name}: {why} (expected {expected})")
             });

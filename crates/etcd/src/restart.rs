@@ -100,7 +100,7 @@ impl Restarter {
     /// Returns only if the program is not replaced, with the reason.
     fn replace_program(&self, current: &Current, feature: &str) -> String {
         let count = env::var(COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
-        let count = count.filter(|_| self.started.elapsed() < SHORT_RUN).unwrap_or(0);
+        let count = if self.started.elapsed() < SHORT_RUN { count.unwrap_or(0) } else { 0 };
         if count >= COUNT_MAX {
             return format!("{count} restarts in a row have not helped; see the errors above");
         }

@@ -135,7 +135,7 @@ const COMMANDS: &[Command<Action>] = &[
     ]).long("Downgrade related commands").group(CLUSTER),
     command("top", "Shows the members' activity, refreshed periodically", top::run)
         .long(TOP_LONG).flags(top::FLAGS).persistent(ALL_MEMBERS).extra(),
-    command("ui", "Serves a web page for the cluster's keys and state on this machine", ui::run)
+    command("ui", "Serves a local web UI for the cluster's keys and status", ui::run)
         .long(UI_LONG).flags(ui::FLAGS).extra(),
     Command::parent("settings <subcommand>", "Lists and changes the settings of running members", SETTINGS)
         .long(SETTINGS_LONG).persistent(ALL_MEMBERS).extra(),
@@ -157,7 +157,7 @@ const ENDPOINT: &[Command<Action>] = &[
          The items in the lists are endpoint, ID, version, db size, is leader, is learner, raft term, raft index, raft applied index, errors.\n"),
     command("hashkv", "Prints the KV history hash for each endpoint in --endpoints", endpoint::hashkv)
         .persistent(&[number("rev", "maximum revision to hash (default: latest revision)")]),
-    command("self-heal", "Prints the last audit, the alarm and the replacements of each endpoint in --endpoints", self_heal::run)
+    command("self-heal", "Prints the self-healing status of each endpoint in --endpoints", self_heal::run)
         .long(SELF_HEAL_LONG).extra(),
 ];
 
@@ -169,7 +169,7 @@ const SETTINGS: &[Command<Action>] = &[
     command("set <name=value>...", "Changes settings until the member restarts", settings::set)
         .flags(settings::CHANGE_FLAGS)
         .example("  etcdctl settings set --cluster log-level=debug\n  etcdctl settings set -- --log-level=debug"),
-    command("reload", "Makes the members read their --config-file again", settings::reload)
+    command("reload", "Reloads each member's --config-file", settings::reload)
         .flags(settings::CHANGE_FLAGS),
 ];
 
@@ -332,19 +332,19 @@ const SNAPSHOT_EXAMPLE: &str = "  # Save snapshot to a given file
 const TOP_LONG: &str = "Periodically shows the members at --endpoints: the leader, and each member's progress, stored data,\n\
 operations per second, and median and 99th percentile latencies.\n\n\
 Other screens show the busiest keys, prefixes and clients of the last minute, the slowest requests of the last hour,\n\
-and watchers and leases by prefix. Go's etcd does not report these; with authentication on, they need the role root.\n\n\
-At a terminal it fills the screen until q is typed, and its last lines name the keys that switch screens. Otherwise it\n\
+and watchers and leases by prefix. Upstream etcd does not report these; with RBAC enabled, they require the root role.\n\n\
+In a terminal it runs full screen until you press q, and the footer lists the keys that switch screens. Otherwise it\n\
 prints the screen of --screen once per interval, or a line of JSON with -w json. etcd's etcdctl does not have this command.";
 
-const UI_LONG: &str = "Serves a web page on 127.0.0.1 that shows the keys, their history and the state of the cluster at --endpoints,\n\
-and prints its link. The page is read-only without --write. etcd's etcdctl does not have this command.";
+const UI_LONG: &str = "Serves a web UI on 127.0.0.1 that shows the keys, their history and the state of the cluster at --endpoints,\n\
+and prints its URL. The UI is read-only without --write. etcd's etcdctl does not have this command.";
 
 const SETTINGS_LONG: &str = "Lists and changes the settings of the members at --endpoints without a restart. A setting has the name of\n\
-its flag. With authentication on, this needs the role root. Go's etcd and its etcdctl do not have this feature.";
+its flag. With RBAC enabled, this requires the root role. Upstream etcd and its etcdctl do not have this feature.";
 
-const SELF_HEAL_LONG: &str = "Prints what --self-heal has found and done on the members at --endpoints: the last audit with its verdict,\n\
-the replacements, and the alarm of a member that needs an operator. It fails if a member has an alarm or does not answer.\n\
-With authentication on, this needs the role root. Go's etcd and its etcdctl do not have this feature.";
+const SELF_HEAL_LONG: &str = "Prints what --self-heal has found and done on the members at --endpoints: the result of the last hash check (audit),\n\
+member replacements, and any alarm that needs an operator. It fails if a member has an alarm or does not respond.\n\
+With RBAC enabled, this requires the root role. Upstream etcd and its etcdctl do not have this feature.";
 
 const COMPLETION_LONG: &str = r#"To load completions:
 

@@ -41,8 +41,11 @@ impl Schema for Etcd {
 
     /// A put has its revision twice: in the row's key, and in its value.
     fn guesses(&self, name: &[u8], key: &[u8], value: &[u8]) -> Vec<Row> {
+        if name != Bucket::Key.name() {
+            return Vec::new();
+        }
         let put = KeyValueRef::decode(value).ok().filter(|it| it.mod_revision > 0);
-        let Some(put) = put.filter(|_| name == Bucket::Key.name()) else { return Vec::new() };
+        let Some(put) = put else { return Vec::new() };
         let stated = Rev::from_key(key).map(|(rev, _)| rev);
         let sub = key.last_chunk().map_or(0, |sub| u32::from_be_bytes(*sub).into());
         let mut revisions = Vec::from_iter(stated);
@@ -156,8 +159,11 @@ fn list_rows<'a>(
         if index == 0 {
             writeln!(out, "  {heading}:")?;
         }
-        let change =
-            KeyValueRef::decode(value).ok().filter(|_| loss.bucket == [Bucket::Key.name()]);
+        let change = if loss.bucket == [Bucket::Key.name()] {
+            KeyValueRef::decode(value).ok()
+        } else {
+            None
+        };
         let changed = change.map(|change| format!(" of {}", gotext::quote(change.key)));
         writeln!(out, "    {}{}", key_name(&loss.bucket, key), changed.unwrap_or_default())?;
     }

@@ -104,5 +104,5 @@ mod member {
     pub(super) const NAME: Flag = Flag::new("name", Kind::Text, "default", "Human-readable name for this member");
     pub(super) const BUMP: Flag = Flag::new("bump-revision", Kind::Uint, "0", "How much to increase the latest revision after restore");
     pub(super) const MARK_COMPACTED: Flag = Flag::switch("mark-compacted", "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)");
-    pub(super) const SET_ASIDE: Flag = Flag::switch("set-aside", "Accept a data directory with data, and move that to its folder set-aside-N once the restore is complete");
+    pub(super) const SET_ASIDE: Flag = Flag::switch("set-aside", "Accept a non-empty data directory, and move the old data to its subdirectory set-aside-N once the restore is complete");
 }

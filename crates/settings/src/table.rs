@@ -1,7 +1,7 @@
 //! The declarations of all settings. A row has this form:
 //!
 //! ```text
-//! /// The text of the help.
+//! /// The help text.
 //! ITEM: Type = flag("name", "default").option(..) => destination;
 //! ```
 //!
@@ -11,13 +11,13 @@
 //! | destination | the value |
 //! |---|---|
 //! | `extra(getter, setter)` | becomes a private field of [`ExtraSettings`] with these two methods. **For new settings.** |
-//! | `config(field)` | is this field of `server::Config`; the program may then adjust it as etcd does |
+//! | `config(field)` | is this field of `server::Config`; the binary may then adjust it as etcd does |
 //! | `tls(side.field)` | is this field of the TLS options in `server::Config` |
 //! | `derived(field, ..)` | is converted, or combined with others, to make these fields of `server::Config` |
-//! | `program(part)` | is read by the program `etcd`: at its `start`, in its `checks`, for its `log` or its `debug_pages` |
+//! | `program(part)` | is read by the `etcd` binary: at its `start`, in its `checks`, for its `log` or its `debug_pages` |
 //! | `nowhere(reason)` | has no effect, and causes a warning |
 //!
-//! After a change, `UPDATE=1 cargo test -p settings` writes `docs/reference/configuration.md` anew.
+//! After a change, `UPDATE=1 cargo test -p settings` regenerates `docs/reference/configuration.md`.
 
 use std::path::PathBuf;
 
@@ -44,7 +44,7 @@ const ACCESS_ROTATION: &str = r#"{"maxsize": 100, "maxbackups": 10}"#;
 
 declare! {
     "General" {
-        /// Path to the server configuration file; all other flags and variables are then ignored.
+        /// Path to the server configuration file; all other flags and environment variables are then ignored.
         CONFIG_FILE: Optional = flag("config-file", "").not_in_file() => program(start);
 
         /// Print the version and exit.
@@ -96,18 +96,18 @@ declare! {
         /// Raise alarms when backend size exceeds the given quota (0 defaults to 2 GiB, negative disables).
         QUOTA_BACKEND_BYTES: Int<i64> = flag("quota-backend-bytes", "0").changeable(5) => config(quota_backend_bytes);
 
-        /// Near the quota or a full disk, compact all history older than this, defragment, and clear NOSPACE. 0 turns this off.
+        /// When the backend nears its quota or the disk is nearly full, compact history older than this, defragment, and disarm the NOSPACE alarm (0 to disable).
         AUTO_FREE_RETENTION: Duration = flag("auto-free-retention", "0s").changeable(23).not_in_etcd()
             => extra(auto_free_retention, with_auto_free_retention);
 
-        /// Comma-separated quotas by prefix, such as '/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only'.
+        /// Comma-separated per-prefix quotas and write rate limits, such as '/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only'.
         PREFIX_QUOTAS: List = flag("prefix-quotas", "").changeable(24).not_in_etcd()
             => extra(prefix_quotas, with_prefix_quotas);
 
         /// Type of the free list of the backend ('array' or 'map').
         BACKEND_BBOLT_FREELIST_TYPE: Text = flag("backend-bbolt-freelist-type", "map") => nowhere(ONE_FREELIST);
 
-        /// Maximum time before the backend transaction is committed (0 is 100ms, or up to 5s for a trickle of small writes).
+        /// Maximum time before the backend transaction is committed (0 is 100ms, or up to 5s under a light load of small writes).
         BACKEND_BATCH_INTERVAL: Duration = flag("backend-batch-interval", "0s") => config(backend_batch_interval);
 
         /// Maximum operations before the backend transaction is committed (0 is 10000).
@@ -122,8 +122,7 @@ declare! {
         /// Maximum concurrent streams that each client can open at a time.
         MAX_CONCURRENT_STREAMS: Uint32 = flag("max-concurrent-streams", "4294967295") => config(max_concurrent_streams);
 
-        /// Number of threads that serve clients, up to 62 (0 is one for every second processor that the cgroup or
-        /// GOMAXPROCS allows, up to 16).
+        /// Number of client I/O threads, at most 62 (0 is half of the CPUs that the cgroup or GOMAXPROCS allows, at most 16).
         FRONT_DOOR_THREADS: Uint<usize> = flag("front-door-threads", "0").not_in_etcd() => config(front_door_threads);
 
         /// Minimum duration interval that a client should wait before pinging server.
@@ -146,7 +145,7 @@ declare! {
         /// Enable GRPC gateway.
         ENABLE_GRPC_GATEWAY: Bool = flag("enable-grpc-gateway", "true") => config(enable_grpc_gateway);
 
-        /// Enable gRPC server reflection, by which tools like grpcurl learn of services and messages.
+        /// Enable gRPC server reflection, which lets tools like grpcurl discover services and messages.
         ENABLE_GRPC_REFLECTION: Bool = flag("enable-grpc-reflection", "false").not_in_etcd()
             => config(enable_grpc_reflection);
 
@@ -248,37 +247,36 @@ declare! {
         /// Reject reconfiguration requests that would cause quorum loss.
         STRICT_RECONFIG_CHECK: Bool = flag("strict-reconfig-check", "true") => config(strict_reconfig_check);
 
-        /// Repair or replace this member with data from the others when its own data is damaged or gone.
+        /// Automatically repair or replace this member from its peers when its data is corrupted or lost.
         SELF_HEAL: Bool = flag("self-heal", "false").not_in_etcd() => config(self_heal);
 
-        /// Audit this member's data and report what --self-heal would do, but do none of it.
+        /// Run the periodic hash check and report what --self-heal would do, without doing it.
         SELF_HEAL_DRY_RUN: Bool = flag("self-heal-dry-run", "false").not_in_etcd()
             => extra(self_heal_dry_run, with_self_heal_dry_run);
 
-        /// While this member is a learner, it serves clients and is never promoted automatically. Enables `etcdctl standby`.
-        /// A takeover restarts the process; a program that embeds the member exits, and must be started again.
+        /// Run as a disaster recovery standby: while a learner, this member serves clients and is never promoted automatically. Enables `etcdctl standby`. A failover restarts the process; an application that embeds the member exits and must be restarted.
         STANDBY: Bool = flag("standby", "false").not_in_etcd() => extra(standby, with_standby);
 
-        /// With --standby: refuse serializable reads, new watchers and snapshots while this learner may be further behind than this.
+        /// With --standby: reject serializable reads, new watches and snapshots while this learner's replication lag may exceed this duration.
         STANDBY_MAX_STALENESS: Duration = flag("standby-max-staleness", "5s").not_in_etcd()
             => extra(standby_max_staleness, with_standby_max_staleness);
 
         /// With --self-heal: add this member to the running cluster of --initial-cluster if it has no data and is not a member.
         JOIN: Bool = flag("join", "false").not_in_etcd() => extra(join, with_join);
 
-        /// With --join: a removed member joins again once this text, such as the UID of its pod, has changed since the removal.
+        /// With --join: an identifier of this instance, such as its pod UID. A removed member rejoins only if the value has changed since its removal.
         JOIN_INCARNATION: Text = flag("join-incarnation", "").not_in_etcd()
             => extra(join_incarnation, with_join_incarnation);
 
-        /// Highest version, such as 3.5, to which this member lets the cluster's version rise (empty is no limit).
+        /// Pin the cluster version at or below this version, such as 3.5, to keep rollback possible (empty is no limit).
         MAX_CLUSTER_VERSION: Text = flag("max-cluster-version", "").not_in_etcd()
             => extra(max_cluster_version, with_max_cluster_version);
 
-        /// Priority of this member for the leadership. A leader hands over to a healthy voter with a higher priority.
+        /// Leadership priority of this member. A leader transfers leadership to a healthy voter with a higher priority.
         LEADER_PRIORITY: Uint<u64> = flag("leader-priority", "0").not_in_etcd()
             => extra(leader_priority, with_leader_priority);
 
-        /// Hand the leadership over if this member is much slower than a follower for several seconds.
+        /// Transfer leadership if this member is much slower than a follower for several seconds.
         SLOW_LEADER_TRANSFER: Bool = flag("slow-leader-transfer", "true").not_in_etcd()
             => extra(slow_leader_transfer, with_slow_leader_transfer);
 
@@ -396,7 +394,7 @@ declare! {
         HOST_WHITELIST: List = flag("host-whitelist", "*") => config(host_whitelist);
 
         /// Let clients of /debug/settings change the paths of certificates, keys, CAs and revocation lists while
-        /// authentication is off.
+        /// authentication is disabled.
         ALLOW_TLS_PATH_CHANGES: Bool = flag("allow-tls-path-changes", "false").not_in_etcd() => program(debug_pages);
 
         /// Minimum TLS version supported by etcd. Possible values: TLS1.2, TLS1.3.
@@ -423,10 +421,10 @@ declare! {
         /// Enable runtime profiling data via HTTP server.
         ENABLE_PPROF: Bool = flag("enable-pprof", "false") => nowhere(NO_PROFILES);
 
-        /// Count the busiest keys, prefixes and clients, and keep the slowest requests, for /debug/busy.
+        /// Track hot keys, prefixes and clients, and the slowest requests, for /debug/busy.
         ENABLE_HOT_SPOTS: Bool = flag("enable-hot-spots", "true").not_in_etcd() => config(enable_hot_spots);
 
-        /// Serve /debug/busy, /debug/settings and /debug/self-heal to clients that may use all keys on the same port.
+        /// Serve the /debug/busy, /debug/settings and /debug/self-heal HTTP endpoints to clients that can access all keys on the same port.
         ENABLE_DEBUG_PAGES: Bool = flag("enable-debug-pages", "true").not_in_etcd() => program(debug_pages);
 
         /// Set level of detail for exported metrics, specify 'extensive' to include server side grpc histogram metrics.
@@ -455,11 +453,10 @@ declare! {
         /// Configures log rotation if enabled with a JSON logger config.
         LOG_ROTATION_CONFIG_JSON: Text = flag("log-rotation-config-json", ROTATION) => program(log);
 
-        /// Path of a file with one line for each write, and for each change of members, users and settings. Values are
-        /// never logged.
+        /// Path to the access log (audit log), which records every write and every change to membership, users and settings. Values are never logged.
         ACCESS_LOG: Optional<PathBuf> = flag("access-log", "").not_in_etcd() => derived(access_log);
 
-        /// Write a line to the access log for each read, too.
+        /// Also record reads in the access log.
         ACCESS_LOG_READS: Bool = flag("access-log-reads", "false").changeable(2).not_in_etcd()
             => config(access_log_reads);
 
@@ -514,11 +511,11 @@ declare! {
         WARNING_APPLY_DURATION: Duration = flag("warning-apply-duration", "100ms").changeable(3)
             => config(warning_apply_duration);
 
-        /// Defragment the database in small steps whenever this share of it is free, for example 0.5. 0 turns this off.
+        /// Defragment the backend incrementally whenever this fraction of it is free space, for example 0.5 (0 to disable).
         AUTO_DEFRAG_RATIO: Text = flag("auto-defrag-ratio", "0").changeable(10).not_in_etcd()
             => derived(auto_defrag_ratio);
 
-        /// How often the whole database is read from the disk, slowly, to find damage. 0 turns this off.
+        /// Interval between background scrubs, which read the whole database from disk at a limited rate to detect corruption (0 to disable).
         SCRUB_INTERVAL: Duration = flag("scrub-interval", "24h").not_in_etcd()
             => extra(scrub_interval, with_scrub_interval);
 
@@ -557,7 +554,7 @@ declare! {
             .file_only().in_section(ClientTls, "allowed-cn")
             => derived(client_tls.allowed_common_names);
 
-        /// Do not check the addresses of clients at the ports for metrics.
+        /// Skip verification of the client's address against its certificate's SAN field on the metrics listeners.
         CLIENT_SKIP_CLIENT_SAN_VERIFICATION: Bool = flag("client-skip-client-san-verification", "false")
             .file_only().in_section(ClientTls, "skip-client-san-verification")
             => tls(client_tls.skip_client_san_verification);
@@ -570,18 +567,18 @@ declare! {
         PEER_CIPHER_SUITES: List = flag("peer-cipher-suites", "").file_only().go_field("PeerTLSInfo.CipherSuites")
             => derived(peer_security.cipher_suites);
 
-        /// The name for which the certificates of other members must be valid.
+        /// Server name to verify in peer certificates.
         PEER_SERVER_NAME: Optional = flag("peer-server-name", "").file_only().go_field("PeerTLSInfo.ServerName")
             => tls(peer_security.server_name);
 
-        /// Do not verify the members to which this one connects.
+        /// Skip certificate verification on outgoing peer connections.
         PEER_INSECURE_SKIP_TLS_VERIFY: Bool = flag("peer-insecure-skip-tls-verify", "false")
             .file_only().go_field("PeerTLSInfo.InsecureSkipVerify")
             => tls(peer_security.insecure_skip_verify);
     }
 
     "Clustering" {
-        /// V3 discovery: the name for which the certificate of the service must be valid.
+        /// V3 discovery: server name to verify in the discovery service's certificate.
         DISCOVERY_SERVER_NAME: Optional = flag("discovery-server-name", "")
             .file_only().in_section(DiscoveryTls, "server-name")
             => derived(discovery);

@@ -9,7 +9,7 @@ use settings::{Declaration, Kind, Sources};
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
 
 const INTRODUCTION: &str = "\
-# Settings of the server
+# Configuration flags and environment variables
 
 <!-- `UPDATE=1 cargo test -p settings` writes this page from crates/settings/src/table.rs. -->
 
@@ -17,16 +17,16 @@ A setting can be given in three ways:
 
 | as | example | rule |
 |---|---|---|
-| a flag | `--data-dir=one` | Of several values, the last one counts. Feature gates add up. |
-| a variable | `ETCD_DATA_DIR=one` | The name is that of the flag, in capitals after `ETCD_`. A member does not start if both are given. |
-| a key of `--config-file` | `data-dir: one` | The file is YAML or JSON, and replaces all flags and variables but [`max-cluster-version`](../tasks/migration.md#the-held-version). A key like `a.b` stands for `a: {b: ...}`. |
+| a flag | `--data-dir=one` | If a flag is repeated, the last value wins. Feature gates accumulate. |
+| an environment variable | `ETCD_DATA_DIR=one` | The flag's name in upper case, prefixed with `ETCD_`. Startup fails if both the flag and the variable are set. |
+| a key of `--config-file` | `data-dir: one` | The file is YAML or JSON, and replaces all flags and environment variables except [`max-cluster-version`](../tasks/migration.md#the-held-version). A key like `a.b` stands for `a: {b: ...}`. |
 
-Durations are written like `100ms` or `1h30m`. The entries of lists are separated by commas. A setting whose name ends in `-bytes` takes a
-unit, such as `8GiB`, in the file and in `etcdctl settings set`, but not as a flag or variable. An unknown flag stops the start; an unknown variable or key
+Durations are written like `100ms` or `1h30m`. Lists are comma-separated. A setting whose name ends in `-bytes` takes a
+unit, such as `8GiB`, in the file and in `etcdctl settings set`, but not as a flag or variable. An unknown flag is a fatal error; an unknown variable or key
 causes a warning.
 
-The last column says where a setting differs from this. Those marked *changeable* can [change while the member runs](settings.md), and all others need a restart.
-etcd refuses to start with one that is marked *not in etcd*.
+The last column lists exceptions. Settings marked *changeable* can [be changed at runtime](settings.md), and all others need a restart.
+etcd refuses to start with a flag marked *not in etcd*.
 ";
 
 #[test]

@@ -10,10 +10,10 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, odd) = bytes.as_chunks::<2>();
         let text = char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>();
-        text.ok()
-            .filter(|_| odd.is_empty())
-            .map(Cow::Owned)
-            .ok_or_else(|| "the file is not valid UTF-16".to_owned())
+        match text {
+            Ok(text) if odd.is_empty() => Ok(Cow::Owned(text)),
+            _ => Err("the file is not valid UTF-16".to_owned()),
+        }
     };
     match bytes {
         [0x1f, 0x8b, ..] | [b'P', b'K', 3, 4, ..] => {

@@ -87,7 +87,7 @@ pub(crate) fn render(value: &[u8]) -> Readable {
 /// The bytes as text, if they are UTF-8 with no other control characters than logs have.
 fn as_text(bytes: &[u8]) -> Option<&str> {
     let is_text = |byte: &u8| *byte >= b' ' || matches!(byte, b'\t' | b'\n' | b'\r' | 0x1b);
-    str::from_utf8(bytes).ok().filter(|_| bytes.iter().all(is_text))
+    if bytes.iter().all(is_text) { str::from_utf8(bytes).ok() } else { None }
 }
 
 /// The longest start of `text` that has at most `bytes` bytes.

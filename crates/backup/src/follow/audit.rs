@@ -1,4 +1,5 @@
-//! Compares the members' hashes from time to time, and records them for `verify --restore`.
+//! The periodic hash check: compares the members' KV hashes, and records them for
+//! `verify --restore`.
 //!
 //! All segments of a session come from one member. If that differs from the majority, the session ends, and the next one takes
 //! a base from another member.
@@ -21,22 +22,23 @@ use crate::hash::RecordedHash;
 use crate::time::between;
 use crate::{ClusterHash, Error, Result};
 
-/// A pause is this many times as long as the last audit, so that a large database is seldom hashed.
+/// The interval between checks, as a multiple of the last check's duration, so that a large
+/// database is hashed less often.
 const PAUSE_PER_COST: u32 = 1000;
-/// The same after an audit in which no member gave a hash, such as during an election.
+/// The same multiple after a check in which no member returned a hash, such as during an election.
 const RETRY_PER_COST: u32 = 10;
 /// How many hashes the head holds. Earlier points have those of their bases.
 const HASHES_MAX: usize = 12;
 /// Apart from the newest, the hashes in the head are at least this far apart.
 const SPACING: Duration = Duration::from_secs(2 * 3600);
-/// How long an audit may delay the start or the stop of a session.
+/// How long a hash check may delay the start or the stop of a session.
 const DELAY_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Audit<'a> {
     context: Context<'a>,
     /// A probe of the member that sends the revisions.
     source: Probe,
-    /// The revision of the last audit.
+    /// The revision of the last hash check.
     revision: i64,
     stored: watch::Receiver<Stored>,
     hashes: watch::Sender<Vec<RecordedHash>>,
@@ -134,12 +136,13 @@ impl<'a> Audit<'a> {
     }
 }
 
-/// The members that differ from the majority, as far as that shows quickly. A session would read its backlog from their files.
+/// The members that a quick hash check finds to differ from the majority. A session would read its
+/// backlog from their backends.
 pub(super) async fn dissenters(context: Context<'_>, members: &[Member]) -> Vec<u64> {
     if members.len() < 3 || context.options.hash_interval.is_none() {
         return Vec::new();
     }
-    // The members are asked in turn, so their distances add up. A probe has measured each.
+    // The members are queried sequentially, so their RTTs add up. A probe has measured each.
     let distances = members.iter().map(|it| between(it.probe.mark.until, it.probe.mark.reached));
     let limit = DELAY_MAX + distances.sum::<Duration>();
     let votes = timeout(limit, Votes::collect(members, common_revision(members), 0)).await;

@@ -1,4 +1,4 @@
-//! Decides when a timeline needs another base, and adds it to the timeline once its parts are stored.
+//! Schedules base snapshots, and adds each to the timeline once its parts are uploaded.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -20,14 +20,14 @@ use crate::name::{Kind, Name};
 use crate::time::between;
 use crate::{Base, Mark, Nanos, Result, Timeline, TimelineId, leftovers, now};
 
-/// A base is due when the segments after the last one are larger than it, and than this. That bounds the time of a restore
-/// and the size of the restored database.
+/// A base snapshot is due when the segments since the last one exceed both its size and this
+/// minimum. That bounds the restore time and the size of the restored database.
 const SEGMENTS_BYTES_MIN: u64 = 256 << 20;
 /// How many bases the head may list, and how many of them stay when the others are moved out.
 const HEAD_BASES_MAX: usize = 8;
 const HEAD_BASES_MIN: usize = 2;
 
-/// A base that is being taken. It outlives sessions, since a large one may take longer than a leader lasts.
+/// A base snapshot in progress. It outlives sessions, since a large one may span a leader change.
 pub(super) struct Pending<'a> {
     transfer: LocalBoxFuture<'a, Result<Transferred>>,
     /// The request in [`Past::needs_base`] that it fulfils.
@@ -37,8 +37,8 @@ pub(super) struct Pending<'a> {
 }
 
 impl Pending<'_> {
-    /// Notes the revision up to which a new session has checked the history. After it, a cluster that was forced or restored
-    /// may have other changes than the snapshot.
+    /// Records the revision up to which a new session has checked the history. After it, a cluster
+    /// that was restored or started with `--force-new-cluster` may diverge from the snapshot.
     pub(super) fn limit_to(&self, revision: i64) {
         self.revision_max.update(|max| max.min(revision));
     }
@@ -154,7 +154,7 @@ impl<'a, 'session> Bases<'a, 'session> {
         }
     }
 
-    /// Writes the description of a base whose parts are stored.
+    /// Writes the metadata of a base snapshot whose parts are uploaded.
     async fn add(&mut self, base: Base) -> Result {
         // A base that is ahead of the segments would leave a hole before it if the backup process were killed now.
         let caught_up = self.stored.wait_for(|stored| stored.revision >= base.mark.revision);
@@ -217,7 +217,8 @@ impl<'a, 'session> Bases<'a, 'session> {
             return Some("the base interval has passed");
         }
         if between(self.renewed, now()) >= interval {
-            // Another base would be the same, but a rule of the bucket may have expired this one.
+            // A new base snapshot would be identical, but a bucket lifecycle rule may have expired
+            // this one.
             let listed = Timeline::load_recent(self.context.writer.store, self.id).await;
             if listed.is_ok_and(|timeline| !timeline.bases.contains(base)) {
                 return Some("the last one is gone");
@@ -227,7 +228,8 @@ impl<'a, 'session> Bases<'a, 'session> {
         if self.stored.borrow().bytes >= self.due_at_bytes {
             return Some("the segments have outgrown the last base");
         }
-        // A watch shows no users or roles, and only a snapshot has their passwords. The probes report an outage.
+        // A watch does not report RBAC changes, and only a snapshot contains the password hashes.
+        // Outages are reported by the probes.
         let auth = client.auth_status().await.ok()?;
         let has_changed =
             (auth.auth_revision, auth.enabled) != (base.auth_revision, base.auth_enabled);

@@ -1,7 +1,8 @@
-//! Bounds the times of revisions.
+//! Computes lower and upper bounds for the commit time of each revision.
 //!
-//! A *probe* is a linearizable read. If it returns revision R, then R + 1 did not exist when it was sent, and R existed
-//! when it was answered. Probes go on while the store is slow, so revisions that are read late still get close bounds.
+//! A *probe* is a linearizable read. If it returns revision R, then R + 1 did not exist when it was
+//! sent, and R existed when the response arrived. Probes continue while the store is slow, so
+//! revisions that are read late still get tight bounds.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -20,7 +21,8 @@ use crate::{Discontinuity, Error, Mark, Nanos, Result, now};
 const MARKS_MAX: usize = 1 << 20;
 /// How far the wall clock may go back within a timeline. The recorded time then stands still until it has caught up.
 const STEP_BACK_MAX: Duration = Duration::from_secs(1);
-/// How much longer than the members that have answered a member may take for a probe, after it has failed one.
+/// The extra time, compared with the responsive members, that a member gets for a probe after
+/// failing one.
 const LAST_CHANCE: Duration = Duration::from_secs(1);
 /// The key that a probe reads. It need not exist; its name explains the probes in the hot spots and the access log.
 const PROBE_KEY: &str = "(probe of etcdutl backup follow)";
@@ -77,7 +79,7 @@ impl Clock {
         clock
     }
 
-    /// Probes a member until it fails while another one answers.
+    /// Probes a member until it fails while another one responds.
     pub(super) async fn run(
         &self,
         Context { options, status, .. }: Context<'_>,
@@ -125,10 +127,10 @@ impl Clock {
 
     fn add(&self, mark: Mark) {
         let mut marks = self.marks.borrow_mut();
-        let has_room = marks.len() < MARKS_MAX;
+        let has_capacity = marks.len() < MARKS_MAX;
         match marks.back_mut() {
             Some(last) if last.revision == mark.revision => last.until = last.until.max(mark.until),
-            _ if has_room => marks.push_back(mark),
+            _ if has_capacity => marks.push_back(mark),
             _ => {}
         }
     }

@@ -1,7 +1,8 @@
 //! Reads whole revisions from one watch stream.
 //!
-//! The client's own watcher resumes by itself, even on a cluster that was restored in the meantime. A feed ends with its
-//! stream instead, so that the backup process checks the history first. While it is not read, flow control stops the member.
+//! The client's own watcher resumes automatically, even on a cluster that was restored in the
+//! meantime. A feed ends with its stream instead, so that the backup process checks the history
+//! first. While it is not read, flow control applies backpressure to the member.
 
 use std::collections::VecDeque;
 
@@ -45,7 +46,7 @@ impl Feed {
         Ok(feed)
     }
 
-    /// Waits for the next revision, which has no times yet. If the future is dropped, nothing is lost.
+    /// Waits for the next revision, which has no timestamps yet. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Result<Revision> {
         loop {
             if let Some(revision) = self.assembler.complete.pop_front() {

@@ -1,12 +1,13 @@
 //! Decides when an idle backup process writes its head, and when it checks that it still owns the store.
 //!
-//! The pause between two heads doubles up to the idle interval. So a reader's knowledge is never much older than the last change.
+//! The interval between head writes backs off exponentially up to the idle interval, so a reader's
+//! view is never much older than the last change.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// After how many flush intervals without a write the owner is read.
+/// The number of idle flush intervals between ownership checks.
 const OWNER_CHECK_FLUSHES: u32 = 60;
 
 pub(super) struct Heartbeat {
@@ -23,17 +24,17 @@ impl Heartbeat {
         Self { flush_interval, pause: Duration::ZERO, pause_max, written: now, checked: now }
     }
 
-    /// Whether the next flush would come too late for the promise.
+    /// Whether the next flush would miss the heartbeat deadline in the head.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         (now - self.written).saturating_add(self.flush_interval) > self.pause
     }
 
-    /// Notes that the cluster has changed.
+    /// Records that the cluster has changed.
     pub(super) fn reset(&mut self) {
         self.pause = Duration::ZERO;
     }
 
-    /// Notes a write of the head. Returns the time within which the next follows.
+    /// Records a write of the head. Returns the time within which the next follows.
     pub(super) fn beat(&mut self, now: Instant) -> Duration {
         if self.is_due(now) {
             self.pause = self.pause.saturating_mul(2).clamp(self.flush_interval, self.pause_max);
@@ -43,7 +44,7 @@ impl Heartbeat {
         self.pause
     }
 
-    /// Whether the owner is to be read now.
+    /// Whether an ownership check is due.
     pub(super) fn take_owner_check(&mut self, now: Instant) -> bool {
         let is_due = now - self.checked >= self.flush_interval.saturating_mul(OWNER_CHECK_FLUSHES);
         if is_due {

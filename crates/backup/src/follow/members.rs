@@ -1,7 +1,8 @@
 //! Finds the members that can serve the backup process.
 //!
-//! The client's own balancer takes any endpoint that is connected, even one that is cut off, frozen, lagging or a learner. So
-//! the backup process gives each endpoint a client of its own, and uses only those that answer a linearizable read.
+//! The client's own balancer takes any endpoint that is connected, even one that is partitioned,
+//! hung, lagging or a learner. So the backup process gives each endpoint a client of its own, and
+//! uses only those that can serve a linearizable read.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -17,11 +18,11 @@ use super::clock::Probe;
 use super::{FollowOptions, is_fatal};
 use crate::{Error, Result};
 
-/// Once most endpoints have answered, the others get as long again, but at least this long.
+/// Once most endpoints have responded, the others get as long again, but at least this long.
 const GRACE_MIN: Duration = Duration::from_millis(300);
 /// How many connections are made for each member that may be behind a load balancer.
 const CONNECTIONS_PER_MEMBER: usize = 3;
-/// The most members that are looked for behind load balancers.
+/// The maximum number of members to discover behind load balancers.
 const HIDDEN_MAX: usize = 6;
 
 /// The address of a member, or of a load balancer.
@@ -33,7 +34,7 @@ pub struct Endpoint {
     pub client: client::Config,
 }
 
-/// A connection to a member that has answered a probe.
+/// A connection to a member that has responded to a probe.
 pub(super) struct Member {
     pub(super) endpoint: Endpoint,
     pub(super) client: Client,
@@ -41,7 +42,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// Makes a connection of its own, so that a stream which is read slowly holds up no other calls.
+    /// Opens a dedicated connection, so that a slowly read stream does not block other RPCs.
     pub(super) async fn connect(endpoint: &Endpoint) -> Result<Self> {
         let client = Box::pin(Client::connect(endpoint.client.clone())).await?;
         let probe = Box::pin(Probe::send(&client)).await?;
@@ -60,8 +61,8 @@ impl Member {
     }
 }
 
-/// Connects to the members of the first of `clusters` that answers, or of any cluster if that list is empty. The result is
-/// in the order of the endpoints, and not empty.
+/// Connects to the members of the first of `clusters` that responds, or of any cluster if that list
+/// is empty. The result is in the order of the endpoints, and not empty.
 pub(super) async fn survey(options: &FollowOptions, clusters: &[u64]) -> Result<Vec<Member>> {
     survey_until(options, clusters, Answered::Most).await
 }
@@ -93,7 +94,7 @@ pub(super) async fn survey_until(
         };
         match next {
             Some((index, Ok(member))) => answers.push((index, member)),
-            // A malformed endpoint never works, so the operator learns of it at once.
+            // A malformed endpoint can never work, so fail fast.
             Some((_, Err(error @ Error::Cluster(client::Error::Endpoint { .. })))) => {
                 return Err(error);
             }

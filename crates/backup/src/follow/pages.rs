@@ -1,4 +1,4 @@
-//! Serves `/metrics` and `/health` over HTTP. Each connection gets one answer.
+//! Serves `/metrics` and `/health` over HTTP. Each connection serves one request.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -19,18 +19,19 @@ use tracing::info;
 use super::status::Status;
 use crate::{Error, Result};
 
-/// With more connections at an address, the oldest is closed. So silent clients cannot keep a health check out.
+/// The connection limit per listener. Beyond it the oldest connection is closed, so that idle
+/// clients cannot block a health check.
 const CONNECTIONS_MAX: usize = 32;
 /// How long a connection may last.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The largest head of a request.
+/// The maximum size of the request headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// How long the lookup of a host to listen on may take.
+/// The DNS timeout for a listen address.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a failure to accept, such as a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves the pages until the result is dropped.
+/// Serves the HTTP endpoints until the result is dropped.
 pub(super) async fn serve(addresses: &[String], status: &Arc<Status>) -> Result<JoinSet<()>> {
     let mut listeners = JoinSet::new();
     for address in addresses {

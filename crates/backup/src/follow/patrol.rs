@@ -1,4 +1,5 @@
-//! Looks now and then whether the store can still restore the newest revision from the newest base.
+//! Periodically checks that the store can still restore the latest revision from the latest base
+//! snapshot.
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ struct Round {
 }
 
 impl Patrol {
-    /// Makes a round if one is due, and returns what is lost. `stored` is the newest revision that was written.
+    /// Runs a check if one is due, and returns what is lost. `stored` is the newest revision that
+    /// was written.
     pub(super) async fn find_loss(
         &mut self,
         context: Context<'_>,

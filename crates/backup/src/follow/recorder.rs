@@ -1,6 +1,7 @@
 //! Collects revisions with their times and leases, and writes them as segments.
 //!
-//! While a segment is being written the feed is not read. So a slow store costs no memory: the cluster keeps the backlog.
+//! The watch is not read while a segment is being written. This backpressure bounds memory when the
+//! store is slow: the backlog stays in the cluster.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -24,7 +25,7 @@ use crate::idle::Presence;
 use crate::name::{Extent, Name};
 use crate::{Error, Mark, Nanos, Result, Revision, TimelineId, now};
 
-/// The size at which a segment is written before its time.
+/// The size at which a segment is flushed early.
 const SEGMENT_BYTES: usize = 4 << 20;
 /// How many leases are looked up at a time.
 const LOOKUPS_MAX: usize = 64;
@@ -100,7 +101,7 @@ impl<'a> Recorder<'a> {
     pub(super) async fn run(&mut self, feed: &mut Feed, past: &Past) -> Result<Infallible> {
         let interval = self.context.options.flush_interval;
         let mut silence = Duration::ZERO;
-        while silence < past.patience() {
+        while silence < past.read_timeout() {
             let is_behind = self.head.mark.revision < self.clock.cluster_revision();
             let responses = feed.responses;
             self.collect(feed, Instant::now() + interval).await?;
@@ -117,7 +118,7 @@ impl<'a> Recorder<'a> {
         while self.segment_bytes < SEGMENT_BYTES {
             let Ok(revision) = timeout_at(deadline, feed.next()).await else { break };
             self.add(revision?);
-            // Taking all that has arrived lets the lookups of its leases run together.
+            // Draining all available revisions lets their lease lookups run concurrently.
             while self.segment_bytes < SEGMENT_BYTES
                 && let Some(revision) = feed.next().now_or_never()
             {
@@ -145,7 +146,8 @@ impl<'a> Recorder<'a> {
         self.segment.revisions.push(revision);
     }
 
-    /// Asks for the TTLs of leases, which events don't carry. A failure does not hold up the revisions.
+    /// Queries the TTLs of leases, which events don't carry. A failure does not block the
+    /// revisions.
     async fn look_up_leases(&mut self) {
         let client = self.client;
         let lookups = stream::iter(self.new_leases.clone())
@@ -183,7 +185,8 @@ impl<'a> Recorder<'a> {
         Ok(())
     }
 
-    /// Writes the head if it has news, or if its promise is to be made, renewed or withdrawn.
+    /// Writes the head if it has changed, or if its heartbeat deadline must be set, extended or
+    /// cleared.
     async fn update_head(&mut self) -> Result {
         let instant = Instant::now();
         let is_current = self.clock.confirms(self.head.mark.revision);
@@ -207,7 +210,7 @@ impl<'a> Recorder<'a> {
         Ok(())
     }
 
-    /// Writes the head without a promise, at the end of a session.
+    /// Writes the head without a heartbeat deadline, at the end of a session.
     pub(super) async fn sign_off(&mut self, is_stopping: bool) -> Result {
         self.presence.promise = 0;
         self.write_head((!is_stopping).then(|| self.presence.clone())).await

@@ -22,7 +22,7 @@ use crate::{Base, Mark, Result, now, resident};
 /// Returns a verified database and its description. `member` has only one endpoint.
 pub(super) async fn fetch(member: &Client, cluster: u64, work_dir: &Path) -> Result<(File, Base)> {
     let file = base::scratch_file(work_dir)?;
-    // The member has applied what these two calls report, so the snapshot includes it.
+    // The member has applied what these two RPCs report, so the snapshot includes it.
     let auth = member.auth_status().await?;
     let probe = Probe::send(member).await?;
     let snapshot = Box::pin(member.with_timeout(STALL_TIMEOUT).snapshot()).await?;
@@ -39,7 +39,7 @@ pub(super) async fn fetch(member: &Client, cluster: u64, work_dir: &Path) -> Res
     Ok((file, Base { mark, bytes, fingerprint, auth_revision, auth_enabled, ..Base::default() }))
 }
 
-/// Reads a database on another thread, so that probes and revisions go on.
+/// Reads a database on another thread, so that probes and revisions are not blocked.
 pub(super) async fn on_thread<T: Send + 'static>(
     file: &File,
     read: impl FnOnce(&File) -> Result<T> + Send + 'static,
@@ -69,7 +69,8 @@ async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
     }
 }
 
-/// Checks all pages and rows. Returns the database's revision, and the fingerprint of that revision.
+/// Checks all pages and records. Returns the database's revision, and the fingerprint of that
+/// revision.
 fn inspect(file: &File) -> Result<(i64, Vec<u8>)> {
     let database = resident::open_checked(file)?;
     let stored = mvcc::stored_revision(&backend::Reader::of_file(database.clone()));
@@ -78,7 +79,9 @@ fn inspect(file: &File) -> Result<(i64, Vec<u8>)> {
     let mut changes = Vec::new();
     resident::scan(&database, |row| {
         let change = row.change(&database)?;
-        changes.extend(change.filter(|_| row.rev.main == revision));
+        if row.rev.main == revision {
+            changes.extend(change);
+        }
         Ok(())
     })?;
     Ok((revision, fingerprint(&changes)))

@@ -1,7 +1,7 @@
 //! Starts a session: continues the newest timeline if the cluster still has its last revision, or begins another.
 //!
-//! A backup process that takes over a store ends the one that works there. So the first session only reads the store, until it has
-//! shown that it can do the job.
+//! Taking ownership of a store makes the previous owner exit. The first session is therefore
+//! read-only until its preflight checks pass.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -23,12 +23,12 @@ use crate::revisions::last_fingerprint;
 use crate::time::between;
 use crate::{Discontinuity, Error, Result, Store, Timeline, TimelineId, prune};
 
-/// How long the first member may be silent on a stream on which data is due.
-const PATIENCE_MIN: Duration = Duration::from_secs(10);
+/// The initial read timeout for a stream on which data is expected.
+const READ_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// How many routes are remembered. Each member that is replaced adds one.
 const ROUTES_MAX: usize = 64;
 
-/// What earlier sessions leave to the next.
+/// State carried from one session to the next.
 #[derive(Default)]
 pub(super) struct Past {
     /// Why it must start a new timeline.
@@ -52,9 +52,10 @@ struct Route {
 }
 
 impl Past {
-    /// How long a member may be silent. The time grows with each stall, since a large backlog slows down all members.
-    pub(super) fn patience(&self) -> Duration {
-        PATIENCE_MIN.saturating_mul(self.stalls.get().saturating_add(1)).min(STALL_TIMEOUT)
+    /// The current read timeout. It grows with each stall, since a large backlog slows down all
+    /// members.
+    pub(super) fn read_timeout(&self) -> Duration {
+        READ_TIMEOUT_MIN.saturating_mul(self.stalls.get().saturating_add(1)).min(STALL_TIMEOUT)
     }
 
     pub(super) fn note_stall(&self) -> Error {
@@ -89,19 +90,19 @@ impl Past {
 struct Connections {
     /// For the watch.
     source: Member,
-    /// For probes and other short calls.
+    /// For probes and other short RPCs.
     member: Member,
 }
 
 /// The state with which a session begins.
 pub(super) struct Start {
-    /// For probes and other short calls.
+    /// For probes and other short RPCs.
     pub(super) member: Member,
     /// Yields the revisions after the head.
     pub(super) feed: Feed,
     pub(super) timeline: Timeline,
     pub(super) head: Head,
-    /// Whether the timeline is continued, and the cluster's log shows no sign of a restore.
+    /// Whether the timeline is continued, and the cluster's Raft log shows no sign of a restore.
     pub(super) is_same_log: bool,
 }
 
@@ -164,7 +165,8 @@ impl Start {
     ) -> Result<Self> {
         let id = timeline.id;
         let probe = member.probe;
-        // Clusters with the same initial settings have the same id, so only the history tells them apart.
+        // Clusters with the same initial settings have the same ID, so only the history tells them
+        // apart.
         let refuse_if_rival = |error| match error {
             Error::Discontinuity(reason)
                 if has_rival && options.accepted_cluster != Some(probe.cluster) =>
@@ -191,8 +193,10 @@ impl Start {
             LastRevision { revision: head.mark.revision, fingerprint: &fingerprint, is_same_log };
         let feed = feed_after(writer.store, source, last, past).await.map_err(refuse_if_rival)?;
         head.surplus = Some(*surplus.start());
-        if let Some(stored) = timeline.head.as_ref().filter(|_| !writer.has_claimed()) {
-            // The folder of the timeline may have other permissions than the store.
+        if let Some(stored) = &timeline.head
+            && !writer.has_claimed()
+        {
+            // The directory of the timeline may have other permissions than the store.
             writer.store.put(&id.path(Name::Head), stored).await?;
             writer.claim(has_rival.then_some(stored.upkeep)).await?;
             writer.put(&id.path(Name::Head), &with_presence(stored, options)).await?;
@@ -251,7 +255,7 @@ impl Start {
     }
 }
 
-/// Checks that this process can do the job, before it takes over the store.
+/// Runs the preflight checks before this process takes ownership of the store.
 async fn check_takeover(
     Context { options, writer, .. }: Context<'_>,
     previous: Option<&Timeline>,
@@ -295,13 +299,14 @@ fn warn_of_other_keys(old: &[String], new: &[String]) {
     );
 }
 
-/// Checks that a member begins to send a snapshot, and that the work directory has room for it.
+/// Checks that a member begins to send a snapshot, and that the work directory has free space for
+/// it.
 async fn try_snapshot(options: &FollowOptions, members: &[Member]) -> Result {
     let mut result = Ok(0);
     for member in members {
         let opening = async {
             let client = Member::connect(&member.endpoint).await?.client;
-            Ok(Box::pin(client.with_timeout(PATIENCE_MIN).snapshot()).await?.total_bytes)
+            Ok(Box::pin(client.with_timeout(READ_TIMEOUT_MIN).snapshot()).await?.total_bytes)
         };
         result = opening.await;
         if result.as_ref().err().is_none_or(is_fatal) {
@@ -353,12 +358,12 @@ struct LastRevision<'a> {
     revision: i64,
     /// Empty if it is unknown.
     fingerprint: &'a [u8],
-    /// Whether the cluster's log shows no sign of a restore since.
+    /// Whether the cluster's Raft log shows no sign of a restore since.
     is_same_log: bool,
 }
 
-/// Opens the feed after a revision. If that has a fingerprint, it is read again and compared, since a restored cluster may
-/// have the same id and other changes.
+/// Opens the feed after a revision. If that has a fingerprint, it is read again and compared, since
+/// a restored cluster may have the same ID and other changes.
 async fn feed_after(
     store: &Store,
     source: Member,
@@ -385,5 +390,5 @@ async fn feed_after(
         }
         Feed::open(client, cluster, revision.saturating_add(1)).await
     };
-    timeout(past.patience(), Box::pin(opening)).await.map_err(|_| past.note_stall())?
+    timeout(past.read_timeout(), Box::pin(opening)).await.map_err(|_| past.note_stall())?
 }

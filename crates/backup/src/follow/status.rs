@@ -49,7 +49,7 @@ struct State {
 pub(super) struct Status {
     started: Nanos,
     age_max: Duration,
-    /// The tasks of the pages read it.
+    /// Shared with the HTTP handlers.
     state: Mutex<State>,
     failures: IntCounterVec,
     written_objects: IntCounter,
@@ -87,7 +87,7 @@ impl Status {
 
     pub(super) fn note_start(&self, timeline: TimelineId, stored: Mark, base: Option<&Base>) {
         let mut state = self.state();
-        // Only a new base ends a loss.
+        // Only a new base snapshot clears a reported loss.
         let is_same_base = state.base.as_ref() == base;
         *state = State {
             timeline: Some(timeline),
@@ -100,7 +100,7 @@ impl Status {
         };
     }
 
-    /// Notes why a session has ended, or could not start.
+    /// Records why a session has ended, or could not start.
     pub(super) fn note_interruption(&self, error: &Error) {
         self.count(match error {
             Error::OtherCluster(_) => Failure::OtherCluster,
@@ -158,7 +158,8 @@ impl Status {
     pub(super) fn sound_timeline(&self) -> Option<TimelineId> {
         let state = self.state();
         let has_base = state.base.as_ref().is_some_and(|base| !base.is_disputed);
-        state.timeline.filter(|_| has_base && state.loss.is_none() && state.interruption.is_none())
+        let is_restorable = has_base && state.loss.is_none() && state.interruption.is_none();
+        if is_restorable { state.timeline } else { None }
     }
 
     /// The time since the store was last known to have every revision of the cluster.

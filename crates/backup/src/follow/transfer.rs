@@ -22,7 +22,7 @@ use crate::name::Name;
 use crate::progress::Progress;
 use crate::{Base, Result, TimelineId};
 
-/// The longest pause between two failed attempts.
+/// The maximum retry backoff.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Transfer<'a> {
@@ -56,8 +56,9 @@ impl Transfer<'_> {
 
     /// Asks the members in turn until one sends a snapshot that the others confirm. Also returns how long that one took.
     ///
-    /// After the first round, a snapshot that cannot be compared will do. A contradicted one will do only for a timeline
-    /// without a base: otherwise the earlier base and the segments restore every point, and are more likely to be right.
+    /// After the first round, a snapshot that cannot be compared is accepted. One with a hash
+    /// mismatch is accepted only for a timeline without a base: otherwise the earlier base and the
+    /// segments restore every point, and are more likely to be right.
     async fn fetch_from_any(&self) -> Result<(File, Base, Duration)> {
         let Context { options, status, writer } = self.context;
         let mut backoff = Backoff::up_to(PAUSE_MAX);

@@ -1,7 +1,8 @@
-//! Prunes and merges beside the backup process. A failure is logged and counted, and never stops the backup.
+//! Prunes and merges in the background. A failure is logged and counted, and never stops the
+//! backup.
 //!
-//! Both run at the start of the process and then on their own schedules, so that the backlog of one does not delay the other.
-//! The head records how far they have got, and the next process continues there.
+//! Both run at startup and then on their own schedules, so that the backlog of one does not delay
+//! the other. The head records their progress, and the next process resumes from it.
 //!
 //! Only the backup process's own timeline is touched. A new timeline may be that of an emptied cluster, and then an earlier one is the
 //! only copy of the data. The backup process cannot always tell, so it leaves earlier timelines to the operator.
@@ -32,7 +33,7 @@ pub(super) async fn run(context: Context<'_>) -> Infallible {
     }
 }
 
-/// Waits until `due`, and until the process has a sound timeline. Sets `due` for the next run.
+/// Waits until `due`, and until the process has a healthy timeline. Sets `due` for the next run.
 async fn next_run(
     Context { options, writer, status }: Context<'_>,
     due: &mut Instant,

@@ -21,7 +21,7 @@ pub(super) enum Verdict {
     Unknown,
 }
 
-/// Judges the snapshot in a file, which is at `revision`.
+/// Checks the snapshot in a file, which is at `revision`.
 pub(super) async fn of(
     options: &FollowOptions,
     cluster: u64,

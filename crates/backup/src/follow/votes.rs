@@ -1,4 +1,4 @@
-//! Asks members for their hashes, and counts which of them agree.
+//! Collects the members' KV hashes, and finds the majority.
 
 use api::etcdserverpb::{HashKvRequest, HashKvResponse};
 use api::service::Rpc;
@@ -16,7 +16,7 @@ use crate::{ClusterHash, Result};
 #[derive(Default)]
 pub(super) struct Votes(Vec<(u64, Hash)>);
 
-/// The members of a cluster that have answered, and their hashes.
+/// The members of a cluster that have responded, and their hashes.
 pub(super) struct Ballot {
     pub(super) members: Vec<Member>,
     /// The number of voters in the cluster.
@@ -25,8 +25,9 @@ pub(super) struct Ballot {
 }
 
 impl Ballot {
-    /// Finds the members, and asks them for their hashes at the revision that `choose` returns. A distant member may be too
-    /// late for the survey, so a tie is repeated with a survey that waits for all.
+    /// Finds the members, and asks them for their hashes at the revision that `choose` returns. A
+    /// high-latency member may be too late for the survey, so a tie is retried with a survey that
+    /// waits for all.
     pub(super) async fn hold(
         options: &FollowOptions,
         cluster: u64,
@@ -49,8 +50,8 @@ impl Ballot {
 }
 
 impl Votes {
-    /// Asks one member after the other, since hashing holds up the commits of Go's etcd. Hashes that are relative to a
-    /// compaction before `compact_min` are left out.
+    /// Queries the members sequentially, since hashing blocks commits in upstream etcd. Hashes that
+    /// are relative to a compaction before `compact_min` are left out.
     pub(super) async fn collect(members: &[Member], revision: i64, compact_min: i64) -> Self {
         let mut votes = Self::default();
         for member in members {
@@ -111,8 +112,8 @@ impl Votes {
     }
 }
 
-/// Returns the id of the member that has answered, and its hash. `Client::hash_kv` would make a new connection, which a load
-/// balancer may lead to another member.
+/// Returns the ID of the member that has responded, and its hash. `Client::hash_kv` would make a
+/// new connection, which a load balancer may route to another member.
 async fn ask(member: &Member, revision: i64) -> Result<(u64, Hash)> {
     let relay = Relay::new(&member.client, None, false);
     let request = HashKvRequest { revision }.encode_to_vec().into();

@@ -1,7 +1,9 @@
-//! Writes to the store for a backup process: waits out failures, and notices when another backup process has taken over.
+//! Writes to the store, retrying on failure, and detects when another backup process has taken
+//! ownership.
 //!
-//! The backup process that was last to prove that it can do the job owns the store, so a killed one leaves no lock behind.
-//! The previous owner may complete one more write, which at worst makes two segments overlap.
+//! The last backup process to pass its preflight checks owns the store, so a killed one leaves no
+//! stale lock behind. The previous owner may complete one more write, which at worst makes two
+//! segments overlap.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -74,7 +76,8 @@ impl<'a> Writer<'a> {
         self.timeline.get()
     }
 
-    /// Notes the timeline of a session, and where its head says that pruning and merging continue.
+    /// Records the timeline of a session, and where its head says that pruning and merging
+    /// continue.
     pub(super) fn enter(&self, id: TimelineId, Upkeep { thinned_to, merged_to, .. }: Upkeep) {
         if self.timeline.replace(Some(id)) != Some(id) {
             self.upkeep.update(|it| Upkeep { thinned_to, merged_to, ..it });
@@ -94,14 +97,16 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Takes over the store. The previous owner exits when it notices that. `rival` is from the head of one that seems to be at work.
+    /// Takes over the store. The previous owner exits when it notices that. `rival` is from the
+    /// head of one that seems to be active.
     pub(super) async fn claim(&self, rival: Option<Upkeep>) -> Result {
         self.store.put(OWNER, &self.identity).await?;
         self.has_claimed.set(true);
         let Some(rival) = rival else { return Ok(()) };
         let own = self.upkeep.get();
         if own.keep.is_some() && own.keep == rival.keep && own.keep_daily == rival.keep_daily {
-            // A killed process seems to be at work, too. With a new hour for each, frequent restarts would stop all pruning.
+            // A killed process also appears active. If each restart began a new one-hour grace
+            // period, frequent restarts would stop all pruning.
             self.extend_probation(between(now(), rival.probation_end).min(PROBATION));
             warn!("taking over from a follower that was at work, with the same retention");
         } else {
@@ -113,7 +118,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes an object, and tries again for as long as the store fails.
+    /// Writes an object, retrying indefinitely while the store fails.
     pub(super) async fn put(&self, name: &str, message: &impl Message) -> Result {
         let mut backoff = Backoff::up_to(PAUSE_MAX);
         let mut failures = 0_u64;

@@ -1,4 +1,4 @@
-//! Reads a day and a time of day, as people and the program `date` write them.
+//! Parses a date and time, in common human formats or as `date` prints them.
 //!
 //! Each word must be understood, and nothing is guessed: a wrong time would restore the wrong data.
 

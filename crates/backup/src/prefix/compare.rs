@@ -101,8 +101,10 @@ impl<'a> Remaining<'a> {
 
     pub(super) async fn next(&mut self) -> Result<Option<(State, Difference)>> {
         let Some(current) = self.current.next().await? else { return Ok(None) };
-        let Some(previewed) = self.previewed.as_mut().filter(|_| current.action != Action::Skip)
-        else {
+        if current.action == Action::Skip {
+            return Ok(Some((State::Planned, current)));
+        }
+        let Some(previewed) = &mut self.previewed else {
             return Ok(Some((State::Planned, current)));
         };
         while self.shown.as_ref().is_none_or(|shown| shown.key < current.key) {

@@ -1,4 +1,4 @@
-//! Reads the keys and leases of the running cluster. No call needs rights outside the prefix.
+//! Reads the keys and leases of the running cluster. No RPC needs permissions outside the prefix.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -13,7 +13,8 @@ use super::{PREVIEW_AGAIN, PrefixOptions};
 use crate::progress::Progress;
 use crate::{Error, Result};
 
-/// The size at which pages aim. etcd limits a range only by its number of keys, so that number is adapted.
+/// The target size of a paginated response. etcd limits a range only by its number of keys, so that
+/// number is adapted.
 const PAGE_BYTES: usize = 2 << 20;
 /// A larger page is dropped, and read again with fewer keys.
 const PAGE_BYTES_MAX: usize = 4 << 20;
@@ -23,10 +24,11 @@ const PAGE_KEYS_MAX: usize = 1000;
 #[derive(Debug)]
 pub(super) struct Cluster {
     pub(super) client: Client,
-    /// Reads pages of several keys. It refuses a large response instead of holding it in memory.
+    /// Reads pages of several keys. It rejects a large response instead of holding it in memory.
     pager: Client,
     id: u64,
-    /// Whether the backup is of this cluster. In another, the same lease id may belong to another owner.
+    /// Whether the backup is of this cluster. In another, the same lease ID may belong to another
+    /// owner.
     is_origin: bool,
     /// The keys with the prefix, as etcd's requests name them.
     range: Range<Vec<u8>>,
@@ -70,7 +72,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the alarm NOSPACE is raised; `None` if the cluster does not tell.
+    /// Whether the NOSPACE alarm is active; `None` if unknown.
     pub(super) async fn has_nospace(&self) -> Option<bool> {
         let alarms = self.client.alarm_list().await.ok()?.alarms;
         Some(alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Nospace))
@@ -94,7 +96,7 @@ async fn header(client: &Client, key: &[u8]) -> Result<ResponseHeader> {
     Ok(client.get(key).count_only().await.map_err(explain)?.header.unwrap_or_default())
 }
 
-/// Adds to an error of the cluster what the user can do about it.
+/// Adds advice for the user to a cluster error.
 pub(super) fn explain(error: client::Error) -> Error {
     let advice = match error {
         client::Error::Etcd(EtcdError::Compacted) => {
@@ -115,7 +117,7 @@ pub(super) fn explain(error: client::Error) -> Error {
     Error::Refused(format!("{error}. {advice}"))
 }
 
-/// Whether gRPC has refused a request or a response for its size.
+/// Whether gRPC has rejected a request or a response for its size.
 pub(super) fn is_too_large(error: &client::Error) -> bool {
     !matches!(error, client::Error::Etcd(_)) && error.code() == Code::ResourceExhausted
 }
@@ -167,7 +169,7 @@ impl<'a> Pages<'a> {
         let total = response.count.unsigned_abs();
         let fitting = PAGE_BYTES.saturating_mul(keys) / response.encoded_len().max(1);
         self.limit = fitting.min(self.limit * 4).clamp(1, PAGE_KEYS_MAX);
-        let last = response.kvs.last().filter(|_| response.more);
+        let last = if response.more { response.kvs.last() } else { None };
         self.from = last.map(|kv| [&kv.key[..], &[0]].concat());
         let progress = || Progress::new("reading the cluster's keys", total);
         self.progress.get_or_insert_with(progress).advance(keys);

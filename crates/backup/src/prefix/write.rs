@@ -1,10 +1,11 @@
 //! Writes differences in transactions that succeed only if their keys are unchanged.
 //!
-//! A transaction that has been applied fails its own comparisons. So after a lost answer it is simply sent again, and
-//! the keys then show whether the first attempt or another client has changed them.
+//! A transaction that has been applied fails its own comparisons. So after a lost response it is
+//! simply retried, and the keys then show whether the first attempt or another client has changed
+//! them.
 //!
-//! Keys are written in their order, until the quota of a prefix refuses some. From then on the changes that need room come last,
-//! because the others may free it.
+//! Keys are written in order, until a prefix quota rejects some. From then on the changes that need
+//! more space come last, because the others may free it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,22 +26,22 @@ const OPERATIONS_MAX: usize = 128;
 const BYTES_MAX: usize = 1 << 20;
 /// An upper bound for the tags, lengths and numbers of one comparison and one operation.
 const OVERHEAD_BYTES: usize = 64;
-/// How often in a row a transaction is sent without getting a key further.
+/// The maximum number of consecutive attempts without progress.
 const ATTEMPTS_MAX: u32 = 6;
-/// The pause before the second attempt. It doubles with each further one.
+/// The initial retry backoff. It doubles with each attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) struct Writer<'a, F> {
     cluster: &'a Cluster,
     done: F,
     queue: VecDeque<Difference>,
-    /// The limits of a transaction. They shrink when the server refuses one.
+    /// The limits of a transaction. They shrink when the server rejects one.
     operations_max: usize,
     bytes_max: usize,
     attempts: u32,
-    /// Whether a transaction was refused for lack of space.
-    lacks_room: bool,
-    /// The changes that need room, since then.
+    /// Whether a transaction was rejected for lack of space.
+    lacks_space: bool,
+    /// The changes that need more space, since then.
     postponed: Vec<Difference>,
 }
 
@@ -53,7 +54,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
             operations_max: OPERATIONS_MAX,
             bytes_max: BYTES_MAX,
             attempts: 0,
-            lacks_room: false,
+            lacks_space: false,
             postponed: Vec::new(),
         }
     }
@@ -77,7 +78,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
     }
 
     fn enqueue(&mut self, difference: Difference) {
-        if self.lacks_room && needs_room(&difference) {
+        if self.lacks_space && needs_space(&difference) {
             self.postponed.push(difference);
         } else {
             self.queue.push_back(difference);
@@ -139,11 +140,11 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         Ok(())
     }
 
-    /// Postpones the changes that need room, or fails if that cannot help.
+    /// Postpones the changes that need more space, or fails if that cannot help.
     async fn handle_no_space(&mut self, error: &client::Error) -> Result {
         let has_alarm = self.cluster.has_nospace().await;
-        if !self.lacks_room && has_alarm != Some(true) {
-            self.lacks_room = true;
+        if !self.lacks_space && has_alarm != Some(true) {
+            self.lacks_space = true;
             std::mem::take(&mut self.queue).into_iter().for_each(|it| self.enqueue(it));
             return Ok(());
         }
@@ -226,12 +227,12 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
 }
 
 /// Whether a change creates a key, or enlarges its value.
-fn needs_room(Difference { live, wanted, .. }: &Difference) -> bool {
+fn needs_space(Difference { live, wanted, .. }: &Difference) -> bool {
     let Some(wanted) = wanted else { return false };
     live.as_ref().is_none_or(|live| wanted.value.len() > live.value.len())
 }
 
-/// Whether a failure may be over at the next attempt.
+/// Whether an error is transient.
 fn is_transient(error: &client::Error) -> bool {
     error.may_have_taken_effect()
         || error.is(EtcdError::TooManyRequests)

@@ -1,4 +1,5 @@
-//! The prunes of the backup process. Each looks only at what has expired since the last.
+//! Incremental pruning in the backup process. Each run examines only what has expired since the
+//! last.
 
 use super::{DAY, Plans, Pruned, Retention, trusted_time, unreadable};
 use crate::name::{Kind, Name};

@@ -1,7 +1,8 @@
 //! Finds ranges of names in a directory, which the file system can only list whole.
 //!
-//! A large folder is scanned once into a sorted *index*, which then follows the writes and deletions of this process. Each name
-//! from the index is checked in the file system. If one is gone, another process has pruned or merged, and a new scan follows.
+//! A large directory is scanned once into a sorted *index*, which then follows the writes and
+//! deletions of this process. Each name from the index is checked in the file system. If one is
+//! gone, another process has pruned or merged, and a new scan follows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, ReadDir};
@@ -16,9 +17,10 @@ use crate::listing::{Entry, Listing, PAGE_ENTRIES, Sorter};
 use crate::name::{Name, OWNER};
 use crate::{Result, TimelineId};
 
-/// How many folders have an index. A prune may still work on a timeline that the backup process has left.
+/// How many directories have an index. A prune may still work on a timeline that the backup process
+/// has left.
 const INDEXES_MAX: usize = 2;
-/// How many changes of a folder may wait for the next listing. After more, it is scanned again.
+/// How many changes of a directory may wait for the next listing. After more, it is scanned again.
 const CHANGES_MAX: usize = 8192;
 /// How many temporary files are remembered for removal.
 const TEMPORARY_FILES_MAX: usize = 4096;
@@ -65,7 +67,7 @@ impl Directory {
         self.notes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes a write or a deletion of this process.
+    /// Records a write or a deletion of this process.
     pub(super) fn note(&self, path: &str, exists: bool) {
         let Some((id, name)) = TimelineId::of_path(path).zip(Name::of_path(path)) else { return };
         let mut notes = self.notes();
@@ -76,7 +78,8 @@ impl Directory {
         }
     }
 
-    /// Drops the index of a folder that is small, or must be scanned. Returns whether the next look-up scans it.
+    /// Drops the index of a directory that is small, or must be scanned. Returns whether the next
+    /// look-up scans it.
     pub(super) async fn prepare(&self, id: TimelineId, must_scan: bool) -> bool {
         let mut indexes = self.indexes.lock().await;
         indexes.retain(|index| index.id != id || (index.names.is_long() && !must_scan));

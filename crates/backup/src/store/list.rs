@@ -1,4 +1,5 @@
-//! Lists a timeline's objects: all of them, or only those of some revisions, at a cost that the others do not raise.
+//! Lists a timeline's objects, either all or for a revision range. The cost of a range does not
+//! depend on the objects outside it.
 
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
@@ -27,7 +28,7 @@ pub(crate) struct Bucket {
     pub(crate) client: object_store::aws::AmazonS3,
     /// Empty, or with a slash at its end.
     pub(crate) prefix: String,
-    /// S3 Express lists only whole folders, and in no order.
+    /// S3 Express lists only whole directories, and in no order.
     pub(crate) lists_ranges: bool,
 }
 
@@ -75,7 +76,8 @@ impl Store {
         self.list_each(id, &[None]).await
     }
 
-    /// Unites two listings. The first may pass a merged segment before it is written, and its sources after they are removed.
+    /// Returns the union of two listings. The first may pass a merged segment before it is written,
+    /// and its sources after they are removed.
     pub(crate) async fn list_twice(&self, id: TimelineId) -> Result<Arc<Listing>> {
         self.list_each(id, &[None, None]).await
     }
@@ -85,7 +87,7 @@ impl Store {
         self.list_each(id, &Vec::from_iter(spans.iter().map(Some))).await
     }
 
-    /// `None` stands for the whole folder.
+    /// `None` stands for the whole directory.
     async fn list_each(&self, id: TimelineId, spans: &[Option<&Span>]) -> Result<Arc<Listing>> {
         let mut sorter = Sorter::new(&self.scratch);
         match &self.clients.lister {
@@ -109,11 +111,11 @@ impl Store {
         mut sorter: Sorter,
     ) -> Result<Sorter> {
         let folder = format!("{}{id}/", bucket.prefix);
-        let range = span.filter(|_| bucket.lists_ranges);
+        let range = if bucket.lists_ranges { span } else { None };
         let prefix = format!("{folder}{}", range.map_or("", |span| span.kind.prefix()));
         let offset = range.and_then(Span::first_digits).map(|digits| format!("{prefix}{digits}"));
         let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
-        let sorted = range.filter(|_| options.offset.is_some());
+        let sorted = if options.offset.is_some() { range } else { None };
         options.max_keys = sorted.and_then(|span| span.until).map(|_| PAGE_KEYS_MIN);
         let mut count = 0;
         loop {

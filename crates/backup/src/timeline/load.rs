@@ -24,13 +24,14 @@ const LOOK_BACKS: [i64; 6] = [16, 128, 1 << 10, 1 << 13, 1 << 16, 1 << 20];
 const HEAD_LAG_MAX: i64 = 1 << 24;
 
 impl Timeline {
-    /// A listing is not atomic, and may miss both what a merge or prune removes and what it writes in its place. So a
-    /// problem counts only if two listings in a row show it.
+    /// A listing is not atomic, and may miss both what a merge or prune removes and what it writes
+    /// in its place. So a problem counts only if two listings in a record show it.
     pub(crate) async fn load(store: &Store, id: TimelineId) -> Result<Self> {
         let mut previous = Vec::new();
         for _ in 0..LISTINGS_MAX {
-            // Beside a backup process or a prune, this order makes nothing look lost: the head is written after the objects that
-            // it names, and `pruned` before objects are deleted.
+            // With a concurrent backup process or prune, this order makes nothing look lost: the
+            // head is written after the objects that it names, and `pruned` before objects are
+            // deleted.
             let mut timeline = Self::load_head(store, id).await?;
             Box::pin(timeline.add_objects(store, store.list(id).await?)).await?;
             timeline.problems.extend(timeline.find_missing()?);
@@ -176,7 +177,7 @@ impl Timeline {
         self.unless_lost(store.get(&self.id.path(name)).await)
     }
 
-    /// Accepts that an object is absent. Damage is noted as a problem.
+    /// Accepts that an object is absent. Corruption is noted as a problem.
     fn unless_lost<T>(&mut self, read: Result<T>) -> Result<Option<T>> {
         match read {
             Err(Error::Missing(_)) => {}

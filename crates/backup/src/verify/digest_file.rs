@@ -1,4 +1,4 @@
-//! Finds where a base contradicts the segments. One of them then came from a damaged member.
+//! Finds where a base contradicts the segments. One of them then came from a corrupted member.
 //!
 //! The *digest file* is a scratch file with a digest of each change in the segments. So the segments are read once for all bases, and
 //! memory does not grow with them.
@@ -40,8 +40,9 @@ impl DigestFile {
         Ok(())
     }
 
-    /// Decodes all rows of the database of a base at `revision`. Returns the first revision in which a change differs from
-    /// the digest file's, or is on one side only although no compaction explains that.
+    /// Decodes all records of the database of a base at `revision`. Returns the first revision in
+    /// which a change differs from the digest file's, or is on one side only although no compaction
+    /// explains that.
     pub(super) fn contradiction(
         &mut self,
         database: &ReadTx,

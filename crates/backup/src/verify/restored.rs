@@ -1,7 +1,8 @@
 //! Restores a point in the work directory, and compares it with the hashes that the cluster had.
 //!
-//! Hashes are recorded for some revisions only. A hash covers all rows up to its revision that no compaction has removed. So
-//! a point without one is compared at the nearest revisions before and after it that have one.
+//! Hashes are recorded for some revisions only. A hash covers all records up to its revision that
+//! no compaction has removed. So a point without one is compared at the nearest revisions before
+//! and after it that have one.
 
 use std::path::Path;
 
@@ -18,10 +19,11 @@ pub struct Restored {
     pub matched: Vec<ClusterHash>,
 }
 
-/// Restores a target, checks the pages and rows of the result, and compares its hash with the cluster's.
+/// Restores a target, checks the pages and records of the result, and compares its hash with the
+/// cluster's.
 ///
 /// # Errors
-/// If the target cannot be restored, or has another hash.
+/// If the target cannot be restored, or its hash does not match.
 pub async fn verify_restore(
     store: &Store,
     target: &Target<'_>,

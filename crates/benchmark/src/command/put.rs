@@ -47,8 +47,9 @@ fn compact(
     let delta = session.number("compact-index-delta")?;
     let client = client.map(|client| client.with_timeout(COMPACT_TIMEOUT));
     Ok(async move {
-        let Some(client) = client.filter(|_| interval > 0) else {
-            return std::future::pending().await;
+        let client = match client {
+            Some(client) if interval > 0 => client,
+            _ => return std::future::pending().await,
         };
         loop {
             sleep(Duration::from_nanos(interval)).await;

@@ -75,17 +75,26 @@ fn retentions(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
     );
 }
 
-/// The free and the needed space of a member's disk, if that is tight.
-fn tight_disk(metrics: &Readings) -> Option<(i64, i64)> {
+/// A member's disk space, in bytes.
+struct DiskSpace {
+    available: i64,
+    needed: i64,
+}
+
+/// Returns the member's disk space if it is running low.
+fn low_disk_space(metrics: &Readings) -> Option<DiskSpace> {
     let available = metrics.number("etcd_server_auto_free_disk_available_bytes")?;
     let needed = metrics.number("etcd_server_auto_free_disk_needed_bytes")?;
     // A defragmentation takes that space for a while.
     let is_copying = metrics.number("etcd_disk_defrag_inflight") == Some(1);
-    (!is_copying && available < needed.saturating_add(needed / 2)).then_some((available, needed))
+    if is_copying || available >= needed.saturating_add(needed / 2) {
+        return None;
+    }
+    Some(DiskSpace { available, needed })
 }
 
 fn disk(seen: Seen<'_>, metrics: &Readings, sheet: &mut Sheet) {
-    if let Some((available, needed)) = tight_disk(metrics) {
+    if let Some(DiskSpace { available, needed }) = low_disk_space(metrics) {
         sheet.find(
             if available < needed { Critical } else { Warning },
             format!("the disk of {} has little room for a defragmentation", seen.name()),

@@ -24,7 +24,7 @@ const HORIZON_WITH_COMPACTIONS: i64 = 15 * MINUTE;
 const FREE_BYTES_MIN: i64 = 100 << 20;
 
 /// A disk stays full while its free space and the unused part of the database are less than this together.
-const DISK_ROOM_MIN: i64 = 48_000_000;
+const DISK_SPACE_MIN: i64 = 48_000_000;
 
 /// A shorter history is not worth a compaction.
 const HISTORY_MIN: i64 = 10_000;
@@ -83,7 +83,7 @@ fn compact_all(seen: Seen<'_>) -> String {
 }
 
 /// The steps that make all databases as small as they can be, after a line of advice.
-fn make_room(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
+fn steps_to_free_space(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
     let mut steps = vec![advice.to_owned(), PASSWORD_ADVICE.to_owned()];
     steps.extend(cluster.newest().map(compact_all));
     steps.push("# If that revision has been compacted already, there is no history to drop. Go on, but if no file shrinks, only deleting keys or a higher quota helps: see docs/tasks/nospace.md.".to_owned());
@@ -123,14 +123,14 @@ pub(super) fn end_disk_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Opti
             seen.name(),
             size(free)
         ));
-        can_compaction_help |= free.saturating_add(seen.last.status.db_size) >= DISK_ROOM_MIN;
+        can_compaction_help |= free.saturating_add(seen.last.status.db_size) >= DISK_SPACE_MIN;
     }
     if steps.is_empty() {
         return None;
     }
     if can_compaction_help {
         let advice = "# If the database fills the disk, delete the keys that are not needed. This drops all history:";
-        steps.extend(make_room(cluster, advice));
+        steps.extend(steps_to_free_space(cluster, advice));
         steps.push("# A defragmentation gives up if a copy of the remaining data does not fit on the disk.".to_owned());
     }
     steps.push("# A member clears its alarm by itself when its disk has room. If an alarm stays, run the doctor again.".to_owned());
@@ -147,13 +147,13 @@ pub(super) fn end_quota_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec
     let frees_space =
         |seen: &Seen<'_>| seen.last.metrics.as_ref().is_ok_and(|it| retention(it).is_some());
     if !cluster.seen.iter().all(frees_space) {
-        return make_room(cluster, QUOTA_ADVICE);
+        return steps_to_free_space(cluster, QUOTA_ADVICE);
     }
     if !cluster.seen.iter().any(|seen| ids.contains(&seen.member.entry.id)) {
         return vec!["# Only members that do not answer have it. Start them with --auto-free-retention, or remove them. To write until then:".to_owned()];
     }
     let wait = "# The members free space by themselves, and their logs say what is in the way. If that takes too long:";
-    [wait.to_owned()].into_iter().chain(make_room(cluster, QUOTA_ADVICE)).collect()
+    [wait.to_owned()].into_iter().chain(steps_to_free_space(cluster, QUOTA_ADVICE)).collect()
 }
 
 pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
@@ -166,7 +166,7 @@ pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             if highest >= QUOTA_CRITICAL { Critical } else { Warning },
             format!("a database takes {highest}% of its quota"),
             quotas.iter().map(|(seen, quota)| format!("{}; quota {}", sizes(*seen), size(*quota))),
-            make_room(cluster, QUOTA_ADVICE),
+            steps_to_free_space(cluster, QUOTA_ADVICE),
         );
     }
     let largest = quotas.iter().map(|(_, quota)| *quota).max().unwrap_or_default();

@@ -160,7 +160,8 @@ impl<'a> Reader<'a> {
         let is_simple = sign == '$'
             && !name.is_empty()
             && (!has_braces || self.next_if(|c| c == '}').is_some());
-        let Some(known) = variables.get(name).filter(|_| is_simple) else {
+        let known = if is_simple { variables.get(name) } else { None };
+        let Some(known) = known else {
             return Err(
                 "only a shell knows this value; source the file in one, and check without --env-file"
                     .to_owned(),

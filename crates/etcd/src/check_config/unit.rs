@@ -25,7 +25,7 @@ pub(super) fn read(given: &str) -> Result<Launch, String> {
         name += ".service";
     }
     let mut folders = FOLDERS.map(PathBuf::from).to_vec();
-    let parent = path.parent().filter(|_| is_path);
+    let parent = if is_path { path.parent() } else { None };
     // A unit in another folder is not installed, so the drop-ins of this machine are not its own.
     if let Some(parent) = parent.filter(|parent| !folders.iter().any(|it| it == parent)) {
         folders = vec![parent.to_owned()];

@@ -176,7 +176,9 @@ fn urls(flag: &Declaration, node: &Node) -> Result<Option<String>, String> {
         let Value::Section(entries) = &item.value else { return None };
         let part = |name| {
             let entry = in_order(entries).into_iter().rfind(|(key, _)| fold(key) == name);
-            entry.and_then(|(_, node)| scalar(node).filter(|_| !node.is_null())).unwrap_or_default()
+            entry
+                .and_then(|(_, node)| if node.is_null() { None } else { scalar(node) })
+                .unwrap_or_default()
         };
         Some(format!("{}://{}{}", part("scheme"), part("host"), part("path")))
     };

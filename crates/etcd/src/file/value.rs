@@ -48,7 +48,7 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
     let value = match flag.kind {
         Kind::Bool => boolean(&text).ok_or_else(wrong)?.to_string(),
         Kind::Int | Kind::Uint | Kind::Uint32 => {
-            let with_unit = || size::parse(&text).filter(|_| flag.is_size());
+            let with_unit = || if flag.is_size() { size::parse(&text) } else { None };
             let number = whole_number(&text).or_else(|| with_unit().map(i128::from));
             number.ok_or_else(wrong)?.to_string()
         }

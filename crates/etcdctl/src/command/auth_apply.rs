@@ -16,20 +16,20 @@ use crate::{output, printable};
 
 pub(crate) const COMMAND: Command<Action> = Command::<Action>::new(
     "apply <file>",
-    "Sets the users and roles in a file, and enables authentication",
+    "Applies RBAC users and roles from a file, and enables authentication",
     run,
 )
 .long(LONG)
 .extra();
 
-const LONG: &str = r#"Sets the users and roles in a JSON file, and enables authentication. It changes only what differs, and may
-be repeated. Users and roles that the file does not name stay as they are.
+const LONG: &str = r#"Applies RBAC users and roles from a JSON file, and enables authentication. The command is idempotent: it
+changes only what differs. Users and roles that are not in the file are left unchanged.
 
   {"users": {"root": {"passwordFile": "root.txt", "roles": ["root"]},
              "app": {"passwordFile": "app.txt", "roles": ["app"]}},
    "roles": {"app": [{"access": "readwrite", "prefix": "/app/"}, {"access": "read", "key": "version"}]}}
 
-A new user without a passwordFile logs in with a certificate. One that exists keeps its password.
+A new user without a passwordFile authenticates with a client certificate. An existing user keeps its password.
 "#;
 
 fn run(session: &mut Session) -> Result<(), Exit> {

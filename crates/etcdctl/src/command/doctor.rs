@@ -26,39 +26,35 @@ const OBSERVATION_MIN: Duration = Duration::from_secs(1);
 
 pub(crate) const COMMAND: Command<Action> = Command {
     subcommands: &[config::COMMAND],
-    ..Command::<Action>::new(
-        "doctor",
-        "Examines the cluster, and says how to fix what it finds",
-        run,
-    )
-    .long(LONG)
-    .flags(FLAGS)
-    .refusal_code(UNKNOWN)
-    .extra()
+    ..Command::<Action>::new("doctor", "Diagnoses cluster problems and suggests fixes", run)
+        .long(LONG)
+        .flags(FLAGS)
+        .refusal_code(UNKNOWN)
+        .extra()
 };
 
 const LONG: &str =
-    "Examines all members of the cluster, and says how to fix what it finds. It only reads.
+    "Runs read-only health checks on all cluster members, and suggests a fix for each problem.
 
 The checks are reachability, quorum, members, versions, alarms, hashes, quota, forecast,
 fragmentation, compaction, disk, network, elections, lag, descriptors, certificates and
 peer-certificates.
 
-The exit code is 2 after a critical finding, else 1 after a warning, else 3 if a check
-has failed to run, else 0.
+The exit code is the first that applies: 2 for a critical finding, 1 for a warning, 3 if a
+check could not run, and otherwise 0.
 ";
 
 /// The commands of `migrate` have this flag too.
 pub(super) const ALLOW_UNSAFE_RELEASE: Flag = Flag::switch(
     "allow-unsafe-release",
-    "accept releases that can apply writes differently in a cluster of etcd and quorate",
+    "accept releases that can apply writes differently in a mixed cluster of etcd and quorate",
 );
 
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
-    Flag::new("skip", Kind::List, "[]", "checks to leave out"),
-    Flag::new("observe", Kind::Duration, "3s", "how long to watch the members, for growth and lag"),
-    Flag::new("max-hash-bytes", Kind::Uint, "268435456", "largest database whose hash is compared; etcd applies no writes while it computes one (0 is no limit)"),
+    Flag::new("skip", Kind::List, "[]", "checks to skip"),
+    Flag::new("observe", Kind::Duration, "3s", "how long to sample the members to measure database growth and replication lag"),
+    Flag::new("max-hash-bytes", Kind::Uint, "268435456", "maximum database size for the KV hash check; etcd applies no writes while hashing (0 is no limit)"),
     ALLOW_UNSAFE_RELEASE,
 ];
 

@@ -18,7 +18,7 @@ use crate::session::{Action, Session};
 
 pub(crate) const COMMAND: Command<Action> = Command::parent(
     "migrate <subcommand>",
-    "Tries quorate in a cluster of etcd, and guides the replacement of its members",
+    "Tests quorate in an etcd cluster, and guides a rolling migration",
     &[shadow::COMMAND, plan::COMMAND],
 )
 .persistent(FLAGS)
@@ -26,7 +26,7 @@ pub(crate) const COMMAND: Command<Action> = Command::parent(
 
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
-    Flag::new("max-hash-bytes", Kind::Uint, "268435456", "largest database whose hash is compared; etcd applies no writes while it computes one (0 is no limit)"),
+    Flag::new("max-hash-bytes", Kind::Uint, "268435456", "maximum database size for the KV hash check; etcd applies no writes while hashing (0 is no limit)"),
     Flag::new("metrics-urls", Kind::List, "[]", "NAME=URL for each member that does not serve /metrics at its client URL"),
     ALLOW_UNSAFE_RELEASE,
 ];

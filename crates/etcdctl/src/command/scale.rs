@@ -26,14 +26,14 @@ pub(crate) const COMMAND: Command<Action> = Command::<Action>::new(
 
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
-    Flag::new("wait", Kind::Duration, "1m0s", "how long to wait for each step"),
-    Flag::new("pods", Kind::List, "[]", "the present pods, as for --initial-cluster; if all of them stay, no member is asked"),
+    Flag::new("wait", Kind::Duration, "1m0s", "timeout for each step"),
+    Flag::new("pods", Kind::List, "[]", "the current pods, in --initial-cluster format; if none is to be removed, the cluster is not contacted"),
 ];
 
 const LONG: &str = "Removes the members whose ordinal is <count> or more, one at a time. The ordinal is the number at the\n\
-                    end of a name such as etcd-4, as a StatefulSet gives it. Run this before the pods go.\n\n\
-                    A member is removed only while all that stay are healthy voters, and after the leadership has\n\
-                    moved to one of them. The command adds no members, and may be repeated.\n";
+                    end of a name such as etcd-4, in a StatefulSet. Run this before scaling the StatefulSet down.\n\n\
+                    A member is removed only while all remaining members are healthy voters, and after leadership has\n\
+                    moved to one of them. The command adds no members, and is safe to retry.\n";
 
 /// The pause before a step that is held up is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -60,7 +60,7 @@ impl Failure {
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     let count = count(session)?;
-    let patience = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
+    let max_wait = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
     session.configure(&[])?;
     if plan::all_stay(session.input.list("pods"), count) {
         output::line(&format!("No pod has an ordinal of {count} or more"));
@@ -87,7 +87,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
                 ));
                 return Ok(());
             }
-            Err(Failure::HeldUp(reason)) if stepped_at.elapsed() < patience => reason,
+            Err(Failure::HeldUp(reason)) if stepped_at.elapsed() < max_wait => reason,
             Err(Failure::HeldUp(reason) | Failure::Refused(reason)) => {
                 let text = format!("{reason}. Keep all pods until this command has succeeded");
                 return Err(Exit::new(ERROR, text).printable());
@@ -159,7 +159,10 @@ fn examine(
     let has_started = !member.is_learner && !member.client_urls.is_empty();
     let why = if has_started { format!("it {NO_URL}") } else { "it has not started".to_owned() };
     let mut result = Err(Failure::HeldUp(why));
-    for url in cluster.urls_of(member).iter().filter(|_| !member.is_learner) {
+    if member.is_learner {
+        return result;
+    }
+    for url in &cluster.urls_of(member) {
         result = examine_at(session, member.id, url);
         if !matches!(result, Err(Failure::HeldUp(_))) {
             break;

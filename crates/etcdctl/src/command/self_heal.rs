@@ -74,7 +74,9 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     output::stdout(print(&answers, &HEADER, &rows, format).as_bytes());
     for Answer { endpoint, page } in &answers {
         // An alarm has advice, which is too long for a cell or for the end of a line.
-        if let Some(alarm) = page.alarm.as_ref().filter(|_| !matches!(format, Format::Json)) {
+        if let Some(alarm) = &page.alarm
+            && !matches!(format, Format::Json)
+        {
             output::line(&escape(&format!("{endpoint}: ALARM: {alarm}")));
         }
     }

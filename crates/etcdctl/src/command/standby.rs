@@ -22,15 +22,14 @@ use crate::{output, printable};
 
 pub(crate) const COMMAND: Command<Action> = Command::parent(
     "standby <subcommand>",
-    "Shows the standbys of a second site, and moves the cluster there",
+    "Disaster recovery commands: standby status, switchover and failover",
     &[status::COMMAND, relocate::COMMAND, takeover::COMMAND, lost::COMMAND],
 )
 .extra();
 
 const YES: Flag = Flag::switch("yes", "do not ask for confirmation");
-const WAIT: Flag = Flag::new("wait", Kind::Duration, "5m0s", "how long to wait for each step");
-const WITHOUT: Flag =
-    Flag::new("without", Kind::List, "[]", "names or ids of the standbys that take no part");
+const WAIT: Flag = Flag::new("wait", Kind::Duration, "5m0s", "timeout for each step");
+const WITHOUT: Flag = Flag::new("without", Kind::List, "[]", "names or IDs of standbys to exclude");
 
 /// Follows advice to give more endpoints. A flag is refused while its variable is exported.
 const ENDPOINTS_VARIABLE: &str =

@@ -30,11 +30,11 @@ use crate::{output, printable};
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
-    Flag::new("interval", Kind::Duration, "2s", "time between two samples, over which rates and latencies are computed"),
-    Flag::switch("once", "print the figures of one interval and exit"),
+    Flag::new("interval", Kind::Duration, "2s", "sampling interval for rates and latencies"),
+    Flag::switch("once", "print the statistics for one interval and exit"),
     Flag::new("screen", Kind::Text, "overview", "what to show: overview, keys, prefixes, clients, slowest, watchers or leases")
         .choices(Screen::NAMES),
-    Flag::new("sort", Kind::Text, "requests", "the order of keys, prefixes and clients: requests, bytes or time")
+    Flag::new("sort", Kind::Text, "requests", "sort order of keys, prefixes and clients: requests, bytes or time")
         .choices(Sort::NAMES),
 ];
 

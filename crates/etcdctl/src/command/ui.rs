@@ -16,9 +16,9 @@ use crate::session::Session;
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
-    Flag::new("port", Kind::Int, "0", "port of the page on 127.0.0.1 (0 picks a free one)"),
-    Flag::switch("write", "allow the page to change keys, revoke leases, compact, defragment and disarm"),
-    Flag::switch("manage-users", "with --write, also allow the page to change users and roles"),
+    Flag::new("port", Kind::Int, "0", "port of the web UI on 127.0.0.1 (0 picks a free one)"),
+    Flag::switch("write", "allow the web UI to change keys, revoke leases, compact, defragment and disarm alarms"),
+    Flag::switch("manage-users", "with --write, also allow the web UI to change users and roles"),
 ];
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {

@@ -16,20 +16,20 @@ use crate::session::{Action, Session};
 
 #[rustfmt::skip]
 pub(crate) const COMMAND: Command<Action> =
-    Command::<Action>::new("usage [options] [prefix]", "Shows what fills the database, by prefix", run)
+    Command::<Action>::new("usage [options] [prefix]", "Shows database space usage by key prefix", run)
         .long(LONG).flags(FLAGS).extra();
 
-const LONG: &str = "Lists the largest folders and keys, and says how much of the database file is history and free space. A folder is\n\
-the part of a key up to a slash. The command reads every key with its value once, at one revision; with a prefix, only\n\
-those that begin with it. It works with Go's etcd too, whose etcdctl does not have this command.";
+const LONG: &str = "Lists the largest prefixes and keys, and reports how much of the database file is history and free space. Keys are\n\
+grouped at each slash. The command reads every key with its value once, at one revision; with a prefix, only\n\
+those that begin with it. It works with upstream etcd too, whose etcdctl does not have this command.";
 
 const ORDERS: &[&str] = &["bytes", "keys", "writes"];
 
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
-    Flag::new("limit", Kind::Int, "20", "number of folders and keys to list"),
-    Flag::new("depth", Kind::Int, "16", "levels of folders below the prefix to tell apart"),
-    Flag::new("sort", Kind::Text, "bytes", "what makes a folder large: bytes, keys, or writes since the creation of its keys")
+    Flag::new("limit", Kind::Int, "20", "number of prefixes and keys to list"),
+    Flag::new("depth", Kind::Int, "16", "maximum number of path segments below the prefix to group by"),
+    Flag::new("sort", Kind::Text, "bytes", "sort order: bytes, keys, or writes (since each key was created)")
         .choices(ORDERS),
 ];
 

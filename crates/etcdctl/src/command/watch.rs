@@ -110,8 +110,10 @@ async fn follow(watch: Watch, printer: Printer, run: &[Vec<u8>]) -> Result<(), E
             ..Watched::default()
         };
         output::stdout(&printer.print(&Answer::Watch(&watched))?);
-        for event in watched.events.iter().filter(|_| !run.is_empty()) {
-            execute(run, watched.header.revision, event)?;
+        if !run.is_empty() {
+            for event in &watched.events {
+                execute(run, watched.header.revision, event)?;
+            }
         }
     }
     Ok(())

@@ -28,7 +28,7 @@ pub(super) const fn number(name: &'static str, usage: &'static str) -> Flag {
 const WAL_DIR: Flag = Flag::directory("wal-dir", "Path to the WAL directory, if it is not member/wal in the data directory");
 
 #[rustfmt::skip]
-pub(super) const VERIFY: Command<Action> = leaf("verify <data dir or db file>", One, "Verifies the checksums of a database, and names the damaged revisions and keys", verify::run).flags(&[WAL_DIR]);
+pub(super) const VERIFY: Command<Action> = leaf("verify <data dir or db file>", One, "Verifies the checksums of a database, and lists the corrupted revisions and keys", verify::run).flags(&[WAL_DIR]);
 
 #[rustfmt::skip]
 pub(super) const DUMP_LOGS: Command<Action> = leaf("dump-logs <data dir>", One, "Prints the write-ahead log of a member", dump_logs::run).flags(&[
@@ -38,18 +38,18 @@ pub(super) const DUMP_LOGS: Command<Action> = leaf("dump-logs <data dir>", One, 
     Flag::new("end-index", Kind::Uint, "18446744073709551615", "Index before which to stop"),
     Flag::new("entry-type", Kind::Text, dump_logs::ALL_TYPES, "Comma-separated types to print: ConfigChange, Normal, Request, InternalRaftRequest, \
         IRRRange, IRRPut, IRRDeleteRange, IRRTxn, IRRCompaction, IRRLeaseGrant, IRRLeaseRevoke, IRRLeaseCheckpoint"),
-    text("stream-decoder", "Program that reads each entry as a line of hexadecimal digits, and answers with a line \"status|data\""),
-    Flag::switch("raw", "Print every record of every segment, and continue after damage"),
+    text("stream-decoder", "Program that reads each entry as a line of hexadecimal digits, and responds with a line \"status|data\""),
+    Flag::switch("raw", "Print every record of every WAL segment, and continue past corruption"),
 ]);
 
 #[rustfmt::skip]
-pub(super) const DUMP_DB: Command<Action> = Command::parent("dump-db <subcommand>", "Prints the buckets and rows of an etcd database", &[
+pub(super) const DUMP_DB: Command<Action> = Command::parent("dump-db <subcommand>", "Prints the buckets and key-value pairs of an etcd database", &[
     leaf("list-bucket <data dir or db file>", One, "Lists the buckets", dump_db::list_bucket),
-    leaf("iterate-bucket <data dir or db file> <bucket>", Exactly(2), "Prints the rows of a bucket, last one first", dump_db::iterate_bucket).flags(&[
-        number("limit", "Maximum number of rows, 0 for all"),
+    leaf("iterate-bucket <data dir or db file> <bucket>", Exactly(2), "Prints the key-value pairs of a bucket in reverse order", dump_db::iterate_bucket).flags(&[
+        number("limit", "Maximum number of key-value pairs, 0 for all"),
         Flag::switch("decode", "Decode keys, leases, users, roles and counters"),
     ]),
-    leaf("scan-keys <data dir or db file> <start revision>", Exactly(2), "Prints the keys on all pages, even of a damaged file", dump_db::scan_keys),
+    leaf("scan-keys <data dir or db file> <start revision>", Exactly(2), "Prints the keys on all pages, even of a corrupted file", dump_db::scan_keys),
     leaf("hash <data dir or db file>", One, "Prints the hash of all buckets", dump_db::hash),
 ]);
 
@@ -65,9 +65,9 @@ pub(super) const DUMP_METRICS: Command<Action> = leaf("dump-metrics", Exactly(0)
 
 #[rustfmt::skip]
 pub(super) const BBOLT: Command<Action> = Command::parent("bbolt <subcommand>", "Checks, prints, compacts and repairs bbolt files", &[
-    leaf("check <bbolt-file>", One, "Lists the damaged pages", check::run).flags(&[number("from-page", "Check only this page and those below it")]),
+    leaf("check <bbolt-file>", One, "Lists the corrupted pages", check::run).flags(&[number("from-page", "Check only this page and those below it")]),
     leaf("info <bbolt-file>", One, "Prints the page size", stats::info),
-    leaf("stats <bbolt-file> [bucket prefix]", Between(1, 2), "Counts the pages, rows and bytes of buckets", stats::stats),
+    leaf("stats <bbolt-file> [bucket prefix]", Between(1, 2), "Counts the pages, keys and bytes of buckets", stats::stats),
     leaf("inspect <bbolt-file>", One, "Prints the tree of buckets as JSON", stats::inspect),
     leaf("buckets <bbolt-file>", One, "Lists the top-level buckets", buckets::list),
     leaf("keys <bbolt-file> <bucket>...", AtLeast(2), "Lists the keys of a bucket", buckets::keys).flags(&[FORMAT.short('f')]),
@@ -89,16 +89,16 @@ pub(super) const BBOLT: Command<Action> = Command::parent("bbolt <subcommand>", 
     leaf("compact <bbolt-file>", One, "Writes a copy without the free pages", compact::run).flags(&[
         OUTPUT.short('o'),
         Flag::new("tx-max-size", Kind::Uint, "65536", "Maximum bytes in one transaction of the copy, 0 for no limit"),
-        Flag::switch("no-sync", "Don't wait until the copy is on disk"),
+        Flag::switch("no-sync", "Skip fsync of the copy"),
     ]),
     Command::parent("surgery <subcommand>", "Writes a copy with repaired pages", SURGERY),
 ]);
 
 #[rustfmt::skip]
 const SURGERY: &[Command<Action>] = &[
-    leaf("salvage <bbolt-file>", One, "Copies every row that a damaged database of etcd still has, and names the others", compact::salvage).flags(&[
+    leaf("salvage <bbolt-file>", One, "Copies all readable records of a corrupted etcd database, and lists the lost ones", compact::salvage).flags(&[
         OUTPUT,
-        Flag::switch("disable-auth", "Turn authentication off in the copy, for a database that has lost the user root"),
+        Flag::switch("disable-auth", "Disable authentication in the copy, for a database that has lost the root user"),
     ]),
     leaf("revert-meta-page <bbolt-file>", One, "Undoes the last transaction", surgery::revert_meta_page).flags(&[OUTPUT]),
     leaf("copy-page <bbolt-file>", One, "Overwrites a page with another one", surgery::copy_page).flags(&[
@@ -113,14 +113,14 @@ const SURGERY: &[Command<Action>] = &[
         Flag::new("from-index", Kind::Int, "0", "First element to remove, counted from 0").required(),
         Flag::new("to-index", Kind::Int, "0", "Element before which to stop, -1 for the end of the page").required(),
     ]),
-    leaf("unseal <bbolt-file>", One, "Removes the checksums, so that the pages count as they are", surgery::unseal).flags(&[OUTPUT]),
-    Command::parent("freelist <subcommand>", "Removes or adds the list of free pages", &[
-        leaf("abandon <bbolt-file>", One, "Removes the list of free pages", surgery::abandon_freelist).flags(&[OUTPUT]),
-        leaf("rebuild <bbolt-file>", One, "Adds a list of the pages that no bucket uses", surgery::rebuild_freelist).flags(&[OUTPUT]),
+    leaf("unseal <bbolt-file>", One, "Removes the checksums, so that the pages are accepted without verification", surgery::unseal).flags(&[OUTPUT]),
+    Command::parent("freelist <subcommand>", "Abandons or rebuilds the freelist", &[
+        leaf("abandon <bbolt-file>", One, "Removes the freelist", surgery::abandon_freelist).flags(&[OUTPUT]),
+        leaf("rebuild <bbolt-file>", One, "Rebuilds the freelist from the pages that no bucket uses", surgery::rebuild_freelist).flags(&[OUTPUT]),
     ]),
     Command::parent("meta <subcommand>", "Validates or changes the meta pages", &[
         leaf("validate <bbolt-file>", One, "Checks both meta pages", meta::validate),
-        leaf("update <bbolt-file>", One, "Sets fields of a meta page, and renews its checksum", meta::update).flags(&[
+        leaf("update <bbolt-file>", One, "Sets fields of a meta page, and recomputes its checksum", meta::update).flags(&[
             OUTPUT,
             number("meta-page", "Meta page to change: 0 or 1"),
             Flag::new("fields", Kind::List, "[]", "Comma-separated name:value pairs; the names are pageSize, root, freelist and pgid"),

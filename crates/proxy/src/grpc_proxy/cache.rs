@@ -93,10 +93,10 @@ impl Cache {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         let expires = now + RESERVATION_MAX;
-        let has_room = self.len() < ENTRIES_MAX && self.bytes + query.size() <= BYTES_MAX;
+        let has_capacity = self.len() < ENTRIES_MAX && self.bytes + query.size() <= BYTES_MAX;
         if let Some(entry) = self.table(query).get_mut(query) {
             entry.expires = expires;
-        } else if has_room {
+        } else if has_capacity {
             let entry = Entry { ticket, response: None, filled: now, expires };
             self.table(query).insert(query.clone(), entry);
             self.bytes += query.size();

@@ -69,7 +69,7 @@ impl Call {
         if self.head.rpc == Rpc::Watch {
             self.exchange.set_account(Account::Events);
         }
-        self.room().await;
+        self.writable().await;
     }
 
     /// See [`Exchange::read`].
@@ -134,8 +134,8 @@ impl Call {
     }
 
     /// Waits until the client has read enough for more to be sent.
-    pub(super) async fn room(&self) {
-        self.exchange.room().await;
+    pub(super) async fn writable(&self) {
+        self.exchange.writable().await;
     }
 
     /// Sends a response that is encoded already.
@@ -172,7 +172,9 @@ impl Call {
     pub(super) fn finish(mut self, status: &Status) {
         self.code = status.code;
         self.exchange.send_status(&self.head, status);
-        if let Some(peer) = self.logged_peer.filter(|_| status.code != Code::Ok) {
+        if let Some(peer) = self.logged_peer
+            && status.code != Code::Ok
+        {
             payload_log::failure(self.head.rpc, peer, status);
         }
     }

@@ -158,7 +158,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             let method = http::Method::from_bytes(headers.method()).unwrap_or(http::Method::POST);
             let uri = http::Uri::try_from(headers.path()).unwrap_or_default();
             let task = spawn_local(async move {
-                exchange.room().await;
+                exchange.writable().await;
                 let page = pages::get(&proxy, &method, uri.path()).await;
                 exchange.send_page(page, method == http::Method::HEAD);
             });
@@ -176,7 +176,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 spawn_local(service::serve(proxy, call))
             }
             Err(refusal) => spawn_local(async move {
-                exchange.room().await;
+                exchange.writable().await;
                 exchange.send_refusal(&refusal);
             }),
         };

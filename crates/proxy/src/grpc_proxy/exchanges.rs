@@ -171,7 +171,7 @@ impl Exchanges {
     }
 
     pub(super) fn on_data(&mut self, stream: StreamId, data: &[u8], end: bool) {
-        if !self.has_room_for(data.len()) {
+        if !self.has_capacity_for(data.len()) {
             self.end(stream, TOO_MUCH_MEMORY);
             return;
         }
@@ -184,7 +184,7 @@ impl Exchanges {
         });
     }
 
-    fn has_room_for(&self, bytes: usize) -> bool {
+    fn has_capacity_for(&self, bytes: usize) -> bool {
         self.request_bytes + bytes <= REQUEST_BYTES_MAX
     }
 
@@ -246,7 +246,7 @@ impl Exchanges {
 
     /// Wakes the tasks that have room again. `writer` is woken when there is new output.
     pub(super) fn after_write(&mut self, writer: &Waker) {
-        let unblocked = self.blocked.extract_if(|stream, _| has_room(&self.http2, *stream));
+        let unblocked = self.blocked.extract_if(|stream, _| has_capacity(&self.http2, *stream));
         unblocked.for_each(|(_, task)| task.wake());
         self.writer.get_or_insert_with(|| writer.clone());
     }
@@ -266,7 +266,7 @@ impl Exchanges {
     }
 }
 
-fn has_room(http2: &Server, stream: StreamId) -> bool {
+fn has_capacity(http2: &Server, stream: StreamId) -> bool {
     let is_below = |account| http2.unsent_up_to(account) < UNSENT_PAUSE;
     http2.unsent(stream) < STREAM_UNSENT_MAX
         && !http2.is_congested()
@@ -352,7 +352,7 @@ impl Exchange {
 
     fn grow(&self, bytes: usize, part: fn(&mut Request) -> &mut usize) -> Result<(), Status> {
         let mut all = self.all.borrow_mut();
-        if !all.has_room_for(bytes) {
+        if !all.has_capacity_for(bytes) {
             return Err(Status::fixed(Code::ResourceExhausted, TOO_MUCH_MEMORY));
         }
         all.update(self.stream, |request| *part(request) += bytes);
@@ -384,10 +384,10 @@ impl Exchange {
     }
 
     /// Waits until the client has read enough for more to be sent.
-    pub(super) async fn room(&self) {
+    pub(super) async fn writable(&self) {
         poll_fn(|context| {
             let mut all = self.all.borrow_mut();
-            if has_room(&all.http2, self.stream) {
+            if has_capacity(&all.http2, self.stream) {
                 return Poll::Ready(());
             }
             all.blocked.insert(self.stream, context.waker().clone());
@@ -424,7 +424,7 @@ impl Exchange {
             let repeats = Arc::clone(&self.all.borrow().repeats[usize::from(is_large)]);
             // The semaphore is never closed.
             permits = repeats.acquire_many_owned(bytes).await.ok();
-            self.room().await;
+            self.writable().await;
             large_max = UNSENT_KEPT;
         }
     }

@@ -25,7 +25,10 @@ impl KeyLeases {
 
     /// `None` if the request must go to a member as it is.
     pub(super) fn for_caller(&self, caller: &Caller) -> Option<Leasing> {
-        self.0.borrow().clone().filter(|_| caller.token.is_none())
+        if caller.token.is_some() {
+            return None;
+        }
+        self.0.borrow().clone()
     }
 
     pub(super) fn suspend(&self) {

@@ -92,7 +92,7 @@ pub(super) async fn keep_alive(members: &Members, call: &Call) -> Result<(), Sta
                     failover.after(status).await?;
                 }
             },
-            requests = requests_with_room(call), if takes_requests => {
+            requests = requests_when_writable(call), if takes_requests => {
                 let requests = requests?;
                 has_requests = !requests.is_empty();
                 for request in requests {
@@ -119,8 +119,8 @@ async fn next_if_open(stream: Option<&mut Stream>) -> Option<Result<Bytes, Statu
     Some(next_response(stream?).await)
 }
 
-async fn requests_with_room(call: &Call) -> Result<Vec<Bytes>, Status> {
-    call.room().await;
+async fn requests_when_writable(call: &Call) -> Result<Vec<Bytes>, Status> {
+    call.writable().await;
     call.requests().await
 }
 
@@ -194,7 +194,9 @@ impl Snapshots {
         let _permit = self.0.acquire().await;
         let mut stream = relay.download(Rpc::MaintenanceSnapshot, request).await?;
         while let Some(response) = stream.next().await? {
-            dial::timeout_awake(SNAPSHOT_STALL_MAX, call.room()).await.map_err(|_| NOT_READING)?;
+            dial::timeout_awake(SNAPSHOT_STALL_MAX, call.writable())
+                .await
+                .map_err(|_| NOT_READING)?;
             call.send(&response)?;
         }
         Ok(())

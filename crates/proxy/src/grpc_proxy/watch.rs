@@ -97,7 +97,7 @@ impl Stream<'_> {
     async fn deliver(&self) -> Result<(), Status> {
         loop {
             self.inbox.wait().await;
-            self.call.room().await;
+            self.call.writable().await;
             tokio::task::consume_budget().await;
             let mut watchers = self.watchers.borrow_mut();
             let mut frames = Vec::with_capacity(CHUNK_BYTES);
@@ -134,7 +134,7 @@ impl Stream<'_> {
             let ranges = ranges.collect();
             let mut checks = check_together(self.members, self.call, ranges).await;
             for request in requests.into_iter().flatten() {
-                self.call.room().await;
+                self.call.writable().await;
                 let response = match request {
                     RequestUnion::CreateRequest(create) => {
                         Some(self.create(&create, &mut checks).await?)
@@ -231,7 +231,7 @@ impl Stream<'_> {
     async fn report_progress(&self) -> Result<(), Status> {
         loop {
             self.progress_requested.notified().await;
-            self.call.room().await;
+            self.call.writable().await;
             let count = self.progress_requests.take();
             if count > 0
                 && let header @ Some(_) = self.align().await

@@ -42,7 +42,7 @@ impl Batch {
     pub(super) fn changed_after(&self, revision: i64) -> impl Iterator<Item = Bytes> {
         self.items.iter().flat_map(move |item| {
             let source = self.span.is_some() && item.source.mod_revision > revision;
-            let target = item.target.clone().filter(|_| item.target_revision > revision);
+            let target = if item.target_revision > revision { item.target.clone() } else { None };
             source.then(|| item.source.key.clone()).into_iter().chain(target)
         })
     }

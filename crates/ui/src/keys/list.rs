@@ -131,7 +131,8 @@ async fn read_page(
 
 fn entry(kv: &KeyValue, prefix_len: usize, depth: Depth) -> Entry {
     let name = kv.key.get(prefix_len..).unwrap_or_default();
-    let slash = name.iter().position(|byte| *byte == b'/').filter(|_| depth == Depth::OneLevel);
+    let slash =
+        if depth == Depth::OneLevel { name.iter().position(|byte| *byte == b'/') } else { None };
     let name = slash.map_or(name, |slash| &name[..=slash]);
     Entry {
         // The copy frees the response, of which a search may keep only this key.

@@ -42,7 +42,7 @@ impl Ends {
     /// Notes a range that began at `first`, and its end if it ran out.
     pub(super) fn read_from(&mut self, first: Bytes, reached: Option<Bytes>) {
         let was_guessed = self.guess.is_some();
-        self.guess = reached.filter(|_| !was_guessed).map(|end| prefix_end(&end));
+        self.guess = if was_guessed { None } else { reached.map(|end| prefix_end(&end)) };
         self.previous = first;
     }
 }

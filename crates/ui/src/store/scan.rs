@@ -124,7 +124,8 @@ impl<'a> Scan<'a> {
 
     async fn read_range(&mut self, near: Span) -> Result<Vec<KeyValue>> {
         let response = self.get(&near).limit(self.limit).await?;
-        match (response.kvs.last().filter(|_| response.more), &near.end) {
+        let resume_after = if response.more { response.kvs.last() } else { None };
+        match (resume_after, &near.end) {
             (Some(last), _) => {
                 self.advance(&Span::after(&last.key));
                 let bytes: usize =
@@ -138,7 +139,7 @@ impl<'a> Scan<'a> {
         self.near_ranges_left =
             if response.more { 0 } else { self.near_ranges_left.saturating_sub(1) };
         let first = response.kvs.first().map_or(near.start, |first| first.key.clone());
-        self.ends.read_from(first, near.end.filter(|_| !response.more));
+        self.ends.read_from(first, if response.more { None } else { near.end });
         Ok(response.kvs)
     }
 

@@ -16,31 +16,32 @@ use crate::table::text;
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     "config [options] [-- <flags of the member>]",
-    "Says whether quorate's server would start with a member's settings",
+    "Checks whether quorate would start with a member's configuration",
     run,
 )
 .long(LONG)
 .flags(FLAGS)
 .refusal_code(super::UNKNOWN);
 
-const LONG: &str = "Says whether quorate's server would start with a member's flags, environment,
-configuration file, unit, pod or process, and what to change. Nothing is started or written.
+const LONG: &str =
+    "Checks whether quorate would start with a member's flags, environment, configuration
+file, systemd unit, pod or process, and reports what to change. Nothing is started or written.
 
 Run it on the member's machine, as its user and in its working directory, since the
-certificates are read. The variables of this shell apply only to flags and --config-file.
+certificates are read. This shell's environment applies only to flags and --config-file.
 
 The exit code is 2 if the server would not start, 1 if it would start with warnings,
-3 if the settings could not be checked, and else 0.
+3 if the settings could not be checked, and otherwise 0.
 ";
 
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
-    Flag::new("env-file", Kind::List, "[]", "files with the member's environment variables, as for systemd or a shell"),
-    text("unit", "the name or path of the member's unit of systemd"),
+    Flag::new("env-file", Kind::List, "[]", "the member's environment files, in systemd or shell syntax"),
+    text("unit", "the name or path of the member's systemd unit"),
     text("pod", "the manifest of the member's pod"),
-    text("pid", "the id of the member's running process"),
+    text("pid", "the PID of the member's running process"),
     text("config-file", "the member's configuration file"),
-    text("server", "path of quorate's server (by default the etcd beside this program, or on PATH)"),
+    text("server", "path to quorate's etcd binary (default: next to etcdctl, or on PATH)"),
 ];
 
 const CHECK: &str = "settings";

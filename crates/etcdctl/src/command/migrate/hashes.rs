@@ -50,18 +50,18 @@ pub(crate) struct Comparison {
 }
 
 /// Compares `others` with `reference`, at its current revision. They hash one after the other, so that a quorum is never
-/// busy with it. Each has `patience` to reach the revision.
+/// busy with it. Each has `max_wait` to reach the revision.
 pub(crate) async fn compare(
     reference: &impl Replica,
     others: &[&impl Replica],
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<Comparison, String> {
     let mut attempts = 0;
     loop {
         let expected = reference.hash(NEWEST).await.map_err(|error| no_hash(reference, &error))?;
         let mut verdicts = Vec::new();
         for other in others {
-            verdicts.push(judge(reference, expected, *other, patience).await);
+            verdicts.push(judge(reference, expected, *other, max_wait).await);
         }
         attempts += 1;
         let differs = verdicts.iter().any(|verdict| matches!(verdict, Verdict::Differs(_)));
@@ -76,11 +76,11 @@ async fn judge(
     reference: &impl Replica,
     expected: Hash,
     other: &impl Replica,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Verdict {
     let revision = expected.revision;
     let asked = revision_to_ask(revision, expected.compact_revision);
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + max_wait;
     let found = loop {
         match other.hash(asked).await {
             Ok(found) => break found,

@@ -33,18 +33,18 @@ pub(super) const COMMAND: Command<Action> =
         .long(LONG)
         .flags(FLAGS);
 
-const LONG: &str = "Prints the order in which to replace the members by quorate, and which of them are done. Run it before
+const LONG: &str = "Prints the order in which to replace the members with quorate, and the progress so far. Run it before
 each replacement and after the last one. It changes nothing.
 
-The exit code is 0 if all checks pass, so that you can go on, and otherwise not 0.
+The exit code is 0 if all checks pass and it is safe to continue, and non-zero otherwise.
 ";
 
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
-    Flag::new("back-to", Kind::Text, "", "plan the way back to this release of etcd, such as 3.5 or 3.5.37"),
-    Flag::switch("close", "plan for members without --max-cluster-version, which closes the way back"),
-    Flag::switch("drop-v2-keys", "go on although the cluster has keys of the API v2, which are lost"),
-    Flag::new("wait", Kind::Duration, "0s", "repeat the checks for this long until they pass"),
+    Flag::new("back-to", Kind::Text, "", "plan a rollback to this etcd release, such as 3.5 or 3.5.37"),
+    Flag::switch("close", "plan for members without --max-cluster-version, which unpins the cluster version and ends the rollback window"),
+    Flag::switch("drop-v2-keys", "continue even if the cluster has v2 API keys, which will be lost"),
+    Flag::new("wait", Kind::Duration, "0s", "how long to retry failing checks"),
 ];
 
 /// The advice for a cluster that is not healthy.

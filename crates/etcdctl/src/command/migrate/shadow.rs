@@ -38,7 +38,7 @@ use crate::printable::escape;
 use crate::session::{Action, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
-    "shadow --peer-url=<url> [options] [-- <flags of the server>]",
+    "shadow --peer-url=<url> [options] [-- <server flags>]",
     "Runs quorate as a learner of the cluster, and compares it with the members",
     run,
 )
@@ -46,10 +46,10 @@ pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
 .flags(options::FLAGS);
 
 const LONG: &str = "Adds a learner to the cluster, and runs quorate for it on this machine. Compares its hashes and samples of its
-keys with those of the members, and reports lag, CPU and memory. At the end, also after Ctrl-C, it removes the learner
+keys with those of the members, and reports lag, CPU and memory. On exit, including Ctrl-C, it removes the learner
 and its copy of the data.
 
-After \"--\", give the flags for TLS between members as --NAME=VALUE, such as --peer-cert-file=peer.crt.
+After \"--\", pass the peer TLS flags as --NAME=VALUE, such as --peer-cert-file=peer.crt.
 The exit code is 0 if the data was compared and is equal.
 ";
 
@@ -115,7 +115,7 @@ async fn try_out(
 ) -> Result<End, Exit> {
     learner::remove_leftover(client, &options.folder).await?;
     let roster = Roster::read(client).await?;
-    check_room(&roster.members, options)?;
+    check_can_add_learner(&roster.members, options)?;
     let voters = reach_voters(session, client, &roster.members, metrics_urls).await?;
     check_releases(session, client, &roster.members, &voters, metrics_urls).await?;
     let callers_flag = callers::flag(&roster.members, options, session.timeout()).await?;
@@ -178,7 +178,7 @@ async fn try_out(
 }
 
 /// Refuses a cluster that would refuse the learner. Even a refused request stays in its log.
-fn check_room(members: &[Member], options: &Options) -> Result<(), Exit> {
+fn check_can_add_learner(members: &[Member], options: &Options) -> Result<(), Exit> {
     refuse_other_shadow(members)?;
     let url = options.peer_url.as_str();
     if let Some(owner) = members.iter().find(|it| it.peer_urls.iter().any(|other| other == url)) {

@@ -16,14 +16,14 @@ use crate::{output, printable};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     "lost <old cluster id> <revision> [<standby id>]",
-    "Lists the writes that a takeover has left on the old members in --endpoints",
+    "Lists the writes lost in a failover, from the old members in --endpoints",
     run,
 )
 .long(LONG);
 
-const LONG: &str = "Lists the puts and deletions after <revision> on the most recent of the old members in --endpoints.\n\
+const LONG: &str = "Lists the puts and deletions after <revision> on the most up-to-date old member in --endpoints.\n\
                     `standby takeover` and `standby status` print the arguments. The command changes nothing.\n\n\
-                    It calls the list complete only if the old members have a quorum, and still list the standby that took over.\n";
+                    The list is reported as complete only if the old members have a quorum, and still list the standby that took over.\n";
 
 const USAGE: &str = "standby lost needs the old cluster's id, a revision and a standby's id, as `etcdctl standby status` prints them";
 const NO_WITNESS: &str = "no old member can be read. They need a quorum for a login, and to serve after a restart, so start a majority. \
@@ -46,7 +46,8 @@ pub(super) fn advice(session: &Session, plan: &Plan) -> String {
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
-    let (cluster_id, kept, source) = arguments(session).ok_or_else(|| Exit::arguments(USAGE))?;
+    let Arguments { cluster_id, kept, source } =
+        arguments(session).ok_or_else(|| Exit::arguments(USAGE))?;
     session.configure(&[])?;
     let (witnesses, clients): (Vec<Witness>, Vec<Client>) =
         ask_all(session, cluster_id)?.into_iter().unzip();
@@ -69,8 +70,16 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     Ok(())
 }
 
-/// The id of the old cluster, the last revision that was kept, and the id of the source.
-fn arguments(session: &Session) -> Option<(u64, i64, Option<u64>)> {
+struct Arguments {
+    /// The ID of the old cluster.
+    cluster_id: u64,
+    /// The last revision that survived the failover.
+    kept: i64,
+    /// The ID of the standby whose data the new cluster started from.
+    source: Option<u64>,
+}
+
+fn arguments(session: &Session) -> Option<Arguments> {
     let id = |index| u64::from_str_radix(&session.arg(index), 16).ok();
     let source = match session.args().len() {
         2 => None,
@@ -78,7 +87,7 @@ fn arguments(session: &Session) -> Option<(u64, i64, Option<u64>)> {
         _ => return None,
     };
     let kept = session.arg(1).parse::<i64>().ok().filter(|revision| *revision > 0)?;
-    Some((id(0)?, kept, source))
+    Some(Arguments { cluster_id: id(0)?, kept, source })
 }
 
 /// Prints a line that is not part of the list.
@@ -170,7 +179,10 @@ async fn print_changed_keys(client: &Client, kept: i64, last: i64) -> client::Re
             .iter()
             .filter(|kv| kv.mod_revision > kept)
             .for_each(|kv| print(EventType::Put, kv));
-        let Some(end) = page.kvs.last().filter(|_| page.more) else { return Ok(()) };
+        if !page.more {
+            return Ok(());
+        }
+        let Some(end) = page.kvs.last() else { return Ok(()) };
         from = [&end.key[..], &[0]].concat();
     }
 }

@@ -22,18 +22,19 @@ use crate::session::{Action, CLIENT_LOG, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     "move",
-    "Moves the cluster to the standbys in --endpoints, without a lost write",
+    "Performs a planned switchover to the standbys in --endpoints, with no data loss",
     run,
 )
 .long(LONG)
 .flags(&[YES, WAIT, WITHOUT, ALLOW_FEWER]);
 
-const ALLOW_FEWER: Flag = Flag::switch("allow-fewer", "move although fewer than three voters stay");
+const ALLOW_FEWER: Flag =
+    Flag::switch("allow-fewer", "proceed even if fewer than three voters would remain");
 
-const LONG: &str = "Promotes the standbys in --endpoints, hands the leadership to one of them, and removes all other voters.\n\n\
+const LONG: &str = "Promotes the standbys in --endpoints, transfers leadership to one of them, and removes all other voters.\n\n\
                     It first compares the KV hash of each standby with a voter's, and refuses if they differ.\n\
-                    Each step waits until all standbys and a majority of the voters are current, and list the same members.\n\
-                    If the command is interrupted, the cluster goes on working; run it again with the same endpoints.\n";
+                    Each step waits until all standbys and a majority of the voters have caught up and agree on the membership.\n\
+                    If the command is interrupted, the cluster stays available; run it again with the same endpoints.\n";
 
 const IF_DATA_DIFFERS: &str = "Run `etcdctl doctor --max-hash-bytes=0` to see which member is wrong, and replace that member before you move; see 'If a standby has other data' in docs/tasks/standby.md";
 const IF_LOGIN_IS_SLOW: &str = "If a login has timed out, raise --dial-timeout";

@@ -12,8 +12,11 @@ use crate::member_pages::{Answer, Row, print};
 use crate::session::{Action, Session};
 use crate::{output, printable};
 
-pub(super) const COMMAND: Command<Action> =
-    Command::<Action>::new("status", "Prints how far each standby in --endpoints is behind", run);
+pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
+    "status",
+    "Prints the replication lag of each standby in --endpoints",
+    run,
+);
 
 const HEADER: [&str; 6] =
     ["endpoint", "name", "state", "revision", "revisions behind", "time behind"];
@@ -29,7 +32,9 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let rows: Vec<Row<'_>> = round.answers.iter().map(row).collect();
     output::stdout(print(&round.answers, &HEADER, &rows, session.printer.format).as_bytes());
     let takeover = round.answers.iter().find_map(|answer| answer.page.report.founding());
-    if let Some(plan) = takeover.filter(|_| session.is_simple()) {
+    if let Some(plan) = takeover
+        && session.is_simple()
+    {
         say(&format!("This cluster comes from a takeover. {}", lost::advice(session, plan)));
     }
     round.print_failures();

@@ -17,15 +17,15 @@ use crate::session::{Action, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     "takeover",
-    "Makes a new cluster of the standbys in --endpoints when the first site is gone",
+    "Fails over to the standbys in --endpoints when the primary site is lost",
     run,
 )
 .long(LONG)
 .flags(&[YES, WAIT, WITHOUT]);
 
-const LONG: &str = "Makes a new cluster of the standbys in --endpoints, with the data of the most recent one. Writes that\n\
-                    have not reached it are lost; the command says which before it asks for confirmation.\n\n\
-                    It refuses while another member answers. It deletes no files, and may be repeated.\n";
+const LONG: &str = "Bootstraps a new cluster from the standbys in --endpoints, using the most up-to-date one's data. Writes that\n\
+                    were not replicated to it are lost; the command reports which before it asks for confirmation.\n\n\
+                    To avoid split brain, it refuses to run while another member responds. It deletes no files, and is safe to retry.\n";
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;

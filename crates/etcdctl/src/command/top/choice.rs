@@ -82,7 +82,9 @@ impl Choice {
         let find = |names: &[&str]| names.iter().position(|name| name.starts_with(char::from(key)));
         if let Some(at) = find(Screen::NAMES) {
             self.screen = Screen::ALL[at];
-        } else if let Some(at) = find(Sort::NAMES).filter(|_| self.screen.is_sortable()) {
+        } else if let Some(at) = find(Sort::NAMES)
+            && self.screen.is_sortable()
+        {
             self.sort = Sort::ALL[at];
         }
     }

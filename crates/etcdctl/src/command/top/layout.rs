@@ -88,7 +88,9 @@ impl Canvas {
 pub(super) fn drop_columns(rows: &mut [Vec<Cell>], titles: &[&str], room: usize) {
     for title in titles {
         let column = rows[0].iter().position(|cell| cell.text == *title);
-        if let Some(column) = column.filter(|_| total_width(&widths(rows)) > room) {
+        if let Some(column) = column
+            && total_width(&widths(rows)) > room
+        {
             for row in rows.iter_mut() {
                 row.remove(column);
             }

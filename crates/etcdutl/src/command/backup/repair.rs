@@ -47,10 +47,8 @@ struct Draft(PathBuf);
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let member = Member::open(input)?;
     let session = Session::open(input)?;
-    let (pages, is_rebuilt) = match member.is_sound() {
-        true => (0, false),
-        false => repair(&session, &member)?,
-    };
+    let Repaired { pages, is_rebuilt } =
+        if member.is_sound() { Repaired::default() } else { repair(&session, &member)? };
     let folder = member.data_dir.display();
     match (pages, is_rebuilt) {
         _ if session.is_json => {
@@ -70,8 +68,15 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     Ok(())
 }
 
-/// Returns the number of mended pages, and whether the database was built anew.
-fn repair(session: &Session<'_>, member: &Member) -> Result<(usize, bool)> {
+#[derive(Default)]
+struct Repaired {
+    /// The number of pages repaired in place.
+    pages: usize,
+    /// Whether the database was rebuilt from a base snapshot and the WAL.
+    is_rebuilt: bool,
+}
+
+fn repair(session: &Session<'_>, member: &Member) -> Result<Repaired> {
     let catalog = session.catalog()?;
     warn_of_abandoned(&catalog);
     let target =
@@ -95,20 +100,20 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<(usize, bool)> {
     let mut pages = 0;
     if let Some(file) = member.file.as_ref().filter(|file| file.is_sealed()) {
         let (mut donor, _draft) = draft_of(&target)?;
-        pages = progress::step("mending pages", || mend(file, &mut donor))?;
+        pages = progress::step("mending pages", || repair_pages(file, &mut donor))?;
         if member.is_sound() {
-            return Ok((pages, false));
+            return Ok(Repaired { pages, is_rebuilt: false });
         }
     }
     let (base, draft) = draft_of(&target.newest_base())?;
     let rebuilt = progress::step("applying the log to a base", || replay::catch_up(base, member));
     let _locked = rebuilt.map_err(|failure| failure.with_advice(RESTORE))?;
     member.install(&draft)?;
-    Ok((pages, true))
+    Ok(Repaired { pages, is_rebuilt: true })
 }
 
 /// Mends what the donor can mend. It is compacted in steps as the member was, since only the very same rows give the checksum.
-fn mend(file: &ReadTx, donor: &mut Database) -> Result<usize> {
+fn repair_pages(file: &ReadTx, donor: &mut Database) -> Result<usize> {
     let mut mender = Mender::new(file.clone());
     let damaged = mender.holes().len();
     let (mut store, _) = Store::restore(&mut donor.backend)?;

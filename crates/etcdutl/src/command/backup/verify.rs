@@ -73,7 +73,10 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
 fn check_identity(session: &Session<'_>, catalog: &Catalog) -> Result {
     let newest = catalog.timelines.iter().flat_map(|timeline| &timeline.bases).next_back();
     let sealed = newest.filter(|base| !session.store.encryption().can_read(&base.recipients));
-    let Some(base) = sealed.filter(|_| session.input.changed("identity")) else { return Ok(()) };
+    if !session.input.changed("identity") {
+        return Ok(());
+    }
+    let Some(base) = sealed else { return Ok(()) };
     let keys = Vec::from_iter(base.recipients.iter().map(|it| format!("{}...", it.escape_debug())));
     let problem = format!(
         "no key in --identity fits the newest base, which is encrypted to {}",

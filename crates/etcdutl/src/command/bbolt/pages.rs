@@ -93,9 +93,11 @@ fn write_leaf(page: RawPage<'_>, encoding: Encoding, out: Out<'_>) -> Result {
     for row in page.leaf_rows()? {
         let row = row?;
         write!(out, "{}: ", quoted_or_hex(row.key))?;
-        match BucketHeader::decode(row.value).filter(|_| row.bucket) {
-            Some(bucket) => writeln!(out, "<pgid={},seq={}>", bucket.root, bucket.sequence)?,
-            None => encoding.write_line(out, row.value)?,
+        match BucketHeader::decode(row.value) {
+            Some(bucket) if row.bucket => {
+                writeln!(out, "<pgid={},seq={}>", bucket.root, bucket.sequence)?
+            }
+            _ => encoding.write_line(out, row.value)?,
         }
     }
     Ok(())

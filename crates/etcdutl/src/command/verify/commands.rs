@@ -145,7 +145,10 @@ fn fits_log(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
 /// The data directory that has this database.
 pub(super) fn data_dir(db: &Path) -> Option<&Path> {
     let inner = database::db_path(Path::new(""));
-    let outer = db.ancestors().nth(inner.iter().count()).filter(|_| db.ends_with(&inner))?;
+    if !db.ends_with(&inner) {
+        return None;
+    }
+    let outer = db.ancestors().nth(inner.iter().count())?;
     Some(if outer.as_os_str().is_empty() { Path::new(".") } else { outer })
 }
 

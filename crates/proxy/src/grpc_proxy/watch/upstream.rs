@@ -72,7 +72,7 @@ impl Upstream {
 
     pub(super) async fn run(mut self) {
         loop {
-            self.wait_for_room().await;
+            self.wait_for_capacity().await;
             let caller = self.borrow_token().await;
             let end = tokio::select! {
                 end = self.watch(&caller) => end,
@@ -102,7 +102,7 @@ impl Upstream {
                     if let Some(end) = self.on_response(decode(response?)?) {
                         return Ok(end);
                     }
-                    if timeout(PAUSE_MAX, self.wait_for_room()).await.is_err() {
+                    if timeout(PAUSE_MAX, self.wait_for_capacity()).await.is_err() {
                         return Ok(End::Stalled);
                     }
                     tokio::task::consume_budget().await;
@@ -232,7 +232,7 @@ impl Upstream {
         self.feed.notifications.set(self.feed.notifications.get() + 1);
     }
 
-    async fn wait_for_room(&self) {
+    async fn wait_for_capacity(&self) {
         while !self.feed.wants_events() {
             self.feed.phase.set(Phase::Paused);
             self.feed.demand.notified().await;

@@ -20,30 +20,30 @@ const ROUNDS_MAX: usize = 4;
 type Answers = Vec<(String, BTreeSet<String>)>;
 
 /// Compares the voters. A learner gives clients no list.
-pub(super) async fn lists(nodes: &[Node], patience: Duration) -> Check {
+pub(super) async fn lists(nodes: &[Node], max_wait: Duration) -> Check {
     let voters: Vec<&Node> = nodes.iter().filter(|node| !node.member.is_learner).collect();
     let read = async |node: &Node| {
         let list = node.client.member_list().await.map_err(|error| explain(&error))?;
         Ok(list.members.iter().map(doctor::member_line).collect())
     };
-    check("the lists of members are equal", &voters, read, patience).await
+    check("the lists of members are equal", &voters, read, max_wait).await
 }
 
 /// Reads the revision from the metrics, because `AuthStatus` adds an entry to the log and learners refuse it.
-pub(super) async fn users(nodes: &[Node], patience: Duration) -> Check {
+pub(super) async fn users(nodes: &[Node], max_wait: Duration) -> Check {
     let read = async |node: &Node| {
         let revision = node.readings().await?.count("etcd_debugging_auth_revision");
         let revision = revision.ok_or("it has no metric etcd_debugging_auth_revision")?;
         Ok([format!("revision {revision} of the users and roles")].into())
     };
-    check("users and roles have one revision", &Vec::from_iter(nodes), read, patience).await
+    check("users and roles have one revision", &Vec::from_iter(nodes), read, max_wait).await
 }
 
 async fn check(
     name: &'static str,
     nodes: &[&Node],
     read: impl AsyncFn(&Node) -> Result<BTreeSet<String>, String>,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Check {
     let ask = async || {
         let mut answers = Answers::new();
@@ -62,7 +62,7 @@ async fn check(
             let status = status.map_err(|why| format!("cannot ask {}: {why}", node.name()))?;
             applied = applied.max(status.raft_index).max(status.raft_applied_index);
         }
-        let behind = checks::wait_for_index(nodes.iter().copied(), applied, patience).await;
+        let behind = checks::wait_for_index(nodes.iter().copied(), applied, max_wait).await;
         sleep(POLL_PAUSE).await;
         behind.into_iter().next().map_or(Ok(()), |why| Err(format!("not compared, because {why}")))
     };

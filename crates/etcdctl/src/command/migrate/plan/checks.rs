@@ -100,19 +100,19 @@ pub(super) fn alarms(nodes: &[Node]) -> Check {
     Check { remedy, ..Check::new("no alarm is raised", explained) }
 }
 
-/// Each member must apply, within `patience`, all that was committed when the members were reached.
-pub(super) async fn caught_up(nodes: &[Node], patience: Duration) -> Check {
+/// Each member must apply, within `max_wait`, all that was committed when the members were reached.
+pub(super) async fn caught_up(nodes: &[Node], max_wait: Duration) -> Check {
     let committed = nodes.iter().map(|node| node.status.raft_index).max().unwrap_or_default();
-    Check::new("all have caught up", wait_for_index(nodes, committed, patience).await)
+    Check::new("all have caught up", wait_for_index(nodes, committed, max_wait).await)
 }
 
 /// Waits until the members have applied the entry `committed`. Returns a sentence about each that has not.
 pub(super) async fn wait_for_index(
     nodes: impl IntoIterator<Item = &Node>,
     committed: u64,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Vec<String> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + max_wait;
     let mut problems = Vec::new();
     for node in nodes {
         let problem = loop {

@@ -14,9 +14,9 @@ use crate::command::migrate::survey::{Node, Roster, SHADOW_NAME, explain, label}
 use crate::exit::Exit;
 
 /// How long an addition is repeated. etcd refuses it until the members have been connected for five seconds.
-const ADD_PATIENCE: Duration = Duration::from_secs(15);
+const ADD_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a removal is repeated, which is enough for several elections.
-const REMOVE_PATIENCE: Duration = Duration::from_secs(30);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) enum NotAdded {
@@ -28,7 +28,7 @@ pub(super) enum NotAdded {
 
 /// Adds a learner with a URL that no member had, and whose port the caller holds. Returns its id, and all members.
 pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Member>), NotAdded> {
-    let deadline = Instant::now() + ADD_PATIENCE;
+    let deadline = Instant::now() + ADD_TIMEOUT;
     let error = loop {
         match client.member_add_as_learner([peer_url]).await {
             Ok(answer) => {
@@ -74,7 +74,7 @@ pub(super) async fn wait_until_known(voters: &[Node]) {
 
 /// Removes the member with this id, through each of `clients` in turn until one succeeds.
 pub(super) async fn remove(clients: &[&Client], id: u64) -> Result<(), String> {
-    let deadline = Instant::now() + REMOVE_PATIENCE;
+    let deadline = Instant::now() + REMOVE_TIMEOUT;
     let mut why = String::new();
     for (attempt, client) in clients.iter().cycle().enumerate() {
         let Err(error) = client.member_remove(id).await else { return Ok(()) };
@@ -88,7 +88,7 @@ pub(super) async fn remove(clients: &[&Client], id: u64) -> Result<(), String> {
             break;
         }
         if attempt == 0 {
-            say(&format!("Trying again for {} s: {why}", REMOVE_PATIENCE.as_secs()));
+            say(&format!("Trying again for {} s: {why}", REMOVE_TIMEOUT.as_secs()));
         }
         sleep(RETRY_PAUSE).await;
     }

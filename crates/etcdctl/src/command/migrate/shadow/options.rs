@@ -15,14 +15,14 @@ use crate::session::Session;
 
 #[rustfmt::skip]
 pub(super) const FLAGS: &[Flag] = &[
-    Flag::new("peer-url", Kind::Text, "", "URL at which the members reach the shadow, such as https://10.0.0.9:2390"),
+    Flag::new("peer-url", Kind::Text, "", "peer URL that the shadow advertises, such as https://10.0.0.9:2390"),
     Flag::new("listen-peer-url", Kind::Text, "", "URL on which the shadow listens, if that is not --peer-url"),
-    Flag::new("duration", Kind::Duration, "10m0s", "how long to go on after the first comparison (0 is until Ctrl-C)"),
-    Flag::new("interval", Kind::Duration, "1m0s", "pause between two comparisons, for each of which every member reads its database"),
-    Flag::new("catch-up-timeout", Kind::Duration, "10m0s", "how long the shadow may take to get the data"),
-    Flag::new("max-learners", Kind::Uint, "1", "how many learners the members allow"),
-    Flag::directory("work-dir", "folder in which the copy of the data is kept (default: the current one)"),
-    Flag::new("server", Kind::Text, "", "path of quorate's program etcd (default: the one beside etcdctl)"),
+    Flag::new("duration", Kind::Duration, "10m0s", "how long to run after the first comparison (0 is until Ctrl-C)"),
+    Flag::new("interval", Kind::Duration, "1m0s", "interval between comparisons; each one makes every member read its database"),
+    Flag::new("catch-up-timeout", Kind::Duration, "10m0s", "timeout for the shadow to catch up with the leader"),
+    Flag::new("max-learners", Kind::Uint, "1", "maximum number of learners that the cluster allows"),
+    Flag::directory("work-dir", "directory for the shadow's data (default: the current directory)"),
+    Flag::new("server", Kind::Text, "", "path to quorate's etcd binary (default: next to etcdctl)"),
     Flag::switch("clean-up", "only remove what a killed shadow has left in --work-dir and in the cluster"),
 ];
 

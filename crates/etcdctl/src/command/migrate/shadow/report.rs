@@ -88,9 +88,10 @@ impl Usage {
         self.resident_bytes_max = self.resident_bytes_max.max(resident_bytes);
         let now =
             readings.value("process_cpu_seconds_total").map(|seconds| (Instant::now(), seconds));
-        let before = std::mem::replace(&mut self.cpu.last, now).filter(|_| is_continued);
+        let before = std::mem::replace(&mut self.cpu.last, now);
         // After a restart, a member counts from zero.
-        if let (Some((then, before)), Some((now, seconds))) = (before, now)
+        if is_continued
+            && let (Some((then, before)), Some((now, seconds))) = (before, now)
             && seconds >= before
         {
             self.cpu.used_seconds += seconds - before;

@@ -103,7 +103,7 @@ impl Trial<'_> {
     }
 
     /// Waits until the shadow has applied all that is committed now.
-    async fn catch_up(&self, patience: Duration) -> Result<Progress, String> {
+    async fn catch_up(&self, max_wait: Duration) -> Result<Progress, String> {
         let progress = self.progress().await?;
         let begun = Instant::now();
         let mut next_line = begun + READING_INTERVAL;
@@ -114,8 +114,8 @@ impl Trial<'_> {
                 return Ok(progress);
             }
             let state = format!("has applied {applied} of {} entries", progress.committed);
-            if begun.elapsed() >= patience {
-                return Err(format!("after {}, the shadow {state}", std_duration(patience)));
+            if begun.elapsed() >= max_wait {
+                return Err(format!("after {}, the shadow {state}", std_duration(max_wait)));
             }
             if Instant::now() >= next_line {
                 next_line += READING_INTERVAL;
