@@ -1,4 +1,4 @@
-//! The owner of all replicated state.
+//! The replicated state machine.
 
 mod commands;
 mod learner;
@@ -38,20 +38,22 @@ pub struct Options {
     pub member_id: u64,
     /// The options that can change while the member runs.
     pub settings: Settings,
-    /// What the member does about a lack of space while it has no vote.
+    /// How the member handles running out of space while it is a learner.
     pub learner_space: LearnerSpace,
     /// The number of applied entries between two snapshots.
     pub snapshot_count: u64,
     /// A snapshot is also due after this many bytes of entries, because a restart reads all entries after the last snapshot
     /// into memory. DIFF(etcd): etcd only counts the entries, and 10,000 of them can have 15 GB.
     pub snapshot_bytes: usize,
-    /// Whether the long ranges of transactions are left to the owner, in [`Output::unfinished`].
+    /// Whether expensive ranges in transactions are deferred to the caller, in
+    /// [`Output::unfinished`].
     pub defers_long_ranges: bool,
-    /// A deletion or revocation of more keys is done in ticks, so many keys in each. `None` does all of it with its entry.
+    /// A DeleteRange or LeaseRevoke of more keys runs incrementally, with this many keys per tick.
+    /// With `None`, it completes when its entry is applied.
     pub deletion_step_keys: Option<NonZeroUsize>,
     /// The shortest TTL that is granted to a lease, in seconds.
     pub lease_ttl_min: i64,
-    /// Whether the remaining time of leases, which a leader replicates, is also stored on disk.
+    /// Whether lease checkpoints, which replicate the remaining TTL, are also persisted.
     pub lease_checkpoint_persist: bool,
     /// The member's name and client URLs, which it publishes to the cluster once there is a leader.
     pub attributes: cluster::Attributes,
@@ -78,11 +80,12 @@ pub struct Settings {
     pub auto_compaction: Option<AutoCompaction>,
     /// The share of free space at which the database is defragmented automatically.
     pub auto_defrag_ratio: DefragRatio,
-    /// The history that stays when the member frees space by itself; `None` if it does not.
+    /// The history to retain when the member reclaims space automatically; `None` disables that.
     pub auto_free_retention: Option<Duration>,
     /// The quotas by prefix.
     pub prefix_quotas: mvcc::quota::Rules,
-    /// The applier's owner, which has the clock, logs an entry that takes longer.
+    /// An entry that takes longer to apply is logged as slow. The caller does that, because it has
+    /// the clock.
     pub warning_duration: Duration,
 }
 
@@ -124,7 +127,7 @@ impl Default for Options {
     }
 }
 
-/// Applies committed entries and answers requests about the state.
+/// Applies committed entries and serves queries about the state.
 #[derive(Debug)]
 pub struct Applier {
     pub(crate) options: Options,
@@ -137,9 +140,9 @@ pub struct Applier {
     pub(crate) want_prev: WantPrev,
     pub(crate) commits: Commits,
     pub(crate) stats: Stats,
-    /// That of the request that is being applied.
+    /// The side effect of the request being applied.
     pub(crate) side_effect: Option<Box<crate::SideEffect>>,
-    /// Its ranges that have been put off.
+    /// The deferred ranges of that request.
     pub(crate) scans: Option<Box<Scans>>,
     pub(crate) deleting: Option<Box<Deleting>>,
     compactor: Compactor,
@@ -155,16 +158,17 @@ pub struct Applier {
     /// When a compaction has done its last step, and when it may begin its next batch.
     compaction_stepped_at: Duration,
     compaction_batch_at: Duration,
-    /// A compaction that has met a damaged page tries again at this time.
+    /// When to retry a compaction that hit a corrupted page.
     compaction_paused_until: Duration,
     growth_budget: Option<pacing::GrowthBudget>,
     overrun: Option<overrun::Overrun>,
     /// The term in which this member is the leader; `None` if it is not.
     pub(crate) leads: Option<u64>,
     has_leader: bool,
-    /// Whether entries may be old: from the start or the loss of a leader until this member applies its own publication.
+    /// Whether the member may be replaying old entries. That holds from startup or leader loss
+    /// until it applies its own publish request.
     is_catching_up: bool,
-    /// Whether a publication that this process has proposed is applied.
+    /// Whether a publish request proposed by this process has been applied.
     has_published: bool,
     /// When this member last proposed its name and client URLs.
     published_at: Option<Duration>,
@@ -175,7 +179,7 @@ pub struct Applier {
     is_snapshot_forced: bool,
 }
 
-/// The time until a compaction reads a damaged page again.
+/// The backoff before a compaction retries a corrupted page.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
 /// The commit of a small batch grows the file by less than this.
 const SMALL_GROWTH_MAX: u64 = 1 << 20;
@@ -241,10 +245,10 @@ impl Applier {
         self.applied
     }
 
-    /// Handles one input. `now` must never go back.
+    /// Handles one input. `now` must be monotonic.
     ///
     /// # Panics
-    /// If the state is damaged or its disk failed: the process must not go on.
+    /// If the state is corrupted or the disk failed. Both are fatal.
     pub fn handle(&mut self, input: Input, now: Duration, out: &mut Output) {
         self.handle_observed(input, now, out, &mut |_, _| {});
     }
@@ -317,7 +321,7 @@ impl Applier {
         }
         self.options.settings = settings.clone();
         self.configure_space(now);
-        // A compaction must not sit out a long pause that was just shortened.
+        // A shortened sleep interval takes effect immediately.
         self.compaction_batch_at =
             self.compaction_batch_at.min(now + settings.compaction_sleep_interval);
     }
@@ -389,13 +393,13 @@ impl Applier {
         self.commits.is_compacting()
     }
 
-    /// Whether the backend file is being rewritten for a client.
+    /// Whether a defragmentation requested by a client is running.
     #[must_use]
     pub fn is_defragmenting(&self) -> bool {
         self.commits.is_defragmenting()
     }
 
-    /// Returns the last batch, which must be written before the process ends. `None` if nothing is
+    /// Returns the last batch, which must be written before the process exits. `None` if nothing is
     /// left to write, or if another batch is not written yet (see [`Applier::is_committing`]).
     #[must_use]
     pub fn close(&mut self) -> Option<backend::Batch> {
@@ -420,7 +424,8 @@ impl Applier {
         let limit = self.options.settings.compaction_batch_limit;
         let progress = match self.store.compaction_step(&mut self.backend, limit) {
             Ok(progress) => progress,
-            // No answer depends on how far a compaction has come, so it can wait until the page is mended.
+            // No response depends on a compaction's progress, so it can wait until the page is
+            // repaired.
             Err(mvcc::Error::Backend(_)) => {
                 self.compaction_paused_until = now + DAMAGE_PAUSE;
                 return false;
@@ -440,8 +445,8 @@ impl Applier {
         self.is_snapshot_forced = true;
     }
 
-    /// Whether a snapshot still waits for the backend's file although [`Options::snapshot_bytes`] of entries have followed.
-    /// All of them are in memory twice, as entries and as rows.
+    /// Whether a snapshot still waits for a backend commit although [`Options::snapshot_bytes`] of
+    /// entries have followed. All of them are in memory twice, as entries and as rows.
     #[must_use]
     pub fn is_file_behind(&self) -> bool {
         self.bytes_since_snapshot > self.options.snapshot_bytes && self.commits.has_snapshot()
@@ -453,7 +458,8 @@ impl Applier {
         let is_forced = std::mem::take(&mut self.is_snapshot_forced);
         let is_due = self.applied.index - self.snapshot_index > self.options.snapshot_count
             || self.bytes_since_snapshot > self.options.snapshot_bytes;
-        // A snapshot that newer ones keep replacing would never be saved, and the log would never be cut.
+        // A snapshot that newer ones keep replacing would never be saved, and the log would never
+        // be compacted.
         if !is_forced && (!is_due || self.commits.has_snapshot()) {
             return;
         }
@@ -471,8 +477,8 @@ impl Applier {
         });
     }
 
-    /// Hands out what has become durable, and freezes the open batch if it is due or something
-    /// waits for it.
+    /// Completes the operations whose data is now durable, and freezes the open batch if it is due
+    /// or something waits for it.
     pub(crate) fn settle(&mut self, now: Duration, out: &mut Output) {
         if self.overrun.is_some() {
             self.settle_overrun(now, out);
@@ -506,10 +512,11 @@ impl Applier {
         self.commits.begin_defragment(out);
     }
 
-    /// Whether not even a small batch may wait beyond the batch interval. Without a leader, an
-    /// operator may be about to copy the file. A learner cannot be forced, so a takeover or a
-    /// restore continues from its database. Under an alarm, etcd 3.5 can apply an entry differently
-    /// after a restart. And the quota counts only what the file has.
+    /// Whether even a small batch must be committed within the batch interval. Without a leader, an
+    /// operator may be about to copy the database file. A learner cannot use `--force-new-cluster`,
+    /// so a failover or a restore starts from its database. Under an alarm, etcd 3.5 can apply an
+    /// entry differently after a restart. Finally, the quota counts only data committed to the
+    /// backend.
     fn needs_current_file(&self) -> bool {
         !self.has_leader
             || self.conf_state.learners.contains(&self.options.member_id)
@@ -526,7 +533,8 @@ impl Applier {
         let data = || self.cluster.v2_snapshot();
         self.commits.release(view, data, out);
         if out.snapshot.is_some() {
-            // The next snapshot may have waited for this one. It must not wait for entries, which a full backlog holds up.
+            // The next snapshot may have waited for this one. It must not wait for entries, which a
+            // full backlog blocks.
             self.propose_snapshot();
         }
     }

@@ -17,29 +17,30 @@ const DISK_FULL: &str = "etcdserver: the member's disk is full, so its database 
 /// Operations that wait for batches to reach the backend file.
 #[derive(Debug)]
 pub(crate) struct Commits {
-    /// Everything applied up to this index is in the file.
+    /// Everything applied up to this index is durable in the backend.
     durable_index: u64,
-    /// The index up to which the batch being written has everything.
+    /// The last index that the in-flight batch covers.
     frozen_index: Option<u64>,
-    /// Whether the last check of the disk has found this batch unwritten, and a write waiting for space.
+    /// Whether the last disk check found this batch uncommitted and a write blocked on a full disk.
     was_blocked: bool,
-    /// Whether this file has had its first commit, which reshapes the pages on which etcd would panic.
+    /// Whether this file has had its first commit, which rewrites the pages on which etcd would
+    /// panic.
     is_reshaped: bool,
     snapshot: Option<Snapshot>,
     views: Vec<Waiting>,
     /// Messages to members that need a snapshot.
     sends: Vec<(Message, Stage)>,
     defragments: Defragments,
-    /// Requests to answer after the compaction to a revision has removed its last row, as request
-    /// id and revision.
+    /// Requests to respond to after the compaction to a revision has removed its last row, as
+    /// request id and revision.
     compactions: VecDeque<(u64, i64)>,
-    /// Requests to answer after the removal of the rows has reached the file.
+    /// Requests to respond to once the compaction's deletions are durable.
     compacted: Vec<Waiting>,
     compactions_open: usize,
     compactions_in_a_row: u64,
 }
 
-/// A request that waits until the file has everything that was applied when the request was made.
+/// A request that waits until everything applied before it is durable in the backend.
 #[derive(Debug)]
 struct Waiting {
     token: u64,
@@ -53,7 +54,7 @@ enum Stage {
     Open,
     /// The batch is being written.
     Frozen,
-    /// The batch is in the file.
+    /// The batch is committed.
     Durable,
 }
 
@@ -99,17 +100,17 @@ impl Commits {
         self.defragments.ask(token, self.is_compacting().then_some(compact_revision));
     }
 
-    /// Like [`Commits::wait_for_defragment`], for a request of the member itself.
+    /// Like [`Commits::wait_for_defragment`], for an automatic defragmentation.
     pub(crate) fn defragment_automatically(&mut self, token: u64, compact_revision: i64) {
         self.defragments.ask_automatically(token, self.is_compacting().then_some(compact_revision));
     }
 
-    /// Whether a request to defragment is open.
+    /// Whether a defragmentation request is pending.
     pub(crate) fn has_defragment(&self) -> bool {
         !self.defragments.is_empty()
     }
 
-    /// Whether a compaction should leave out its pauses because a defragmentation waits for it.
+    /// Whether a compaction should skip its pauses because a defragmentation waits for it.
     pub(crate) fn is_compaction_awaited(&self) -> bool {
         self.defragments.await_compaction()
     }
@@ -123,7 +124,7 @@ impl Commits {
         self.snapshot = Some(snapshot);
     }
 
-    /// Whether a snapshot waits for the file.
+    /// Whether a snapshot waits for a backend commit.
     pub(crate) fn has_snapshot(&self) -> bool {
         self.snapshot.is_some()
     }
@@ -136,7 +137,7 @@ impl Commits {
         self.compactions_open > 0
     }
 
-    /// How many compactions have finished since there was last none to do.
+    /// The number of compactions finished since the compaction queue was last empty.
     pub(crate) fn compactions_in_a_row(&self) -> u64 {
         self.compactions_in_a_row
     }
@@ -177,8 +178,8 @@ impl Commits {
             || self.defragments.await_batch()
     }
 
-    /// Whether a snapshot or another operation waits only for the applier's next tick, and not for the commit thread.
-    /// That happens when handing out one snapshot makes the next one due.
+    /// Whether a snapshot or another operation waits only for the applier's next tick, and not for
+    /// the commit thread. That happens when emitting one snapshot makes the next one due.
     pub(crate) fn is_unsettled(&self) -> bool {
         self.is_snapshot_durable() || (!self.is_frozen() && self.is_waiting())
     }
@@ -208,8 +209,8 @@ impl Commits {
         self.promote(Stage::Frozen, Stage::Durable);
     }
 
-    /// Takes whether any write waits for space, and returns whether the frozen batch does. One check cannot tell, because the
-    /// write may be one to the WAL.
+    /// Returns whether the frozen batch is blocked on a full disk, given whether any write is. A
+    /// single check is not enough, because the blocked write may be to the WAL.
     pub(crate) fn check_blocked(&mut self, is_write_blocked: bool) -> bool {
         let is_blocked = is_write_blocked && self.is_frozen();
         let was_blocked = std::mem::replace(&mut self.was_blocked, is_blocked);
@@ -226,8 +227,8 @@ impl Commits {
         self.is_reshaped
     }
 
-    /// Ends the requests that wait for a commit, which a full disk can hold up for any time. The file as it is would not do
-    /// for a view, because it lacks acknowledged writes.
+    /// Fails the requests that wait for a commit, which a full disk can block indefinitely. The
+    /// current database file cannot serve as a view, because it lacks acknowledged writes.
     pub(crate) fn fail_requests(&mut self, out: &mut Output) {
         for waiting in self.views.drain(..) {
             out.answers.push((waiting.token, Answer::DiskFull));
@@ -241,8 +242,9 @@ impl Commits {
         }
     }
 
-    /// Lets the members that need a snapshot have the file as it is. They get the later entries from the log, which is never
-    /// compacted beyond the file. The file must have the `current` members, since the snapshot's data names those.
+    /// Sends the database file as of its last commit to the members that need a snapshot. They get
+    /// the later entries from the Raft log, which is never compacted beyond that commit. The file
+    /// must contain the `current` members, because the snapshot's data lists them.
     pub(crate) fn send_without_commit(&mut self, file: &bolt::ReadTx, current: &ConfState) {
         if self.sends.is_empty() || !self.is_reshaped {
             return;
@@ -267,7 +269,8 @@ impl Commits {
         self.snapshot = None;
         // The installed database may contain an unfinished compaction.
         self.compactions_open = 1;
-        // The new file leaves this member only after its first commit, which reshapes its pages.
+        // The new file is sent only after its first commit, which rewrites pages that etcd cannot
+        // handle.
         self.is_reshaped = false;
         self.promote(Stage::Frozen, Stage::Open);
         self.promote(Stage::Durable, Stage::Open);
@@ -295,15 +298,15 @@ impl Commits {
         out.defragment |= self.defragments.begin();
     }
 
-    /// Answers all requests that were ready when the rewrite began; they share its result.
+    /// Responds to all requests that were ready when the rewrite began; they share its result.
     pub(crate) fn handle_defragmented(&mut self, result: Result<(), String>, out: &mut Output) {
         for token in self.defragments.take_finished() {
             out.answers.push((token, Answer::Defragmented(result.clone())));
         }
     }
 
-    /// Hands out everything that has become durable. `view` returns a view of the current file, and
-    /// `data` the data for a snapshot.
+    /// Completes the operations whose data is now durable. `view` returns a view of the current
+    /// file, and `data` the data for a snapshot.
     pub(crate) fn release(
         &mut self,
         view: impl Fn() -> SnapshotView,

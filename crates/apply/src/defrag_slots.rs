@@ -1,11 +1,13 @@
-//! Decides when a member gets its *slot*, which is the right to defragment automatically.
+//! Distributed mutual exclusion for automatic defragmentation. A *slot* is a member's turn to
+//! defragment.
 //!
-//! A compaction frees the same space on all members, so all want to defragment at once. Each member shows a [`SlotReport`], and
-//! one that wants a slot reads the reports of the others until none is in its way. No member holds anything for another, so a
-//! crash leaves nothing to clean up.
+//! A compaction frees the same space on all members, so all want to defragment at once. Each member
+//! publishes a [`SlotReport`]. A member that wants a slot polls its peers' reports until none
+//! blocks it. No member holds state for another, so a crash needs no cleanup.
 //!
-//! - *One at a time.* A member first shows a claim, and then reads all reports again. It begins only if none has a claim or a
-//!   running slot. Of two members that claim together, at least one sees the other's claim.
+//! - *Mutual exclusion.* A member first publishes a claim, and then reads all reports again. It
+//!   begins only if none has a claim or a running slot. Of two members that claim together, at
+//!   least one sees the other's claim.
 //! - *The leader last.* Waiting followers go in the order of their ids, and before the leader. The leader also waits for
 //!   followers that are still compacting, because they are about to want a slot.
 //! - *Voters never wait for learners.* A learner may be far behind, cut off or out of space, and no write depends on it.
@@ -21,9 +23,9 @@ use cluster::{Cluster, Member};
 pub use self::report::SlotReport;
 use self::report::Stage;
 
-/// A member that has not answered for this long counts as down.
+/// A member that has not responded for this long counts as down.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// A defragmentation holds up the other members for at most this long, because its disk may hang.
+/// A defragmentation blocks the other members for at most this long, because its disk may hang.
 const SLOT_MAX: Duration = Duration::from_secs(15 * 60);
 /// The time that the leader gives followers to find their free space, which shows only at a commit after the compaction.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
@@ -53,52 +55,57 @@ pub struct DefragState {
     pub need: DefragNeed,
     /// The revision of the last compaction that was applied.
     pub compact_revision: i64,
-    /// The bytes in use at which the member's disks would be full; 0 if they are, and `None` if it does not watch them.
+    /// The bytes in use at which the member's disks would be full; 0 if they are, and `None` if it
+    /// does not monitor them.
     pub disk_limit: Option<u64>,
     /// Whether its disks are short of space, so that it needs the reports of the other voters as [`crate::Input::OtherDisks`].
     pub asks_for_room: bool,
 }
 
-/// What a request for another member's report has brought.
+/// The result of polling a peer for its report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SlotAnswer {
-    /// The member takes part.
+    /// The member participates in the protocol.
     Report(SlotReport),
-    /// The member takes no part: it runs another program, or automatic defragmentation is off there.
+    /// The member does not participate: it runs another implementation, or has automatic
+    /// defragmentation off.
     Absent,
-    /// The member's process has ended.
+    /// The member's process has exited.
     Down,
-    /// The member has not answered. It may be in its slot.
+    /// The member did not respond. It may be defragmenting.
     Silent,
 }
 
 /// What a member does after it has read the reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotStep {
-    /// Pause, and ask again if [`DefragSlots::is_waiting`]. Has the member that is in the way, if there is one.
+    /// Back off, and poll again if [`DefragSlots::is_waiting`]. Contains the blocking member, if
+    /// any.
     Wait(Option<u64>),
-    /// Ask again at once. The questions must be sent after this result, so that the others can already see the claim.
+    /// Poll again immediately. The requests must be sent after this result, so that peers can
+    /// already see the claim.
     Confirm,
     /// Defragment, and then call [`DefragSlots::handle_finished`].
     Begin,
 }
 
-/// One member's part in sharing the slots.
+/// One member's state in the slot protocol.
 #[derive(Debug)]
 pub struct DefragSlots {
     own: SlotReport,
     need: DefragNeed,
-    /// When the member began to want its slot.
+    /// When the member requested its slot.
     wished_at: Duration,
     /// When followers last had a reason not to want a slot yet.
     unsettled_at: Duration,
-    /// When the running defragmentation began, whether it is a slot or a client's.
+    /// When the running defragmentation began, whether automatic or requested by a client.
     running_since: Option<Duration>,
     silent_since: BTreeMap<u64, Duration>,
 }
 
 impl DefragSlots {
-    /// The part of the member `id`. Its wishes are numbered from `seed` on, which must differ at each start.
+    /// Creates the state of member `id`. Its slot requests are numbered from `seed`, which must
+    /// differ at each startup.
     #[must_use]
     pub fn new(id: u64, seed: u64) -> Self {
         Self {
@@ -111,7 +118,7 @@ impl DefragSlots {
         }
     }
 
-    /// Takes the current state of this member.
+    /// Updates the state of this member.
     pub fn update(&mut self, now: Duration, state: DefragState, is_leader: bool) {
         self.need = state.need;
         self.own.is_leader = is_leader;
@@ -139,7 +146,7 @@ impl DefragSlots {
         }
     }
 
-    /// What the other members are told; `None` if this member takes no part.
+    /// The report for peers; `None` if this member does not participate.
     #[must_use]
     pub fn report(&self, now: Duration) -> Option<SlotReport> {
         if self.need == DefragNeed::Off && self.own.stage != Stage::Running {
@@ -153,19 +160,20 @@ impl DefragSlots {
         Some(SlotReport { stage, ..self.own.clone() })
     }
 
-    /// Whether the member wants a slot, and must ask the others for their reports.
+    /// Whether the member wants a slot, and must poll its peers for their reports.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         matches!(self.own.stage, Stage::Waiting | Stage::Claiming)
     }
 
-    /// Whether the local member of `cluster` asks `other` for its report before it takes a slot.
+    /// Whether the local member of `cluster` polls `other` for its report before it takes a slot.
     #[must_use]
     pub fn asks(cluster: &Cluster, other: &Member) -> bool {
         !other.is_learner || cluster.is_local_learner()
     }
 
-    /// Takes the answers of the other members that it [asks](Self::asks), by their ids. Only one round of questions may be open at a time.
+    /// Handles the responses of the [polled](Self::asks) peers, by member ID. Only one polling
+    /// round may be in flight.
     pub fn handle_answers(
         &mut self,
         now: Duration,
@@ -205,7 +213,7 @@ impl DefragSlots {
         self.running_since = None;
     }
 
-    /// Returns the silent members that do not count as down yet.
+    /// Returns the unresponsive members that do not count as down yet.
     fn note_silence(&mut self, now: Duration, answers: &BTreeMap<u64, SlotAnswer>) -> Vec<u64> {
         let silent = answers.iter().filter(|(_, answer)| **answer == SlotAnswer::Silent);
         let since = |id: &u64| self.silent_since.get(id).copied().unwrap_or(now);
@@ -234,7 +242,8 @@ impl DefragSlots {
             Stage::Waiting if other.is_in_line() => {
                 (other.is_leader, other.id) < (own.is_leader, own.id)
             }
-            // The other member lets those go first that it has passed. Followers do not wait for it, since that could form a cycle.
+            // The other member yields to the members that it overtook. Followers do not wait for
+            // it, since that could form a cycle.
             Stage::Waiting => {
                 own.is_leader && !other.is_leader && other.passed.get(&own.id) != Some(&own.wish)
             }

@@ -5,12 +5,12 @@
 //! batch, which has their deletions, is being written. The commit thread writes that batch before it rewrites the file. Later
 //! compactions are not waited for, so no load can delay a request forever.
 
-/// The requests that are not answered yet.
+/// The pending requests.
 #[derive(Debug, Default)]
 pub(crate) struct Defragments {
     /// The token of each request.
     requests: Vec<(u64, Stage)>,
-    /// The token of the latest request that the member has made itself.
+    /// The token of the latest automatic request.
     automatic: Option<u64>,
     /// Whether the commit thread has a rewrite to finish, even if its requests were abandoned.
     is_rewriting: bool,
@@ -36,7 +36,7 @@ impl Defragments {
         self.requests.push((token, compaction.map_or(Stage::Open, Stage::Compacting)));
     }
 
-    /// Like [`Defragments::ask`], for a request of the member itself. Only one of these may be open.
+    /// Like [`Defragments::ask`], for an automatic defragmentation. Only one may be pending.
     pub(crate) fn ask_automatically(&mut self, token: u64, compaction: Option<i64>) {
         self.automatic = Some(token);
         self.ask(token, compaction);
@@ -89,13 +89,13 @@ impl Defragments {
         begins
     }
 
-    /// Handles the end of the rewrite. Returns the requests to answer.
+    /// Handles the end of the rewrite. Returns the requests to respond to.
     pub(crate) fn take_finished(&mut self) -> impl Iterator<Item = u64> {
         self.is_rewriting = false;
         self.requests.extract_if(.., |(_, stage)| *stage == Stage::Running).map(|(token, _)| token)
     }
 
-    /// Gives up all requests, and returns them. A rewrite that has begun goes on.
+    /// Abandons all requests, and returns them. A running rewrite continues.
     pub(crate) fn abandon(&mut self) -> impl Iterator<Item = u64> {
         self.requests.drain(..).map(|(token, _)| token)
     }

@@ -1,10 +1,13 @@
-//! Large deletions and revocations, which let other requests through.
+//! Runs large DeleteRange and LeaseRevoke requests incrementally, so that they do not block other
+//! requests.
 //!
-//! Such an entry counts as applied at once: it has its revision, and readers see none of its keys. Ticks then write the
-//! tombstones, see [`mvcc::Deletion`]. Until the last one is written, the entry's reply and all later events are held back, no
-//! batch is frozen, and compactions pause. So neither the file nor a watcher ever has part of the revision.
+//! Such an entry counts as applied at once: it has its revision, and readers see none of its keys.
+//! Ticks then write the tombstones, see [`mvcc::Deletion`]. Until the last one is written, the
+//! entry's reply and all later events are buffered, no batch is frozen, and compactions pause. So
+//! neither the database file nor a watcher ever has part of the revision.
 //!
-//! A later entry passes if `Applier::may_pass` knows that it is independent. Any other entry first completes the deletion.
+//! A later entry overtakes the deletion if `Applier::may_pass` knows that it is independent. Any
+//! other entry first completes the deletion.
 // DIFF(etcd): there all later writes wait for the deletion.
 
 use std::sync::Arc;
@@ -22,25 +25,27 @@ use raft::{Entry, EntryType};
 
 use crate::{Applier, DeleteOutcome, OpOutcome, Outcome, Output, Reply, SideEffect, TxnOutcome};
 
-/// So many entries that pass make the next step longer by the keys of a whole step. So a deletion gets most of the time
-/// of a busy member, and its watchers do not wait much longer than those of an idle one.
+/// For this many overtaking entries, the next step deletes one more step's worth of keys. So a
+/// deletion gets most of the time of a busy member, and its watchers do not wait much longer than
+/// those of an idle one.
 const ENTRIES_PER_STEP: usize = 64;
 
-/// About the time that a key takes. The client is charged for it, and the owner cannot measure what is spread over ticks.
+/// The estimated time to delete one key. The client is charged this cost, because the caller cannot
+/// measure work that is spread over ticks.
 const KEY_TIME: Duration = Duration::from_nanos(300);
 
 /// The deletion under way.
 #[derive(Debug)]
 pub(crate) struct Deleting {
     tombstones: mvcc::Deletion,
-    /// The id of the request, if this member answers it.
+    /// The id of the request, if this member responds to it.
     reply_to: Option<u64>,
     request: Request,
-    /// The previous rows that the client has asked for, or the keys of the revoked lease.
+    /// The `prev_kv` pairs that the client requested, or the keys of the revoked lease.
     collected: Vec<Bytes>,
     /// The events of later revisions.
     later: Vec<Arc<EventBatch>>,
-    /// The entries that have passed since the last step.
+    /// The entries that have overtaken the deletion since its last step.
     passed: usize,
 }
 
@@ -99,14 +104,15 @@ impl Applier {
 
     pub(crate) fn begin_deleting(&mut self, id: u64, tombstones: mvcc::Deletion, request: Request) {
         let reply_to = self.is_local(id).then_some(id);
-        // Growing would copy all that is collected in one step.
+        // Preallocate, because a reallocation would copy everything within a single step.
         let collected = Vec::with_capacity(tombstones.keys());
         let later = Vec::new();
         let deleting = Deleting { tombstones, reply_to, request, collected, later, passed: 0 };
         self.deleting = Some(Box::new(deleting));
     }
 
-    /// Is called before each entry while a deletion is under way. Completes it unless the entry may pass.
+    /// Called before each entry while a deletion is under way. Completes it unless the entry may
+    /// overtake it.
     #[cold]
     pub(crate) fn make_way_for(&mut self, entry: &Entry, now: Duration, out: &mut Output) {
         if self.may_pass(entry) == Some(true) {
@@ -118,8 +124,9 @@ impl Applier {
         }
     }
 
-    /// Whether an entry changes none of the doomed keys, and begins no deletion of its own. It may read them, because the store
-    /// and the table of leases hide them. `None` if the entry cannot be read.
+    /// Whether an entry changes none of the keys being deleted, and begins no deletion of its own.
+    /// It may read them, because the store and the lessor hide them. `None` if the entry cannot be
+    /// decoded.
     fn may_pass(&self, entry: &Entry) -> Option<bool> {
         if entry.entry_type != EntryType::Normal || entry.data.is_empty() {
             return Some(entry.entry_type == EntryType::Normal);
@@ -142,7 +149,7 @@ impl Applier {
                     CommittedOp::Range(_) | CommittedOp::Txn(_) | CommittedOp::Empty => true,
                 })
             }
-            // No doomed key is among the keys of a lease.
+            // Keys that are being deleted are not among a lease's keys.
             OpRef::LeaseRevoke(message) => {
                 !self.is_large_lease(pb::LeaseRevokeRequest::decode(message).ok()?.id)
             }
@@ -151,7 +158,7 @@ impl Applier {
         })
     }
 
-    /// Hands out the events of a revision, or holds them back until the deletion has ended.
+    /// Emits the events of a revision, or buffers them until the deletion has finished.
     pub(crate) fn publish(&mut self, batch: EventBatch, out: &mut Output) {
         self.stats.events += batch.events.len() as u64;
         if known_bug!("deletion-overtaken") {

@@ -1,4 +1,4 @@
-//! Applies committed entries, or skips those that cannot be read.
+//! Applies committed entries, or skips those that cannot be decoded.
 
 use std::time::Duration;
 
@@ -94,8 +94,8 @@ impl Applier {
                     }
                 }
             }
-            // DIFF(etcd): there, such an entry stops every member, and stops it again at each
-            // start.
+            // DIFF(etcd): in etcd, such an entry crashes every member, and does so again at each
+            // restart.
             Err(reason) => {
                 out.skipped.push(Skipped { index: entry.index, reason: reason.to_string() });
             }
@@ -114,7 +114,8 @@ impl Applier {
             Some(OpRef::ClusterVersionSet(_)) => self.keep_from_replay(),
             Some(OpRef::ClusterMemberAttrSet(_)) => {
                 self.handle_published(request.id);
-                // A member publishes its attributes at each start, after all entries that an earlier release has left in its log.
+                // A member publishes its attributes at each startup, after all entries that an
+                // earlier release has left in its log.
                 if self.is_local(request.id) {
                     self.keep_from_replay();
                 }
@@ -124,8 +125,8 @@ impl Applier {
         Ok((request.id, applied))
     }
 
-    /// Takes a snapshot if an older release may start on this member's files. It would check all changes of the members since
-    /// the last snapshot again, by its own rules.
+    /// Takes a snapshot if an older release may start on this member's files. On replay, it would
+    /// revalidate all membership changes since the last snapshot, by its own rules.
     // DIFF(etcd): etcd takes no snapshot for this.
     fn keep_from_replay(&mut self) {
         if self.cluster.must_snapshot_changes() {

@@ -1,7 +1,7 @@
 //! Executes each kind of request. All checks are in one place, in the same order as in etcd.
 //!
-//! Every member either applies or skips a committed entry, and all members decide alike. No entry stops a member, even if
-//! another release has written it.
+//! Every member either applies or skips a committed entry, and the decision is deterministic. No
+//! entry crashes a member, even if another release has written it.
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
@@ -33,15 +33,15 @@ pub(crate) type Applied = Result<Outcome, api::Error>;
 /// The same for a request that may begin a large deletion. Its outcome is `None` then, and comes later.
 type MaybeLater = Result<Option<Outcome>, api::Error>;
 
-/// Why a committed request cannot be read. Such a request is skipped.
+/// Why a committed request cannot be decoded. Such a request is skipped.
 pub(crate) type Undecodable = Box<dyn std::error::Error>;
 
 impl Applier {
-    /// Applies a request. Returns `None` if the answer comes later or none is needed. `source` is the buffer that contains
-    /// the request's bytes.
+    /// Applies a request. Returns `None` if the response is deferred or none is needed. `source` is
+    /// the buffer that contains the request's bytes.
     ///
     /// # Errors
-    /// If the request cannot be read. Nothing has changed then.
+    /// If the request cannot be decoded. The state is then unchanged.
     pub(crate) fn execute(
         &mut self,
         request: &InternalRequestRef<'_>,
@@ -52,8 +52,8 @@ impl Applier {
         let Some(op) = request.op else {
             return Err("the request type is unknown to this release".into());
         };
-        // As in etcd, only the member that was asked answers a request that changes nothing; the
-        // others skip it. A range in the log is skipped by all members.
+        // As in etcd, only the proposing member executes a read-only request; the others skip it.
+        // All members skip a Range entry.
         if is_question(op) && (!is_local || matches!(op, OpRef::Range(_))) {
             return Ok(None);
         }
@@ -149,7 +149,8 @@ impl Applier {
         }))
     }
 
-    /// Begins a compaction. A physical one has no result yet: it is answered when its rows have left the file.
+    /// Starts a compaction. For a physical compaction, the response is deferred until its deletions
+    /// are committed to the backend.
     fn apply_compaction(
         &mut self,
         id: u64,
@@ -192,8 +193,8 @@ impl Applier {
         let index = self.applied_index() + 1;
         let state = |store: &auth::Store| (store.reader().is_enabled(), store.reader().revision());
         let before = state(&self.auth);
-        // Drop the reader of an earlier change that was not handed out yet. Otherwise the data
-        // would be copied before it is changed.
+        // Drop the reader of an earlier change that was not emitted yet. Otherwise the data would
+        // be copied before it is changed.
         let is_changed = out.auth.take().is_some();
         let tokens = &mut out.tokens;
         let notes = &mut out.notes;
@@ -212,7 +213,7 @@ impl Applier {
 
     /// Refuses requests that could make a raised alarm worse: CORRUPT refuses all changes of keys
     /// and leases, NOSPACE those that take space. `txns` is the decoded transaction, if the request
-    /// is one. `heeds` says whether the alarms of a type count.
+    /// is one. `heeds` says whether the alarms of a type are enforced.
     pub(crate) fn check_alarms(
         &self,
         op: OpRef<'_>,
@@ -450,8 +451,8 @@ impl Applier {
                     Vec::new()
                 }
             }
-            // The front door refuses unknown actions. If the log contains one, it must not stop the
-            // member.
+            // The front door refuses unknown actions. If the log contains one, it must not crash
+            // the member.
             Err(_) => Vec::new(),
         };
         if was_raised != self.alarms.is_raised(alarm.alarm)
@@ -489,7 +490,7 @@ fn version(text: &str) -> Result<cluster::Version, Undecodable> {
     cluster::Version::parse(text).ok_or_else(|| format!("{text:?} is not a version").into())
 }
 
-/// Whether a request changes nothing.
+/// Whether a request is read-only.
 fn is_question(op: OpRef<'_>) -> bool {
     matches!(
         op,

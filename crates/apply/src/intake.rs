@@ -1,4 +1,4 @@
-//! The queue in front of the applier, in which entries wait while a compaction or the database file is behind.
+//! The apply queue. Entries wait here while compaction or backend commits are behind.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,12 +7,14 @@ use raft::Entry;
 
 use crate::{Applier, Input};
 
-/// Hands out committed entries only as fast as the applier can make room for them. Raft limits the bytes that wait here.
+/// Applies backpressure: releases committed entries only as fast as the applier can free space for
+/// them. Raft bounds the queued bytes.
 ///
-/// The owner passes every input through [`Intake::push`], and calls [`Intake::pop`] after each input and each tick.
+/// The caller passes every input through [`Intake::push`], and calls [`Intake::pop`] after each
+/// input and each tick.
 #[derive(Debug, Default)]
 pub struct Intake {
-    /// What is left of the entries that are being handed out in parts.
+    /// The remainder of a partly released batch of entries.
     begun: VecDeque<Entry>,
     /// The inputs that follow them.
     waiting: VecDeque<Input>,
@@ -57,7 +59,7 @@ impl Intake {
         }
     }
 
-    /// Whether nothing waits.
+    /// Whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.begun.is_empty() && self.waiting.is_empty()

@@ -89,7 +89,7 @@ pub(crate) fn range_args<'a>(request: &RangeRequestRef<'a>) -> RangeArgs<'a> {
 /// Converts errors that a client has caused into etcd's errors.
 ///
 /// # Panics
-/// If the store is damaged or its disk failed, because the process must not go on.
+/// If the store is corrupted or the disk failed. Both are fatal.
 pub(crate) fn read_error(err: mvcc::Error) -> api::Error {
     match err {
         mvcc::Error::Compacted => api::Error::Compacted,

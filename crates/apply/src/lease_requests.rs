@@ -1,4 +1,5 @@
-//! What consensus needs from apply to count the time of leases, because only apply knows the format of requests.
+//! Encodes and decodes lease requests for the consensus thread, which tracks lease expiry but does
+//! not know the request format.
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
@@ -9,14 +10,14 @@ use raft::{Entry, EntryType};
 /// The tags with which the entries of a put, a delete and a transaction begin. An entry with two operations is skipped.
 const KEY_TAGS: [u8; 3] = [4 << 3 | 2, 5 << 3 | 2, 6 << 3 | 2];
 
-/// What the leader of `term` has found due.
+/// The revocations and checkpoints that are due on the leader of `term`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LeasesDue {
     /// The leader's term.
     pub term: u64,
     /// The leases to revoke.
     pub expired: Vec<i64>,
-    /// The remaining times to replicate.
+    /// The remaining TTLs to replicate.
     pub checkpoints: Vec<pb::LeaseCheckpoint>,
 }
 
@@ -54,7 +55,7 @@ impl LeaseChange {
         Self::read(&entry.data)
     }
 
-    /// Reads a request as apply does, which makes a second attempt without the unknown fields.
+    /// Decodes a request as apply does, retrying without the unknown fields.
     fn read(data: &[u8]) -> Option<(Self, Vec<i64>)> {
         let again = |_| Self::decode(&api::unknown_fields::blank(data)?).ok()?;
         Self::decode(data).unwrap_or_else(again)

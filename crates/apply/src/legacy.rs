@@ -55,7 +55,7 @@ pub fn is_v2_request(data: &[u8]) -> bool {
     StoreRequest::read(data).is_some_and(|it| !it.method.is_empty())
 }
 
-/// Whether an entry writes a client's key through the API v2.
+/// Whether an entry writes a client's key through the v2 API.
 #[must_use]
 pub fn writes_v2_key(data: &[u8]) -> bool {
     let is_write =

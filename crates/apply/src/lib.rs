@@ -1,16 +1,17 @@
-//! The one place where a committed entry changes state.
+//! The replicated state machine: applies committed Raft entries to keys, leases, RBAC and
+//! membership.
 //!
-//! An [`Applier`] takes [`Input`]s and returns [`Output`]s. It does not depend on raft's roles, on sockets or on a
-//! clock: the time is an argument, and ids travel in the entry. In the server the apply thread owns it; the simulator
-//! calls it directly.
+//! An [`Applier`] takes [`Input`]s and returns [`Output`]s. It does not depend on Raft roles,
+//! sockets or a clock: time is an argument, and IDs are part of the entry. In the server the apply
+//! thread owns it; the simulator calls it directly.
 //!
 //! ```text
 //! committed entries --Input--> Applier --Output--> replies, events, proposals, a batch to commit
 //! ```
 //!
-//! The effect of an entry depends only on the state and on the entry: the proposer has chosen ids and times. Failures of a
-//! request are part of the answer (an [`api::Error`]), and an entry that cannot be read is skipped. Only damaged state or a
-//! failed disk stops the process.
+//! Apply is deterministic: an entry's effect depends only on the state and the entry, because the
+//! proposer chooses IDs and times. A failed request produces an [`api::Error`] response, and an
+//! undecodable entry is skipped. Only corrupted state or a disk failure is fatal.
 
 mod applier;
 mod commit;

@@ -20,7 +20,8 @@ pub enum Input {
         /// The request.
         command: Command,
     },
-    /// Consensus needs requests about leases. Answered in [`Output::lease_requests`].
+    /// Asks apply to encode lease requests for the consensus thread. The result is in
+    /// [`Output::lease_requests`].
     LeasesDue(crate::LeasesDue),
     /// The commit thread has written the frozen batch.
     Committed(backend::Committed),
@@ -43,7 +44,7 @@ pub enum Input {
     Reconfigure(crate::Settings),
     /// The state of the member's disks; see [`crate::Applier::is_space_check_due`].
     Disk(crate::DiskSpace),
-    /// The answers of the other voters, by their ids; see [`crate::DefragState::asks_for_room`].
+    /// The responses of the other voters, by their ids; see [`crate::DefragState::asks_for_room`].
     OtherDisks(BTreeMap<u64, crate::SlotAnswer>),
     /// No more entries will be applied; see [`crate::Applier::close`].
     Stop,
@@ -65,11 +66,12 @@ pub enum Command {
     DefragmentIfDue,
     /// Hashes the leases, users and roles. Answered by [`Answer::Tables`].
     HashTables,
-    /// Takes the [precautions](crate::precautions) for a request. Answered by [`Answer::Prepared`].
+    /// Runs the [compatibility checks](crate::precautions) for a request. Answered by
+    /// [`Answer::Prepared`].
     Prepare(Box<Draft>),
 }
 
-/// The answer to a [`Command`].
+/// The response to a [`Command`].
 #[derive(Clone, Debug)]
 pub enum Answer {
     /// The keys of a lease, in order; `None` if it does not exist.
@@ -127,24 +129,25 @@ pub struct Compacted {
     pub rows: u64,
 }
 
-/// The results of one or several inputs, collected and handed on together.
+/// The batched results of one or more inputs.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Answers to proposals that this member made.
+    /// Responses to proposals that this member made.
     pub replies: Vec<Reply>,
-    /// More of them, whose long ranges are still to be read; see [`Options::defers_long_ranges`](crate::Options::defers_long_ranges).
+    /// Responses whose expensive ranges are still to be read; see
+    /// [`Options::defers_long_ranges`](crate::Options::defers_long_ranges).
     pub unfinished: Vec<crate::UnfinishedReply>,
     /// Changes of keys for the watch hub, in order of revision.
     pub events: Vec<Arc<mvcc::EventBatch>>,
-    /// Answers to [`Command`]s, by token.
+    /// Responses to [`Command`]s, by token.
     pub answers: Vec<(u64, Answer)>,
-    /// Encoded `InternalRaftRequest`s that this member itself proposes (alarms, its name). Each has
-    /// its own request id in the header.
+    /// Encoded `InternalRaftRequest`s that this member itself proposes (alarms, its attributes).
+    /// Each has its own request id in the header.
     pub proposals: Vec<Bytes>,
     /// Like `proposals`, but only to be proposed while this member leads in the given term (compactions, the
     /// first version of the cluster).
     pub leader_proposals: Vec<(u64, Bytes)>,
-    /// One answer to each [`Input::LeasesDue`], for consensus.
+    /// One response to each [`Input::LeasesDue`], for consensus.
     pub lease_requests: Vec<crate::LeaseRequests>,
     /// Configuration changes for raft with the index of their entry, in log order. A change that
     /// was refused has node id 0, which raft ignores.
@@ -172,7 +175,7 @@ pub struct Output {
     pub granted_ttls: Vec<i64>,
     /// Whether the commit thread must rewrite the file, after writing the batch if there is one.
     pub defragment: bool,
-    /// Committed entries that were skipped because this release cannot read them.
+    /// Committed entries that were skipped because this release cannot decode them.
     pub skipped: Vec<Skipped>,
     /// The ids of the learners whose committed addition this member's `--max-learners` has refused. Other members may have accepted it.
     pub refused_learners: Vec<u64>,
@@ -181,13 +184,13 @@ pub struct Output {
     pub auth: Option<auth::Reader>,
     /// Changes to the tokens that this member accepts, in order.
     pub tokens: Vec<auth::TokenChange>,
-    /// Messages about users and roles for the log.
+    /// Log messages about users and roles.
     pub notes: Vec<auth::LogMessage>,
-    /// For consensus: this member is short of disk space, and these voters should lead instead.
+    /// Candidates for a leadership transfer, because this member is low on disk space.
     pub successors: Vec<u64>,
-    /// What the member has done or found to free space, for the log.
+    /// Space management events, for logging.
     pub space_events: Vec<crate::SpaceEvent>,
-    /// The prefixes that have reached their quotas, for the log.
+    /// The prefixes that have reached their quotas, for logging.
     pub reached_quotas: Vec<mvcc::quota::Usage>,
 }
 
@@ -196,11 +199,11 @@ pub struct Output {
 pub struct Skipped {
     /// The index of the entry.
     pub index: u64,
-    /// Why the entry cannot be read.
+    /// Why the entry cannot be decoded.
     pub reason: String,
 }
 
-/// The answer to a proposal.
+/// The response to a proposal.
 #[derive(Debug)]
 pub struct Reply {
     /// The request id from the entry's header.
@@ -209,8 +212,8 @@ pub struct Reply {
     pub result: Result<Outcome, api::Error>,
     /// What the request has changed that `result` does not show.
     pub side_effect: Option<Box<SideEffect>>,
-    /// How long the request took to apply, if that was long. The applier's owner sets it, since it has the clock. A
-    /// deletion in steps comes with an estimate.
+    /// How long the request took to apply, if it was slow. The caller sets it, because it has the
+    /// clock. For an incremental deletion it is an estimate.
     pub took: std::time::Duration,
 }
 
@@ -222,7 +225,7 @@ impl Reply {
     }
 }
 
-/// A change that the client of a request is not told of. The access log records it.
+/// A change that the response does not show. The access log records it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SideEffect {
     /// The request was applied with this outcome, but its client gets an error, because it has exceeded the quota.
@@ -272,7 +275,7 @@ pub enum Outcome {
     Auth {
         /// The current revision.
         revision: i64,
-        /// The revision of users and roles.
+        /// The auth revision.
         auth_revision: u64,
         /// What the request returns.
         answer: auth::Answer,

@@ -43,7 +43,7 @@ impl Applier {
     /// DIFF(etcd): there, each member also logs a refusal.
     ///
     /// # Errors
-    /// If the request cannot be read.
+    /// If the request cannot be decoded.
     pub(crate) fn check_permissions(
         &self,
         request: &InternalRequestRef<'_>,
@@ -97,7 +97,7 @@ impl Applier {
         self.auth().checks_of_entry(request.username, request.auth_revision)
     }
 
-    /// Judges ranges that end before they begin as the members of the cluster's version do.
+    /// Checks inverted ranges by the rule of the etcd release that matches the cluster version.
     ///
     /// DIFF(etcd): 3.7 uses its own rule in a cluster of an older version too, and then differs from the older members.
     fn for_ranges<'a>(&self, checks: Checks<'a>) -> Checks<'a> {
@@ -150,7 +150,7 @@ pub fn check_lease(
     check_keys(&checks_of(users, identity)?, leases, id, access)
 }
 
-/// The checks for a request that is not in the log, which must name a user.
+/// The checks for a request that does not go through Raft, which must name a user.
 fn checks_of<'a>(users: &'a auth::Reader, identity: &'a Identity) -> Result<Checks<'a>, Error> {
     if users.is_enabled() && identity.is_nobody() {
         return Err(Error::UserEmpty);

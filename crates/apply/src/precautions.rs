@@ -1,14 +1,18 @@
-//! Precautions that make a client's request mean the same to members of etcd 3.5 and 3.6, whose rules [`cluster::releases`] lists.
+//! Compatibility checks for mixed clusters. They ensure that etcd 3.5 and 3.6 members apply a
+//! client's request with the same result; [`cluster::releases`] lists their rules.
 //!
 //! Most requests need none. One that does is *prepared* before it is proposed, when this member has applied all that is committed:
 //!
-//! - If this release would refuse it for its permissions or for an alarm, it is refused now, because an older one might apply it.
-//!   The entry names the revision of users and roles that was checked, so all members refuse it if these change in between.
-//! - A transaction is *enclosed* in another one: `if {} then [the transaction] else [one of its writes, an empty operation]`.
-//!   Older releases drop the ranges of the outermost transaction before they check it, and look only there for puts under NOSPACE,
-//!   some also for permissions. The enclosure has no range, and shows them a write in a branch that never runs. No front door
-//!   accepts an empty operation, so that marks the enclosure, and this member answers as if it were not there.
-// DIFF(etcd): etcd proposes these requests as they are, and its members can then differ.
+//! - If this release would refuse it for its permissions or for an alarm, it is refused now,
+//!   because an older one might apply it. The entry carries the auth revision that was checked, so
+//!   all members refuse it if that changes in between.
+//! - A transaction is wrapped in another one:
+//!   `if {} then [the transaction] else [one of its writes, an empty operation]`. Older releases
+//!   drop the ranges of the outermost transaction before they check it, and look only there for
+//!   puts under NOSPACE, some also for permissions. The wrapper has no range, and shows them a
+//!   write in a branch that never runs. No member accepts an empty operation from a client, so that
+//!   marks the wrapper, and this member responds as if it were not there.
+// DIFF(etcd): etcd proposes these requests as they are, and its members can then diverge.
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
@@ -31,7 +35,7 @@ const DECODED: &str = "the front door has decoded the request";
 /// A request that has not been proposed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Draft {
-    /// The user whom its entry is going to name.
+    /// The user to record in the entry's header.
     pub user: auth::Identity,
     number: u32,
     message: Bytes,
@@ -62,9 +66,10 @@ pub fn is_due_under_alarm(op: OpRef<'_>, version: Option<Version>) -> bool {
         && (ALARM_ENDS_CHECKS.concerns(version) || RESTART_HEEDS_ALARMS.concerns(version))
 }
 
-/// Whether a transaction that is not read-only must be prepared. `is_restricted` says that its user may lack a permission.
-/// Most transactions need neither `version`, which returns the cluster's version, nor `may_have_3_7_0`, which says what that
-/// version does not show: whether a member may run the one release of etcd 3.7 in which nested puts are free.
+/// Whether a transaction that is not read-only must be prepared. `is_restricted` says that its user
+/// may lack a permission. Most transactions need neither `version`, which returns the cluster's
+/// version, nor `may_have_3_7_0`, which says what that version does not show: whether a member may
+/// run the one release of etcd 3.7 in which nested puts do not count against the quota.
 #[must_use]
 pub fn is_due_for_txn(
     txn: &pb::TxnRequest,
@@ -109,7 +114,8 @@ impl Applier {
             _ => Vec::new(),
         };
         self.check_admin(&request, op)?;
-        // A lapsed alarm counts, because a member of 3.5 that has restarted heeds it.
+        // An alarm that is no longer enforced still counts, because a 3.5 member enforces it again
+        // after a restart.
         self.check_alarms(op, &txns, |_| true)?;
         self.check_permissions(&request, op, &txns).expect(DECODED)?;
         let Some(write) = write_to_show(&txns) else { return Ok(draft) };
@@ -117,15 +123,17 @@ impl Applier {
         Ok(Draft { message, ..draft })
     }
 
-    /// Whether an alarm refuses a request of this member itself, while some members of an older release might apply it.
+    /// Whether an alarm refuses an internal request, while some members of an older release might
+    /// apply it.
     pub(crate) fn is_unsafe_under_alarm(&self, op: OpRef<'_>) -> bool {
         self.check_alarms(op, &[], |_| true).is_err()
             && is_due_under_alarm(op, self.cluster.version())
     }
 }
 
-/// The write for the enclosure of a transaction: a put if it has one, so that the enclosure takes room, too. It needs no
-/// permission that the transaction does not need. `None` if the transaction needs no enclosure.
+/// The write to place in a transaction's wrapper. It is a put if the transaction has one, so that
+/// the wrapper also counts against the quota. It needs no additional permission. `None` if no
+/// wrapper is needed.
 fn write_to_show<'a>(txns: &[CommittedTxn<'a>]) -> Option<Write<'a>> {
     let ops = || txns.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure));
     let can_fail = |op: &CommittedOp<'_>| matches!(op, CommittedOp::Range(it) if it.revision != 0);
@@ -142,7 +150,8 @@ fn write_to_show<'a>(txns: &[CommittedTxn<'a>]) -> Option<Write<'a>> {
     writes.min_by_key(|write| (matches!(write, Write::Delete(_)), write.encoded_len()))
 }
 
-/// Whether an entry has puts only in nested transactions, where older releases do not look for them. An enclosure never has.
+/// Whether an entry has puts only in nested transactions, where older releases do not look for
+/// them. That is never true of a wrapped transaction.
 pub(crate) fn hides_puts(txns: &[CommittedTxn<'_>]) -> bool {
     let has_put = |txn: &CommittedTxn<'_>| {
         txn.success.iter().chain(&txn.failure).any(|op| matches!(op, CommittedOp::Put(_)))

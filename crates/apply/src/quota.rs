@@ -51,7 +51,8 @@ fn branch_cost(ops: &[pb::RequestOp]) -> u64 {
         .sum()
 }
 
-/// Whether a backend of `size` bytes has room for `cost` more. A request without cost always fits.
+/// Whether a backend of `size` bytes stays within the quota with `cost` more. A request without
+/// cost always fits.
 #[must_use]
 pub fn has_room(quota: Option<u64>, size: u64, cost: u64) -> bool {
     match quota {

@@ -36,8 +36,9 @@ pub fn txn_response(outcome: &TxnOutcome, header: ResponseHeader) -> TxnResponse
     }
 }
 
-/// The size of a response at the point where etcd measures it for its log. `header` is the header of the response. Responses
-/// about keys have only the revision in their header at that point; etcd fills in the rest later.
+/// The size of a response at the point where etcd measures it for logging. `header` is the header
+/// of the response. Responses about keys have only the revision in their header at that point; etcd
+/// fills in the rest later.
 #[must_use]
 pub fn response_size(outcome: &Outcome, header: ResponseHeader) -> usize {
     let at = |revision: i64| ResponseHeader { revision, ..ResponseHeader::default() };

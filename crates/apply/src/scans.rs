@@ -1,4 +1,4 @@
-//! The long ranges of committed transactions, which are read after apply has gone on.
+//! Defers the expensive ranges of committed transactions, so that they do not block apply.
 //!
 //! A range changes nothing, so only its client waits for it. It is read at the revision before its transaction or after it,
 //! whichever has the same keys in that range as the transaction had at the range's place.
@@ -12,14 +12,15 @@ use mvcc::Pinned;
 use crate::txn::{PinnedView, Step, range_outcome};
 use crate::{OpOutcome, Outcome, RangeOutcome, Reply};
 
-/// The reply to a transaction, without the rows and counts of its long ranges. It holds up compactions.
+/// The reply to a transaction, without the rows and counts of its deferred ranges. It blocks
+/// compactions.
 #[derive(Debug)]
 pub struct UnfinishedReply {
     pub(crate) reply: Reply,
     pub(crate) scans: Scans,
 }
 
-/// The long ranges of one transaction.
+/// The deferred ranges of one transaction.
 #[derive(Debug)]
 pub(crate) struct Scans {
     /// The store right after the transaction.
@@ -27,7 +28,7 @@ pub(crate) struct Scans {
     pub(crate) ranges: Vec<Scan>,
 }
 
-/// A range that has been put off.
+/// A deferred range.
 #[derive(Debug)]
 pub(crate) struct Scan {
     /// The position of its response, in the outermost transaction and then in each nested one.
@@ -37,9 +38,10 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    /// Puts off the range that comes between the steps `earlier` and `later`. `revisions` are the one before the transaction
-    /// and the one after the earlier steps. Returns `None` if both earlier and later steps may change keys of the range: no
-    /// revision has them as the range must see them.
+    /// Defers the range that comes between the steps `earlier` and `later`. `revisions` are the one
+    /// before the transaction and the one after the earlier steps. Returns `None` if both earlier
+    /// and later steps may change keys of the range: no revision has them as the range must see
+    /// them.
     pub(crate) fn new(
         range: &RangeRequestRef<'_>,
         (earlier, later): (&[Step<'_>], &[Step<'_>]),

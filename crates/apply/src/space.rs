@@ -1,8 +1,11 @@
-//! The one policy for space, which `--auto-defrag-ratio` and `--auto-free-retention` feed.
+//! The policy for reclaiming space, configured by `--auto-defrag-ratio` and
+//! `--auto-free-retention`.
 //!
-//! The cure is an operator's: compact, defragment, disarm. Each member decides only about itself, and proposes ordinary entries, so
-//! the leader may be one of etcd. While any NOSPACE is raised, each voter without room raises its own, and each with room clears its own.
-//! So the last alarm ends when all have room. A full disk is a reason for the alarm only while the other voters are no quorum with room.
+//! It automates the operator's procedure: compact, defragment, disarm. Each member decides only for
+//! itself and proposes ordinary entries, so the leader may run etcd. While any NOSPACE alarm is
+//! active, each voter that is out of space raises its own, and each voter with space disarms its
+//! own. The last alarm therefore clears when all have space. A full disk raises the alarm only if
+//! the other voters cannot form a quorum with free space.
 // DIFF(etcd): etcd leaves this to the operator.
 
 mod alarm_wait;
@@ -24,17 +27,20 @@ pub(crate) use self::revision_times::RevisionTimes;
 pub use self::room::{DiskSpace, Room};
 use crate::SlotAnswer;
 
-/// The shares of the quota, in percent, at which the bytes in use cause a compaction. The leader acts first, so that there is only one.
+/// The size in use, as a percentage of the quota, that triggers a compaction. The leader's
+/// threshold is lower, so that only one is proposed.
 const COMPACT_AS_LEADER: u64 = 65;
 const COMPACT_AS_FOLLOWER: u64 = 75;
-/// The share at which a file is defragmented, and at which the log says what fills it. Below that, its free pages are just reused.
+/// The percentage at which the database is defragmented and its largest prefixes are logged. Below
+/// it, free pages are just reused.
 const DEFRAG_PERCENT: u64 = 85;
-/// An alarm ends only below this share, or the next writes would raise it again.
+/// The alarm is disarmed only below this percentage, or the next writes would raise it again.
 const DISARM_PERCENT: u64 = 95;
-/// Keys count as new if they were created since the bytes in use were last below this share.
+/// Keys count as new if they were created since the bytes in use were last below this percentage.
 const BASELINE_PERCENT: u64 = 50;
 
-/// The samples of the revision in one retention. At most so many compactions follow in that time.
+/// The number of revision samples per retention period, which also bounds the compactions in that
+/// period.
 const SAMPLES: u32 = 8;
 /// The longest time between two checks. An alarm is also kept, and a proposal about it awaited, for this long.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,19 +48,19 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(60);
 /// The same after a failure, which usually means that the disk is too full.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(600);
-/// How often a member with room names the members whose alarms stay.
+/// How often a member with free space logs the members whose alarms are still active.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(15);
-/// The least time between two censuses of the keys, unless the alarm is raised in between.
+/// The minimum time between two prefix scans, unless the alarm is raised in between.
 const CENSUS_INTERVAL: Duration = Duration::from_secs(600);
 
-/// What a member knows at a check.
+/// The inputs of a check.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) room: Room,
     pub(crate) applied_index: u64,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
-    /// The rows that compactions have removed since the start.
+    /// The rows that compactions have removed since startup.
     pub(crate) removed_rows: u64,
     pub(crate) is_leader: bool,
     pub(crate) is_voter: bool,
@@ -71,7 +77,7 @@ pub(crate) struct Facts {
     pub(crate) has_learner_alarm: bool,
 }
 
-/// What a member does after a check.
+/// The actions that a check decides on.
 #[derive(Debug)]
 pub(crate) struct Remedies {
     /// The revision to compact to.
@@ -79,19 +85,19 @@ pub(crate) struct Remedies {
     pub(crate) alarm: Option<AlarmChange>,
     /// The level of the disks, if it has changed.
     pub(crate) level: Option<DiskLevel>,
-    /// The voters that should lead rather than this member.
+    /// Candidates for a leadership transfer.
     pub(crate) successors: Vec<u64>,
-    /// Whether to take a snapshot, so that older segments of the log can be removed.
+    /// Whether to take a snapshot, so that older WAL segments can be purged.
     pub(crate) is_snapshot_due: bool,
     /// Whether to commit without a write. The last pages of a compaction count as free only after another commit.
     pub(crate) is_commit_due: bool,
-    /// Whether to name the other members whose alarms stay.
+    /// Whether to log the other members whose alarms are still active.
     pub(crate) is_reminder_due: bool,
-    /// A census of the keys to begin, because the database is nearly full.
+    /// A prefix scan to begin, because the database is nearly full.
     pub(crate) census: Option<mvcc::Census>,
 }
 
-/// A change of the member's own alarm NOSPACE.
+/// A change to the member's own NOSPACE alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AlarmChange {
     Join,
@@ -99,22 +105,24 @@ pub(crate) enum AlarmChange {
     Clear,
 }
 
-/// What a member does about its space, for its log.
+/// A space management event of this member, for logging.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SpaceEvent {
     /// It has proposed a compaction to this revision.
     Compaction(i64),
     /// Its disks have reached this level.
     Disk(DiskLevel),
-    /// It has proposed to raise its alarm beside that of another member.
+    /// It has proposed to raise its alarm in addition to that of another member.
     Join,
-    /// It has proposed to raise its alarm, because its disk is full and the other voters are no quorum with room.
+    /// It has proposed to raise its alarm, because its disk is full and the other voters cannot
+    /// form a quorum with free space.
     RaiseForDisk,
-    /// It has proposed to clear the alarm of this member: its own, that of a learner, or that of one which the cluster does not have.
+    /// It has proposed to disarm the alarm of the given member: itself, a learner, or an unknown
+    /// member.
     Clear(u64),
-    /// It has room, but the alarms of these members have stayed.
+    /// It has free space, but these members' alarms are still active.
     Waiting(Vec<u64>),
-    /// The database is nearly full, and has these current keys.
+    /// The database is nearly full. Contains the sizes of its live keys by prefix.
     Census(Vec<mvcc::PrefixSize>),
 }
 
@@ -132,13 +140,14 @@ struct Defragmented {
 pub(crate) struct Policy {
     ratio: DefragRatio,
     defragmented: Option<Defragmented>,
-    /// When the ratio can make a defragmentation due although the database does not change, until a tick has passed that time.
+    /// When the cooldown ends, which can make a defragmentation due on an idle database. The first
+    /// tick after that clears it.
     pause_end: Option<Duration>,
     /// Whether `--auto-free-retention` is on. Only then are there checks, to which the remaining fields belong.
     is_freeing: bool,
     pub(crate) times: RevisionTimes,
     disks: Disks,
-    /// The applied index at the last check, and the revision at the last one with plenty of room.
+    /// The applied index at the last check, and the revision at the last one with plenty of space.
     checked_index: Option<u64>,
     baseline_revision: i64,
     /// The last proposed compaction, and when it may be proposed again.
@@ -147,10 +156,11 @@ pub(crate) struct Policy {
     alarm_paused_until: Duration,
     /// [`Facts::removed_rows`] at the last check without a defragmentation under way.
     removed_before_defrag: u64,
-    /// Whether a lack of room calls for a defragmentation, and whether the disk has no room for one.
+    /// Whether low space requires a defragmentation, and whether the copy would not fit on the
+    /// disk.
     needs_defrag: bool,
     is_copy_too_large: bool,
-    /// The space that the log should leave to a defragmentation.
+    /// The disk space that the WAL should leave free for a defragmentation.
     copy_bytes: u64,
     is_dispensable: bool,
     census_paused_until: Duration,
@@ -180,14 +190,15 @@ impl Policy {
         self.is_freeing.then(|| self.times.step().min(CHECK_INTERVAL))
     }
 
-    /// Takes the facts of a check, and decides what to do.
+    /// Evaluates the policy, and returns the actions to take.
     pub(crate) fn check(&mut self, now: Duration, facts: &Facts) -> Remedies {
         self.times.note(now, facts.revision);
         if !facts.room.is_used(BASELINE_PERCENT) {
             self.baseline_revision = facts.revision;
         }
         if facts.has_own_alarm != self.had_own_alarm {
-            // The writes that wait for an alarm must get to see it. After its end, the next one may be needed at once.
+            // Keep an alarm long enough for the waiting writes to see it. Once it is disarmed, the
+            // next one may be needed immediately.
             self.alarm_paused_until = if facts.has_own_alarm { now + CHECK_INTERVAL } else { now };
         }
         if facts.has_own_alarm && !self.had_own_alarm {
@@ -271,18 +282,20 @@ impl Policy {
         self.removed_before_defrag = facts.removed_rows;
         let last = self.defragmented.and_then(|it| Some((it.size?, it.removed_rows)));
         let has_compacted = last.is_some_and(|(_, rows)| facts.removed_rows > rows);
-        // The free pages alone do not tell, because a compaction leaves pages half empty.
+        // The free page count is not enough, because a compaction leaves pages half empty.
         let may_have_gaps = last.is_none_or(|(size, _)| {
             has_compacted && (room.size > size + size / 20 || facts.has_any_alarm)
         });
-        // The pause spares clients, so it ends when their writes have stopped and a compaction has freed more.
+        // The cooldown protects clients, so it ends when their writes have stopped and a compaction
+        // has freed more.
         let is_paused = now < self.paused_until(true) && !(facts.has_own_alarm && has_compacted);
         self.needs_defrag = (room.is_file_above(DEFRAG_PERCENT) || room.is_disk_tight())
             && (may_have_gaps || room.unused() > room.size / 10)
             && !is_paused;
 
         let Some(disk) = room.disk else { return };
-        // The copy leaves room for two short segments. On a full disk it is the way out, and gets that room, too.
+        // The copy leaves space for two short WAL segments. On a full disk it may use that space
+        // too, because only defragmentation can recover.
         let wal_headroom =
             if self.disks.level == DiskLevel::Full { 0 } else { disk.segment_bytes / 4 };
         let needed = room.copy_bytes() + wal_headroom;
@@ -293,7 +306,8 @@ impl Policy {
         self.copy_bytes = if is_planned { needed } else { 0 };
     }
 
-    /// When the pause after the last defragmentation ends. A lack of room shortens it, because that would soon stop all writes.
+    /// When the cooldown after the last defragmentation ends. Low space shortens it, because that
+    /// would soon stop all writes.
     fn paused_until(&self, is_low_on_space: bool) -> Duration {
         let Some(last) = self.defragmented else { return Duration::ZERO };
         let pause = match (last.size.is_some(), is_low_on_space) {
@@ -344,17 +358,17 @@ impl Policy {
         (self.disks.level, self.disks.limit)
     }
 
-    /// The space that the log should leave to a defragmentation.
+    /// The disk space that the WAL should leave free for a defragmentation.
     pub(crate) fn copy_bytes(&self) -> u64 {
         self.copy_bytes
     }
 
-    /// Whether this voter's disk is full, and the others are a quorum with room.
+    /// Whether this voter's disk is full, and the others form a quorum with free space.
     pub(crate) fn is_dispensable(&self) -> bool {
         self.is_dispensable
     }
 
-    /// Takes the answers of the other voters about their disks.
+    /// Records the other voters' disk space reports.
     pub(crate) fn handle_answers(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
         self.disks.handle_answers(answers);
     }

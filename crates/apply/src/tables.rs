@@ -25,7 +25,7 @@ pub struct TablesHash {
 }
 
 impl TablesHash {
-    /// Whether both hashes hold at some index, so that sound members must agree on them.
+    /// Whether both hashes hold at some index, so that healthy members must agree on them.
     #[must_use]
     pub fn is_comparable(&self, other: &Self) -> bool {
         self.since.max(other.since) <= self.until.min(other.until)
@@ -56,13 +56,14 @@ impl Applier {
         Some(TablesHash { hash, since: self.tables_changed_at, until: self.applied.index })
     }
 
-    /// Notes that the entry which is being applied changes the tables.
+    /// Records that the entry which is being applied changes the tables.
     pub(crate) fn note_tables_change(&mut self) {
         self.tables_changed_at = self.applied.index + 1;
     }
 }
 
-/// The row of a lease without what depends on a member's flags: a short TTL, and the stored remaining time.
+/// The row of a lease without what depends on a member's flags: a short TTL, and the stored
+/// remaining TTL.
 fn comparable_lease(row: &[u8]) -> Vec<u8> {
     let Ok(lease) = leasepb::Lease::decode(row) else { return row.to_vec() };
     let ttl = lease.ttl.max(TTL_COMPARABLE_MIN);

@@ -63,7 +63,7 @@ impl View for Writing<'_, '_> {
 /// The store at one revision.
 pub(crate) struct PinnedView<'a> {
     pub(crate) store: &'a Pinned,
-    /// Is called after every few keys.
+    /// Called after every few keys.
     pub(crate) pause: &'a dyn Fn(),
 }
 
@@ -81,7 +81,7 @@ impl View for PinnedView<'_> {
         args: &RangeArgs<'_>,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<RangeResult, api::Error> {
-        // No state depends on this read, so the member can go on after damage.
+        // No state depends on this read, so corruption is not fatal here.
         let refuse = |err: mvcc::Error| match err.is_damage() {
             true => api::Error::Corrupt,
             false => kv::read_error(err),
@@ -128,8 +128,8 @@ pub fn evaluate_read_only(
     Ok(TxnOutcome { revision: view.revision(), succeeded, responses })
 }
 
-/// Whether all ranges that a transaction compares, reads or deletes are short, so that other requests may wait for it; see
-/// [`Reader::is_short`].
+/// Whether all ranges that a transaction compares, reads or deletes are cheap, so that other
+/// requests may wait for it; see [`Reader::is_short`].
 #[must_use]
 pub fn is_short(reader: &Reader, request: &pb::TxnRequest) -> bool {
     request.compare.iter().all(|compare| reader.is_short(&compare_args(compare)))
@@ -187,7 +187,7 @@ impl Plan<'_> {
         Operations { ranges: self.compared + prev, ..Operations::default() }
     }
 
-    /// The operations of the steps. Only the member that answers the client runs the ranges.
+    /// The operations of the steps. Only the member that responds to the client runs the ranges.
     pub(crate) fn operations(&self, is_local: bool) -> Operations {
         self.steps.iter().fold(Operations::default(), |mut done, step| match step {
             Step::Op(CommittedOp::Put(put)) => done.put(put),
@@ -364,9 +364,9 @@ fn check_put<V: View>(
 ///
 /// Responses that are nested deeper than [`TXN_DEPTH_MAX`] are left out, so that the result can be
 /// processed recursively. No client misses them: this member refuses deeper transactions from its
-/// own clients, and other members answer theirs.
+/// own clients, and other members respond to theirs.
 ///
-/// With `scans`, long ranges are added to it and get empty responses.
+/// With `scans`, expensive ranges are added to it and get empty responses.
 pub(crate) fn execute(
     txn: &mut WriteTxn<'_>,
     lessor: &mut Lessor,
@@ -428,7 +428,7 @@ fn execute_op(
             let view = Writing { txn, compact_revision };
             OpOutcome::Range(range_outcome(&view, range).expect("the range was checked"))
         }
-        // Only the member that answers the client needs the rows, and it may read them later.
+        // Only the member that responds to the client needs the rows, and it may read them later.
         CommittedOp::Range(_) => {
             OpOutcome::Range(RangeOutcome { revision: txn.revision(), ..RangeOutcome::default() })
         }
@@ -465,7 +465,7 @@ pub fn is_read_only(request: &pb::TxnRequest) -> bool {
         .all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Whether all ranges of a read-only transaction are serializable, so that this member may answer
+/// Whether all ranges of a read-only transaction are serializable, so that this member may serve
 /// them from its own state.
 #[must_use]
 pub fn is_serializable(request: &pb::TxnRequest) -> bool {

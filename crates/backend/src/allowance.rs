@@ -1,5 +1,6 @@
-//! Limits how often small batches are committed. However few its rows, a commit writes a path of pages and syncs twice, so a
-//! trickle of writes would wear a flash disk several times as much as its log does.
+//! Rate-limits the commits of small batches. Even the smallest commit writes a root-to-leaf path of
+//! pages and fsyncs twice, so a trickle of writes would wear an SSD several times as much as the
+//! WAL does.
 
 use std::time::Duration;
 
@@ -9,19 +10,21 @@ pub const SMALL_BATCH_WAIT: Duration = Duration::from_secs(5);
 pub const SMALL_BATCH_ROWS: usize = 128;
 /// Its values have at most so many bytes. Beyond that, they outweigh the other pages of their commit.
 pub const SMALL_BATCH_BYTES: usize = 64 << 10;
-/// So many batches after a start or a rest do not wait. The few writes of an operator or a script then reach the file as soon
-/// as in etcd.
+/// The burst size: this many batches after startup or an idle period are not delayed. Occasional
+/// writes by an operator or a script then reach the database file as soon as in etcd.
 pub const PROMPT_BATCHES: u32 = 12;
 
-/// The commits that a backend has saved up. It gains one in each [`SMALL_BATCH_WAIT`], up to [`PROMPT_BATCHES`].
+/// A token bucket for commits. It gains one token per [`SMALL_BATCH_WAIT`], up to
+/// [`PROMPT_BATCHES`].
 #[derive(Debug, Default)]
 pub(crate) struct Allowance {
-    /// When all of them will be back.
+    /// When the bucket will be full again.
     full_at: Duration,
 }
 
 impl Allowance {
-    /// Takes a commit for a batch that begins now. Returns how long that batch waits for it, if it stays small.
+    /// Takes a token for a batch that begins now. Returns how long that batch waits for it, if it
+    /// stays small.
     pub(crate) fn take(&mut self, now: Duration) -> Duration {
         // Batches that could not wait leave no debt.
         let spent = self.full_at.saturating_sub(now).min(SMALL_BATCH_WAIT * PROMPT_BATCHES);

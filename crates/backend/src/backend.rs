@@ -1,4 +1,4 @@
-//! The part of the backend that takes writes, owned by apply.
+//! The write side of the backend, owned by the apply thread.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use crate::allowance::{Allowance, SMALL_BATCH_BYTES, SMALL_BATCH_ROWS};
 use crate::reader::Layers;
 use crate::{Batch, Bucket, Committed, Committer, Error, LastRequest, Reader};
 
-/// A commit loads and writes again every page from which it removes a row. So a compaction ends its batch when the rows that stay
-/// beside the removed ones have this many bytes.
+/// A commit rewrites every page from which it deletes a record. A compaction therefore ends its
+/// batch when the surviving neighbours of the deleted records reach this many bytes.
 pub const REWRITTEN_BYTES_MAX: usize = 4 << 20;
 
 /// A batch with values of this many bytes is full, however few its rows.
@@ -32,7 +32,7 @@ pub struct Options {
     pub batch_limit: usize,
     /// Whether the file is never synced (etcd's `--unsafe-no-fsync`).
     pub no_sync: bool,
-    /// How many bytes of address space a memory map of the file takes at least.
+    /// The minimum size of the database file's memory map.
     pub map_bytes: u64,
     /// How many bytes the file grows beyond the pages in use, when it must grow.
     pub alloc_bytes: u64,
@@ -57,7 +57,7 @@ pub const CONSISTENT_INDEX_KEY: &[u8] = b"consistent_index";
 pub const TERM_KEY: &[u8] = b"term";
 /// The key in bucket `auth` whose value is 1 while authentication is on.
 pub const AUTH_ENABLED_KEY: &[u8] = b"authEnabled";
-/// The key in bucket `auth` for the revision of users and roles.
+/// The key in bucket `auth` for the auth revision.
 pub const AUTH_REVISION_KEY: &[u8] = b"authRevision";
 
 /// The last log entry whose effect the backend contains. Both are 0 if there was none.
@@ -80,7 +80,7 @@ impl ConsistentIndex {
     }
 }
 
-/// Takes the writes, and keeps them in the open batch until it is frozen.
+/// Buffers writes in the open batch until it is frozen.
 #[derive(Debug)]
 pub struct Backend {
     reader: Reader,
@@ -178,9 +178,10 @@ impl Backend {
         Ok((backend, Committer::new(disk, db)))
     }
 
-    /// Sends the result of [`Reader::scan_at_start`] along with the next batch. The first commit must find the free pages, and then
-    /// need not read these leaves. That batch is due even without a row, because its commit also reshapes the pages on which
-    /// etcd would panic, and a snapshot waits for it.
+    /// Sends the result of [`Reader::scan_at_start`] along with the next batch. The first commit
+    /// must find the free pages, and then need not read these leaves. That batch is due even
+    /// without a row, because its commit also rewrites the pages on which etcd would panic, and a
+    /// snapshot waits for it.
     pub fn set_leaves(&mut self, leaves: Option<Box<bolt::Leaves>>) {
         self.pending = self.pending.max(1);
         self.leaves = leaves;
@@ -250,14 +251,14 @@ impl Backend {
         self.pending
     }
 
-    /// The bytes of the values that are in memory because the file does not have them yet.
+    /// The size of the buffered values that are not yet committed.
     #[must_use]
     pub fn unwritten_bytes(&self) -> usize {
         self.pending_bytes.saturating_sub(self.unfinished_bytes) + self.frozen_bytes
     }
 
-    /// Leaves so many bytes of the open batch out of [`Backend::unwritten_bytes`]. They belong to a change that is not ready for
-    /// the file, so holding other writes back would not get them there sooner.
+    /// Excludes this many bytes of the open batch from [`Backend::unwritten_bytes`]. They belong to
+    /// an incomplete change, so backpressure on other writes would not get them committed sooner.
     pub fn set_unfinished_bytes(&mut self, bytes: usize) {
         self.unfinished_bytes = bytes;
     }
@@ -283,7 +284,8 @@ impl Backend {
         self.removes_revisions || self.frozen_removes_revisions
     }
 
-    /// Counts rows that stay beside removed ones. They fill the open batch, see [`REWRITTEN_BYTES_MAX`].
+    /// Counts the surviving neighbours of deleted records. They fill the open batch, see
+    /// [`REWRITTEN_BYTES_MAX`].
     pub fn count_rewritten(&mut self, bytes: usize) {
         self.rewritten_bytes += bytes;
     }
@@ -383,7 +385,7 @@ impl Backend {
         })
     }
 
-    /// Takes the result of a commit or of a defragmentation. From then on, readers see the new
+    /// Handles the result of a commit or of a defragmentation. From then on, readers see the new
     /// state of the file; after a commit, the frozen batch is dropped at the same moment.
     pub fn handle_committed(&mut self, done: Committed) {
         let mut layers = self.reader.layers_mut();
@@ -448,7 +450,8 @@ impl Writer<'_> {
         self.layers.open.rows_mut(bucket).set_ascending(key, value);
     }
 
-    /// Makes room for this many rows, and for those that may follow until the batch is frozen.
+    /// Reserves capacity for this many rows, and for those that may follow until the batch is
+    /// frozen.
     pub fn reserve(&mut self, bucket: Bucket, rows: usize) {
         self.layers.open.rows_mut(bucket).reserve(rows + rows / 8);
     }

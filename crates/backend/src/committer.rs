@@ -1,4 +1,4 @@
-//! The part of the backend that writes the file, owned by the commit thread.
+//! Writes batches to the database file, on the commit thread.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::{Backend, Bucket, Error, LastRequest, Options};
 /// The size of the steps of a defragmentation that runs alone.
 const DEFRAG_STEP_BYTES: usize = 4 << 20;
 
-/// Branches are about a hundredth of a file. Sealing it needs this share as free space, and a little more for the first commits.
+/// Branch pages are about 1 % of a file. Adding checksums needs the file size divided by this as
+/// free space, and a little more for the first commits.
 const SEAL_SHARE: u64 = 64;
 const SEAL_SPARE_BYTES: u64 = 64 << 10;
 
@@ -30,7 +31,7 @@ pub struct Batch {
 /// [`Backend::handle_committed`](crate::Backend::handle_committed).
 #[derive(Debug)]
 pub struct Committed {
-    /// The batch that was written; `None` if only the form of the file has changed.
+    /// The batch that was written; `None` if only the layout of the file has changed.
     pub(crate) batch_id: Option<u64>,
     pub(crate) file: Arc<bolt::ReadTx>,
     reshaped_pages: usize,
@@ -44,10 +45,11 @@ impl Committed {
     }
 }
 
-/// How far a commit has come, for a caller that measures its parts or pauses between them.
+/// The progress of a commit, for a caller that times its phases or yields between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitStep {
-    /// Some dozens of rows are removed from their pages, in memory. A compaction's batch reaches this many times.
+    /// A few dozen records were deleted from their pages, in memory. This occurs repeatedly for a
+    /// compaction's batch.
     RowsRemoved,
     /// The batch's rows are on their pages, in memory.
     RowsSet,
@@ -146,8 +148,9 @@ impl<D: Disk> Committer<D> {
         Ok(Committed { reshaped_pages, ..self.committed(Some(batch.id)) })
     }
 
-    /// Gives the file's pages checksums, unless they have them; see [`bolt::Db::seal`]. No batch may be under way. If the disk
-    /// has no room for that, the file stays as it is: a member that still starts can be defragmented.
+    /// Adds page checksums if the file has none; see [`bolt::Db::seal`]. No batch may be under way.
+    /// If the disk has no space for that, the file stays as it is: a member that still starts can
+    /// be defragmented.
     pub fn seal(&mut self, backend: &mut Backend, progress: impl FnMut(u64)) -> Result<(), Error> {
         let file = self.view();
         let dir = file.path().parent().unwrap_or(Path::new("."));
@@ -185,9 +188,10 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Does a part of [`Committer::defrag`], or begins it. Batches may be committed between the steps. A step copies about
-    /// `bytes` bytes, and at least twice what was committed since the last one, so the end comes under any load. After an
-    /// error or [`Committer::install`], the next step begins anew.
+    /// Does one step of [`Committer::defrag`], or begins it. Batches may be committed between the
+    /// steps. A step copies about `bytes` bytes, and at least twice what was committed since the
+    /// last one, so it finishes under any load. After an error or [`Committer::install`], the next
+    /// step begins anew.
     pub fn defrag_step(&mut self, bytes: usize) -> Result<DefragProgress, Error> {
         let mut defrag = self.defrag.take().unwrap_or_else(|| {
             self.defrags_begun += 1;

@@ -1,4 +1,4 @@
-//! The new file of a defragmentation, which is written in steps while commits go on.
+//! Online defragmentation: copies the database to a new file incrementally, while commits continue.
 //!
 //! Each step copies the next rows from the latest commit. A commit also writes its changes to the new file, as far as
 //! they concern rows that are copied already. So no old state is kept, and the old file does not grow meanwhile.
@@ -11,8 +11,9 @@ use platform::{Disk, File, Open};
 use crate::Error;
 use crate::overlay::Overlay;
 
-/// The space that the new file leaves on the disk for the log and for commits, whose failure would stop the member. On a
-/// disk that is nearly full it leaves a quarter of what was free, because that is when a defragmentation is needed most.
+/// The space that the new file leaves on the disk for the WAL and for commits, whose failure would
+/// stop the member. On a disk that is nearly full it leaves a quarter of what was free, because
+/// that is when a defragmentation is needed most.
 const RESERVE_BYTES: u64 = 256 << 20;
 
 /// The free space with which a file that has `in_use` bytes in use can be defragmented.
@@ -28,7 +29,8 @@ pub(crate) struct Defrag<D: Disk> {
     /// The file of `db`, if it is to be synced. `db` itself would sync twice in each step.
     synced_file: Option<D::File>,
     copier: bolt::Copier,
-    /// How many bytes must be copied by the end of the next step, so that the copy gains on the commits.
+    /// How many bytes must be copied by the end of the next step, so that the copy catches up with
+    /// the commits.
     due_bytes: u64,
     reserve_bytes: u64,
     temporary: Temporary<D>,
@@ -42,8 +44,9 @@ struct Temporary<D: Disk> {
 }
 
 impl<D: Disk> Defrag<D> {
-    /// Creates the new file beside that of `old`. Each copy needs its own `number`, because a disk's layer still knows `old` by the
-    /// name that it had as a copy. A start removes what a crash has left.
+    /// Creates the new file beside that of `old`. Each copy needs its own `number`, because a
+    /// disk's layer still knows `old` by the name that it had as a copy. Startup removes what a
+    /// crash has left.
     pub(crate) fn begin(disk: &D, old: &bolt::Db<D>, number: u64) -> Result<Self, Error> {
         let path = old.path().with_file_name(format!("db.tmp.{number}"));
         match disk.remove(&path) {
@@ -65,8 +68,8 @@ impl<D: Disk> Defrag<D> {
         Ok(Self { db, synced_file, copier, due_bytes: 0, reserve_bytes, temporary })
     }
 
-    /// Copies about `bytes` bytes, and syncs them so that a sync of the log never waits behind much data. Returns whether
-    /// the copy is complete.
+    /// Copies about `bytes` bytes, and syncs them so that a WAL fsync never waits behind much data.
+    /// Returns whether the copy is complete.
     pub(crate) fn step(&mut self, old: &bolt::ReadTx, bytes: usize) -> Result<bool, Error> {
         self.db.set_note(old.note());
         let is_complete = loop {
@@ -92,7 +95,7 @@ impl<D: Disk> Defrag<D> {
         Ok(is_complete)
     }
 
-    /// Repeats a commit of the old file, for the rows that are copied already.
+    /// Replays a commit of the old file, for the rows that are copied already.
     pub(crate) fn follow(&mut self, rows: &Overlay) -> Result<(), Error> {
         self.due_bytes += 2 * rows.put_bytes();
         let mut tx = self.db.begin_write()?;
@@ -109,7 +112,7 @@ impl<D: Disk> Defrag<D> {
         self.copier.copied_bytes()
     }
 
-    /// Puts the complete copy in the place of `old`.
+    /// Replaces `old` with the completed copy.
     pub(crate) fn replace(mut self, old: &mut bolt::Db<D>) -> Result<(), Error> {
         let renamed = self.db.rename(old.path());
         if known_bugs::known_bug!("commit-to-file-before-defrag") {
@@ -131,7 +134,7 @@ impl<D: Disk> Temporary<D> {
 impl<D: Disk> Drop for Temporary<D> {
     fn drop(&mut self) {
         if self.disk.exists(&self.path).unwrap_or(true) {
-            // If the file cannot be removed, the next start removes it.
+            // If the file cannot be removed, the next startup removes it.
             let _ = self.disk.remove(&self.path);
         }
     }

@@ -1,9 +1,10 @@
 //! The last applied request, which ties a database to the WAL of its cluster.
 //!
-//! It is stored as a [`bolt::Note`], so etcd ignores it and no hash covers it. Only apply sets it, and a backend does not take it
-//! over from its file. So a restore, a received snapshot or a commit by another program never leaves a stale one.
+//! It is stored as a [`bolt::Note`], so etcd ignores it and no hash covers it. Only apply sets it,
+//! and a backend does not load it from its file. So a restore, a received snapshot or a commit by
+//! another program never leaves a stale one.
 
-/// A request, and its place in the WAL.
+/// A request, and its position in the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastRequest {
     /// The index of its entry.

@@ -1,7 +1,9 @@
-//! etcd's named buckets on top of `bolt`: new rows are collected in memory and written to the file in batches.
+//! The storage backend: etcd's buckets on top of `bolt`, with a write buffer that is committed in
+//! batches.
 //!
-//! Apply owns the [`Backend`], which takes writes, and the commit thread owns the [`Committer`], which writes the file.
-//! Any thread may hold a [`Reader`]. A write never waits for the disk, and rows are never interpreted.
+//! The apply thread owns the [`Backend`], which accepts writes, and the commit thread owns the
+//! [`Committer`], which writes the database file. Any thread may hold a [`Reader`]. A record (`row`
+//! in the code) is a key-value pair in a bucket, and is opaque to this crate.
 //!
 //! ```text
 //! put, delete -> open batch --freeze--> frozen batch --commit--> file
@@ -48,10 +50,10 @@ pub use scrubber::Scrubber;
 /// caller stops the process, except after a failed defragmentation (see [`Committer::defrag`]).
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file is damaged, held by another process, or the disk failed.
+    /// The file is damaged, locked by another process, or the disk failed.
     #[error("{}{}", .0, advice(.0))]
     Bolt(#[from] bolt::Error),
-    /// A defragmentation was given up before it filled the disk.
+    /// A defragmentation was aborted before it filled the disk.
     #[error(
         "no space left on device to defragment {}: the database is unchanged; make room for a copy of up to {} MB and try again",
         path.display(), needed_bytes.div_ceil(1_000_000)

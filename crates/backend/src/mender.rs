@@ -1,17 +1,18 @@
-//! Mends damaged leaves with rows from other databases. A page's checksum proves the rows, so any source will do: one that is
-//! damaged elsewhere, one that lags, or one that is wrong.
+//! Repairs corrupted leaf pages with records from other databases. The page checksum verifies the
+//! records, so the source need not be trusted: it may be corrupted elsewhere, lagging or divergent.
 //!
-//! A question has the bucket and the two bounds of a hole, and an answer has keys and values in turn. Each of these fields
-//! follows its length.
+//! A request contains the bucket and the two key bounds of a [`Hole`]. A response contains
+//! alternating keys and values. Each field is length-prefixed.
 
 use bolt::{Hole, LEAF_PAGES_MAX, ReadTx};
 use bytes::{BufMut, Bytes};
 
 use crate::{Bucket, Error, Reader};
 
-/// The largest page that a system has.
+/// The largest page size on any platform.
 const PAGE_BYTES_MAX: usize = 64 << 10;
-/// A pass ends after this many holes that no source could fill. A failing disk can have millions.
+/// A pass ends after this many corrupted pages that no source could repair. A failing disk can have
+/// millions.
 const FAILURES_MAX: usize = 64;
 
 /// The damaged pages of a file.
@@ -34,8 +35,8 @@ impl Mender {
         &self.holes
     }
 
-    /// Mends what one source can mend, and returns those holes. `ask` passes a question to the source's
-    /// [`Reader::rows_for`], and returns `None` if the source does not answer.
+    /// Repairs as many pages as possible from one source, and returns them. `ask` sends a request
+    /// to the source's [`Reader::rows_for`], and returns `None` if there is no response.
     ///
     /// # Errors
     /// If the disk fails. The process must stop then.
@@ -58,7 +59,7 @@ impl Mender {
     /// Like [`Mender::mend`], without [`Mender::sync`].
     ///
     /// # Errors
-    /// If a write fails. That harms no sound page, and a new mender can try again.
+    /// If a write fails. Intact pages are unaffected, and a new [`Mender`] can retry.
     pub fn write_pages(
         &mut self,
         mut ask: impl FnMut(Bytes) -> Option<Bytes>,
@@ -85,8 +86,8 @@ impl Mender {
 }
 
 impl Reader {
-    /// Answers a question of a [`Mender`], from the file, with no more rows than a leaf can have. If this database is damaged, too, the answer
-    /// ends there.
+    /// Serves a [`Mender`]'s request from the database file, with at most one leaf's worth of
+    /// records. If this database is also corrupted, the response ends at the corruption.
     #[must_use]
     pub fn rows_for(&self, question: &[u8]) -> Bytes {
         let [name, from, to] = fields(question).take(4).collect::<Vec<_>>()[..] else {
@@ -130,7 +131,7 @@ fn put_field(out: &mut Vec<u8>, field: &[u8]) {
     out.put_slice(field);
 }
 
-/// The fields up to the first one that is cut short.
+/// The fields up to the first one that is truncated.
 fn fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (len, rest) = bytes.split_first_chunk()?;

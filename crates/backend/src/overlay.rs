@@ -1,4 +1,4 @@
-//! Rows in memory that hide those of the file with the same keys.
+//! The write buffer: in-memory records that shadow those in the database file.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::Bucket;
 use crate::reader::is_below;
 
-/// How many removals from a file take about a twentieth of a millisecond.
+/// The number of deletions that take about 50 µs.
 const STEP_REMOVALS: usize = 64;
 
 /// The rows of one batch, by bucket.

@@ -10,7 +10,7 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use crate::overlay::Overlay;
 use crate::{Bucket, Error};
 
-/// From this many rows on, they are looked up in the file together, which needs a few allocations.
+/// The minimum number of keys for a batched lookup, which costs a few allocations.
 const TOGETHER_ROWS_MIN: usize = 8;
 
 /// The layers that a read combines, newest first.
@@ -200,7 +200,7 @@ impl Reader {
         Arc::new(bolt::ReadTx::clone(&self.file()))
     }
 
-    /// Whether anyone has met a damaged page in the present file.
+    /// Whether any read has hit a corrupted page in the current database file.
     #[must_use]
     pub fn has_met_damage(&self) -> bool {
         self.file().has_met_damage()
@@ -230,9 +230,9 @@ struct Below {
 /// The value of a row, in the place where it is stored.
 #[derive(Clone, Copy, Debug)]
 pub enum Row<'a> {
-    /// In memory, apart from the file.
+    /// On the heap.
     Memory(&'a Bytes),
-    /// In the file's map, as this transaction sees it.
+    /// In the file's memory map, as this transaction sees it.
     File(&'a [u8], &'a bolt::ReadTx),
     /// In memory of the caller, which has built the value; it is not stored.
     Made(&'a [u8]),
@@ -281,7 +281,7 @@ impl Below {
 }
 
 impl Row<'_> {
-    /// Returns the value in memory apart from the file, which is a copy if necessary.
+    /// Returns the value as owned bytes, copying it if necessary.
     #[must_use]
     pub fn to_owned(&self) -> Bytes {
         match self {

@@ -1,4 +1,4 @@
-//! Decides when the pages that no one reads are verified, and remembers the damaged ones.
+//! Schedules the background scrub, which verifies cold pages, and tracks the corrupted ones.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use crate::Bucket;
 
 /// The longest [`Scrubber::delay`].
 const DELAY_MAX: Duration = Duration::from_secs(60);
-/// A step makes up for at most this much time since the one before, because the member's stop waits for it.
+/// A step makes up for at most this much time since the one before, because shutdown waits for it.
 const STEP_TIME_MAX: Duration = Duration::from_secs(4);
-/// What a step reads at least, so that a small file is soon done.
+/// The minimum bytes per step, so that a small file is finished quickly.
 const STEP_BYTES_MIN: u64 = 256 << 10;
-/// What a step reads after a read has met damage.
+/// The bytes per step after a read has hit corruption.
 const HURRIED_STEP_BYTES: u64 = 64 << 20;
-/// How often a hole is read again. It ends when the file is replaced.
+/// How often a corrupted page is rechecked, until the file is replaced.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -106,13 +106,15 @@ impl Scrubber {
         }
     }
 
-    /// The time from a start to the first pass, and between two saves of the [progress](Scrubber::progress). A restart loses at most this much.
+    /// The time from startup to the first pass, and between two saves of the
+    /// [progress](Scrubber::progress). A restart loses at most this much.
     #[must_use]
     pub fn delay(interval: Duration) -> Duration {
         DELAY_MAX.min(interval / 60)
     }
 
-    /// A record of the pass under way, for [`Scrubber::resume`]. There is none while damage is known, which a restart must find again.
+    /// A checkpoint of the pass under way, for [`Scrubber::resume`]. There is none while damage is
+    /// known, which a restart must find again.
     #[must_use]
     pub fn progress(&self) -> Option<Vec<u8>> {
         let pass = self.pass.as_ref()?;
@@ -122,7 +124,7 @@ impl Scrubber {
         pass.encode()
     }
 
-    /// Continues the pass of an earlier process. Returns false for a damaged record.
+    /// Continues the pass of an earlier process. Returns false for a damaged checkpoint.
     pub fn resume(&mut self, record: &[u8], now: Duration) -> bool {
         let Some(pass) = Pass::decode(record) else { return false };
         if !self.interval.is_zero() {
@@ -133,12 +135,13 @@ impl Scrubber {
         true
     }
 
-    /// Takes the store's current revision. A pass reads the revisions up to that of its beginning.
+    /// Sets the store's current revision. A pass reads the revisions up to that of its beginning.
     pub fn set_revision(&mut self, revision: i64) {
         self.revision = revision;
     }
 
-    /// Looks for all damage that reads can meet, quickly. A pass under way begins again after that.
+    /// Starts a fast scan for all corruption that reads can hit. A pass in progress restarts
+    /// afterwards.
     pub fn hurry(&mut self) {
         let hurried =
             Pass { scrub: Scrub::new(Medium::Map), is_hurried: true, last_revision: i64::MAX };
@@ -147,8 +150,8 @@ impl Scrubber {
         }
     }
 
-    /// Does what is due, and calls `found` with each hole that was not known, or whose damage has changed. Returns the
-    /// reason if the pass may have read a cache instead of the disk.
+    /// Does what is due, and calls `found` with each corrupted page that is new or has changed.
+    /// Returns the reason if the pass may have read a cache instead of the disk.
     pub fn step(
         &mut self,
         file: &ReadTx,

@@ -54,8 +54,8 @@ pub(crate) struct Decoder<'a, F> {
     crc: u32,
     /// Whether a record has been read. From then on, each `crc` record must match the checksum so far.
     is_chained: bool,
-    /// Whether the metadata of the current segment has been read. A segment gets its name only
-    /// after its head is synced, so a torn write cannot affect anything before this point.
+    /// Whether the metadata of the current segment has been read. A segment is renamed into place
+    /// only after its head is synced, so a torn write cannot affect anything before this point.
     is_head_read: bool,
     window: Vec<u8>,
     window_offset: u64,
@@ -236,7 +236,7 @@ impl<'a, F: File> Decoder<'a, F> {
     ///
     /// The proof relies on the order of writes: a save ends with at most one hard state, and a save with entries is synced
     /// before the next one begins, as is a snapshot record.
-    /// DIFF(etcd): etcd silently cuts off everything from there on.
+    /// DIFF(etcd): etcd silently truncates everything from there on.
     fn expect_no_hole(&mut self, broken: Option<(RecordType, u64)>) -> Result<(), Error> {
         let len = self.sources.get(self.at).map_or(0, |source| source.len);
         let end = len.min(self.offset.saturating_add(HOLE_BYTES_MAX));
@@ -321,7 +321,7 @@ impl<'a, F: File> Decoder<'a, F> {
     }
 
     /// Whether a crash can have broken a record here: only in the last segment, and only after its
-    /// head, which is synced before the segment gets its name.
+    /// head, which is synced before the segment is renamed into place.
     fn may_be_torn(&self) -> bool {
         self.at + 1 == self.sources.len() && self.is_head_read
     }
@@ -351,7 +351,8 @@ impl<'a, F: File> Decoder<'a, F> {
 /// A write that was not synced may be missing from the file, or some of its sectors may still be
 /// zero. But a length is never torn, and it can be checked: the length in the frame must agree with
 /// the fields of the record. If they disagree, bits have changed, which no crash explains.
-/// DIFF(etcd): etcd does not compare the lengths, and cuts off the log at a record whose length has changed.
+/// DIFF(etcd): etcd does not compare the lengths, and truncates the log at a record whose length
+/// has changed.
 fn is_torn(frame_offset: u64, declared: u64, record: &[u8], is_short: bool) -> bool {
     let zeros = zero_sector(frame_offset + FRAME_BYTES, record);
     let readable = zeros.unwrap_or(record.len());

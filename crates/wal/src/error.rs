@@ -92,7 +92,7 @@ pub enum Reason {
     UnknownType(i64),
     /// Two segments name different members or clusters.
     MetadataConflict,
-    /// The record's snapshot has the index of the one asked for, but another term.
+    /// The record's snapshot has the index of the one requested, but another term.
     SnapshotMismatch,
     /// An entry that does not follow the one before.
     Gap {
@@ -117,7 +117,7 @@ pub enum Reason {
 }
 
 impl Error {
-    /// Whether the disk, or a quota on it, has had no room.
+    /// Whether the disk is full or a disk quota is exceeded.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Io { source, .. } if platform::is_disk_full(source))

@@ -1,9 +1,11 @@
-//! etcd's write-ahead log, which has segments of records with checksums, and its `.snap` files.
+//! The write-ahead log (WAL) and `.snap` files, in etcd's on-disk format.
 //!
-//! A [`Wal`] creates, opens and writes a log, [`Replay`] is what a log held, and [`snap::Snapshotter`] reads and writes
-//! snapshots. The disk thread owns them; [`purge`], [`valid_snapshots`] and a [`Lookup`] may run elsewhere. A failed write or sync is
-//! never retried, and damaged records are never guessed at. The tests run on `platform::MemDisk`, with crashes and flipped
-//! bits. Tools that inspect a damaged log use [`read_until_damage`] and [`scan`].
+//! A [`Wal`] creates, opens and appends to segments of checksummed records, [`Replay`] holds the
+//! recovered contents, and [`snap::Snapshotter`] reads and writes snapshots. The disk thread owns
+//! them; [`purge`], [`valid_snapshots`] and a [`Lookup`] may run elsewhere. A failed write or fsync
+//! is never retried, and corrupted records are never guessed at. The tests run on
+//! `platform::MemDisk`, with crashes and bit flips. Tools that inspect a corrupted WAL use
+//! [`read_until_damage`] and [`scan`].
 //!
 //! ```text
 //! wal/0000000000000000-0000000000000000.wal    <sequence>-<index of its first entry>, hexadecimal
@@ -18,7 +20,7 @@
 //! ```
 //!
 //! A crash can leave the last write incomplete: some of its sectors are zero or lie beyond the end
-//! of the file. Opening the log cuts off such a torn tail, after copying the segment to
+//! of the file. Opening the log truncates such a torn tail, after copying the segment to
 //! `<name>.broken`. Damage anywhere else is an error, because the member may have lost entries that
 //! it acknowledged.
 

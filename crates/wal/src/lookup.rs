@@ -1,8 +1,9 @@
-//! Reads entries from the segments of a log while that is being written.
+//! Reads entries from WAL segments, concurrently with the writer.
 //!
-//! A log can have several records for one index, because a new leader may replace entries. A lookup therefore names the term,
-//! too: in raft, all entries with the same index and term are equal. Only `--force-new-cluster` breaks that rule, for entries
-//! that were not committed. So a lookup reads on until the log says that its entries are.
+//! A log can have several records for one index, because a new leader may replace entries. A lookup
+//! therefore names the term, too: in raft, all entries with the same index and term are equal. Only
+//! `--force-new-cluster` breaks that rule, for entries that were not committed. So a lookup
+//! continues until the WAL shows that its entries are committed.
 
 use std::path::Path;
 
@@ -30,7 +31,7 @@ pub struct Lookup {
     pub bookmark: Option<Bookmark>,
 }
 
-/// The place in a log after the record of an entry.
+/// The position in a log after the record of an entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Bookmark {
     index: u64,
@@ -45,7 +46,7 @@ pub struct Bookmark {
 pub struct Excerpt {
     /// The entries from the first one on; empty if the log does not have that one.
     pub entries: Vec<Entry>,
-    /// The place after the last of them.
+    /// The position after the last of them.
     pub bookmark: Option<Bookmark>,
     bytes: usize,
 }
@@ -62,7 +63,8 @@ impl Lookup {
     /// # Errors
     /// If the segment with the first entry has been removed or is damaged, or the disk fails.
     pub fn read<D: Disk>(&self, disk: &D, dir: &Path) -> Result<Excerpt, Error> {
-        // The writer shortens a segment when it is full, so a read that has begun before that can fail once.
+        // The writer truncates a segment when it is full, so a read that has begun before that can
+        // fail once.
         self.try_read(disk, dir).or_else(|_| self.try_read(disk, dir))
     }
 

@@ -1,4 +1,4 @@
-//! Reads a log back.
+//! Replays the WAL.
 
 use std::path::Path;
 
@@ -30,7 +30,7 @@ pub struct Replay {
     /// The entries after the snapshot, without gaps and without those that were overwritten.
     /// Entries above `hard_state.commit` may still be overwritten.
     pub entries: Vec<Entry>,
-    /// Whether a torn tail was cut off.
+    /// Whether a torn tail was truncated.
     pub is_repaired: bool,
 }
 
@@ -111,9 +111,9 @@ impl Reading {
         Ok(())
     }
 
-    /// Handles the record of the snapshot that the log is opened at. If the log has an entry of another term at the
-    /// snapshot's index, the snapshot came from a leader and replaced a different log, so the entries after that
-    /// index are dropped.
+    /// Handles the record of the snapshot that the log is opened at. If the log has an entry of
+    /// another term at the snapshot's index, the snapshot came from a leader and replaced a
+    /// conflicting Raft log, so the entries after that index are dropped.
     // DIFF(etcd): in etcd, such entries come back.
     fn snapshot_found(&mut self, term: u64) {
         let is_another = self.term_at_snapshot.is_some_and(|own| own != term);

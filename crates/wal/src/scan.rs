@@ -1,7 +1,7 @@
 //! Lists the records of a segment, including those after damage.
 //!
-//! This is for people who examine a log. A member must not use it: after damage it searches for the next record, and
-//! may find one inside a client's value.
+//! This is for inspection tools. A member must not use it: after damage it searches for the next
+//! record, and may find one inside a client's value.
 
 use crate::Reason;
 use crate::decoder::type_of;
@@ -19,7 +19,7 @@ pub struct Record<'a> {
     pub data: &'a [u8],
 }
 
-/// What is at one place of a segment: a record, damage, or a record with a wrong checksum.
+/// What is at one offset of a segment: a record, damage, or a record with a wrong checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding<'a> {
     /// The position in the segment, in bytes.

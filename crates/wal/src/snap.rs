@@ -178,7 +178,8 @@ impl<D: Disk> Snapshotter<D> {
         if exists { Ok(path) } else { Err(Error::NoDbSnapshot) }
     }
 
-    /// Checks that a database of `bytes` fits on the disk, if the file system tells.
+    /// Checks that a database of `bytes` fits on the disk, if the file system reports its free
+    /// space.
     ///
     /// # Errors
     /// Of the kind [`io::ErrorKind::StorageFull`] if it does not fit.
@@ -244,7 +245,7 @@ impl<D: Disk> DbFile<D> {
 
     /// Removes the unfinished file.
     pub fn abort(self) {
-        // If this fails, the next start removes the file with the other orphans.
+        // If this fails, the next startup removes the file with the other orphans.
         let _ = self.disk.remove(&self.tmp);
     }
 }

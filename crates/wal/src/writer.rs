@@ -1,4 +1,4 @@
-//! The log of a running member.
+//! The WAL writer.
 
 use std::path::{Path, PathBuf};
 
@@ -13,11 +13,12 @@ use crate::record::Encoder;
 use crate::replay::Reading;
 use crate::{Error, Metadata, Replay, SnapshotRecord};
 
-/// Space reserved for a segment. When a segment reaches this size, the log continues in the next one.
+/// Space preallocated for a segment. When a segment reaches this size, the log continues in the
+/// next one.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
-/// The temporary names that segments have in turn, until their heads are on disk.
+/// The alternating temporary names of segments whose headers are not yet durable.
 pub const PREPARED_NAMES: [&str; 2] = ["0.tmp", "1.tmp"];
-/// A short segment has this part of the usual size.
+/// A short segment has the usual size divided by this.
 const SHORT_PARTS: u64 = 8;
 /// How many encoded bytes may wait in memory for the next sync.
 const PENDING_BYTES_MAX: usize = 128 << 10;
@@ -59,7 +60,8 @@ pub struct Wal<D: Disk> {
     last_index: u64,
     /// The newest snapshot that a restart would find in the log.
     snapshot_index: u64,
-    /// A newer snapshot that is recorded, but which a restart would pass over, because the commit index on disk is below it.
+    /// A newer snapshot that is recorded, but which a restart would ignore, because the commit
+    /// index on disk is below it.
     uncommitted_snapshot: Option<u64>,
     /// The argument of a [`Wal::release`] that waits for that snapshot.
     waiting_release: Option<u64>,
@@ -67,9 +69,10 @@ pub struct Wal<D: Disk> {
     segments: Vec<Segment<D::File>>,
     /// End of the bytes written to the last segment.
     offset: u64,
-    /// The bytes that are reserved for the last segment.
+    /// The bytes that are preallocated for the last segment.
     reserved: u64,
-    /// The bytes to reserve for the next segment, from [`Wal::defer_next`] until [`Wal::prepare_next`].
+    /// The bytes to preallocate for the next segment, from [`Wal::defer_next`] until
+    /// [`Wal::prepare_next`].
     deferred: Option<u64>,
     /// The records that are encoded but not yet written.
     encoder: Encoder,
@@ -95,8 +98,9 @@ struct Prepared<F> {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Creates a log in `dir`, which may already exist; other files in it are kept. The first segment gets its name once its
-    /// head is on disk, so that a crash leaves either a complete log or none.
+    /// Creates a log in `dir`, which may already exist; other files in it are kept. The first
+    /// segment is renamed into place once its head is on disk, so that a crash leaves either a
+    /// complete log or none.
     ///
     /// # Errors
     /// [`Error::Exists`] if there is one already; or the disk fails.
@@ -155,11 +159,11 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Opens the log at a snapshot that was recorded in it (`SnapshotRecord::default()` for its
-    /// beginning), reads all that follows and cuts off a torn tail.
+    /// beginning), reads all that follows and truncates a torn tail.
     ///
     /// # Errors
-    /// If the disk fails, another process has the log, there is no record of the snapshot, or the
-    /// log is damaged in a way that no crash explains. Nothing is changed then.
+    /// If the disk fails, another process has locked the WAL, there is no record of the snapshot,
+    /// or the log is damaged in a way that no crash explains. Nothing is changed then.
     pub fn open(
         disk: D,
         dir: &Path,
@@ -195,10 +199,10 @@ impl<D: Disk> Wal<D> {
             tail.file.sync_all().context("sync", &path)?;
             reading.replay.is_repaired = true;
         } else {
-            // Records of a write that was never synced may follow the end. They are cut off,
+            // Records of a write that was never synced may follow the end. They are truncated,
             // because they would look like damage once they are partly overwritten.
             tail.file.set_len(offset).context("truncate", &path)?;
-            // Another program may have taken the space meanwhile. The log can do without it.
+            // Another process may have used the space meanwhile. Preallocation is optional.
             match tail.file.preallocate(len) {
                 Ok(()) => reserved = len,
                 Err(error) if platform::is_disk_full(&error) => {}
@@ -303,7 +307,8 @@ impl<D: Disk> Wal<D> {
         self.guarded(Self::flush_and_sync)
     }
 
-    /// Creates the next segment's file and reserves its space, unless that is already done, so that switching to it is quick.
+    /// Creates the next segment's file and preallocates its space, unless that is already done, so
+    /// that switching to it is quick.
     ///
     /// # Errors
     /// If the disk fails, after which the log cannot be used.
@@ -317,9 +322,10 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// The opposite of [`Wal::prepare_next`], for a disk whose space is scarce. A prepared file is removed, and the next segment is
-    /// created only when it is needed. With `is_short` it gets an eighth of the usual size, so that the log can be cut sooner. If its
-    /// space cannot be reserved, it is written without that.
+    /// The opposite of [`Wal::prepare_next`], for a disk whose space is scarce. A prepared file is
+    /// removed, and the next segment is created only when it is needed. With `is_short` it gets an
+    /// eighth of the usual size, so that the log can be purged sooner. If preallocation fails, it
+    /// is written anyway.
     ///
     /// # Errors
     /// If the disk fails, after which the log cannot be used.
@@ -341,8 +347,9 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Releases the locks of the segments that are not needed to open the log at `index`, so that
-    /// [`purge`] may remove them. The last segment that begins before `index` stays locked.
-    /// While a restart would pass over the last recorded snapshot, this waits for the sync that ends that.
+    /// [`purge`] may remove them. The last segment that begins before `index` stays locked. If the
+    /// durable commit index is below the last recorded snapshot, a restart would ignore that
+    /// snapshot, so the release is deferred to the fsync that commits it.
     pub fn release(&mut self, index: u64) {
         if self.uncommitted_snapshot.is_some() {
             self.waiting_release = Some(index);
@@ -423,7 +430,7 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Lets a recorded snapshot count once a hard state on disk has committed it.
+    /// Marks a recorded snapshot as usable once a durable hard state has committed it.
     fn handle_synced(&mut self) {
         let commit = self.state.commit;
         let Some(index) = self.uncommitted_snapshot.take_if(|index| *index <= commit) else {
@@ -463,7 +470,8 @@ impl<D: Disk> Wal<D> {
         Error::Io { action, path: self.tail_path(), source }
     }
 
-    /// Finishes the segment and begins the next one, which gets its name when its head, `entries` and `state` are on disk.
+    /// Finishes the segment and begins the next one, which is renamed into place when its head,
+    /// `entries` and `state` are on disk.
     fn roll(&mut self, state: &HardState, entries: &[Entry]) -> Result<(), Error> {
         self.flush()?;
         let end = self.offset;
@@ -512,7 +520,7 @@ impl<D: Disk> Wal<D> {
 
 /// Syncs everything that was read. A process that was killed, or whose sync failed, may have left
 /// records and file names that are in the system's cache but not on disk. This process treats them
-/// as stored and other members rely on that, so a power failure must not take them back.
+/// as stored and other members rely on that, so a power failure must not lose them.
 // DIFF(etcd): etcd does not sync here.
 fn sync_inherited<D: Disk>(
     disk: &D,
@@ -544,7 +552,7 @@ fn prepared_name(count: u64) -> &'static str {
     PREPARED_NAMES[(count % 2) as usize]
 }
 
-/// Creates a locked, empty file and reserves `bytes` bytes for it.
+/// Creates a locked, empty file and preallocates `bytes` bytes for it.
 fn new_file<D: Disk>(disk: &D, path: &Path, bytes: u64) -> Result<D::File, Error> {
     let file = disk.open(path, Open::Truncate(FILE_MODE)).context("create", path)?;
     if !file.try_lock().context("lock", path)? {
@@ -554,7 +562,7 @@ fn new_file<D: Disk>(disk: &D, path: &Path, bytes: u64) -> Result<D::File, Error
     Ok(file)
 }
 
-/// Copies a segment to `<name>.broken` before its tail is cut off.
+/// Copies a segment to `<name>.broken` before its tail is truncated.
 fn keep_broken<D: Disk>(disk: &D, path: &Path, file: &D::File, len: u64) -> Result<(), Error> {
     let mut broken = path.as_os_str().to_owned();
     broken.push(".broken");
@@ -618,8 +626,9 @@ pub fn purge<D: Disk>(disk: &D, dir: &Path, keep: usize) -> Result<Vec<String>, 
     Ok(removed)
 }
 
-/// Removes the oldest segment, unless it is locked or a start from the snapshot at the index `recorded`
-/// ([`Wal::snapshot_index`]) would need it. Returns whether it did. Unlike [`purge`], this is safe after the log was closed.
+/// Removes the oldest segment, unless it is locked or a restart from the snapshot at the index
+/// `recorded` ([`Wal::snapshot_index`]) would need it. Returns whether it did. Unlike [`purge`],
+/// this is safe after the log was closed.
 ///
 /// # Errors
 /// If the disk fails.

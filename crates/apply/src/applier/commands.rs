@@ -1,4 +1,4 @@
-//! Answers [`Command`]s, which concern this member's state and are not in the log.
+//! Handles [`Command`]s, which are local to this member and do not go through Raft.
 
 use std::time::Duration;
 
@@ -48,7 +48,8 @@ impl Applier {
         out.answers.push((token, answer));
     }
 
-    /// Takes whether a write waits for space. If that is a commit, nothing else waits with it.
+    /// Records whether a write is blocked on a full disk. If it is a backend commit, the operations
+    /// that depend on it stop waiting.
     pub(super) fn handle_disk_check(&mut self, is_write_blocked: bool, out: &mut Output) {
         if self.commits.check_blocked(is_write_blocked) {
             self.commits.fail_requests(out);

@@ -1,6 +1,7 @@
-//! Keeps a learner's lack of space from stopping the writes of the voters.
+//! Prevents a learner that runs out of space from blocking the cluster's writes.
 //!
-//! These rules only decide what a member proposes. A committed alarm counts on every member, even if it names a learner.
+//! These rules only decide what a member proposes. A committed alarm takes effect on every member,
+//! even if it names a learner.
 // DIFF(etcd): every learner of etcd raises NOSPACE at its quota.
 
 use std::time::Duration;
@@ -23,7 +24,7 @@ pub(super) struct DelayedSnapshot {
     deadline: Duration,
 }
 
-/// What a member does about a lack of space while it has no vote.
+/// How a member handles running out of space while it is a learner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LearnerSpace {
     /// It raises NOSPACE at its quota, as in etcd, unless it has `--auto-free-retention`.
@@ -58,8 +59,8 @@ impl Applier {
         self.conf_state.voters.contains(&self.options.member_id)
     }
 
-    /// Whether this member clears the NOSPACE of the member `id` because that is a learner. The learner may be down,
-    /// or run a release that keeps its alarm.
+    /// Whether this member disarms the NOSPACE alarm of the member `id` because that is a learner.
+    /// The learner may be down, or run a release that keeps its alarm.
     pub(super) fn clears_for_learner(&self, id: u64) -> bool {
         if known_bug!("standby-raises-nospace") {
             return false;
@@ -67,8 +68,9 @@ impl Applier {
         self.has_vote() && self.conf_state.learners.contains(&id)
     }
 
-    /// Sends a snapshot, but lets one for a learner wait for an urgent defragmentation. On a tight disk, none begins
-    /// during a transfer, and a learner with a full disk needs one transfer after another.
+    /// Sends a snapshot. A snapshot for a learner first waits for an urgent defragmentation, which
+    /// could otherwise starve: with low disk space none starts during a transfer, and a learner
+    /// with a full disk needs one transfer after another.
     pub(super) fn send_snapshot(&mut self, message: raft::Message, now: Duration) {
         if self.conf_state.learners.contains(&message.to) && self.is_defrag_urgent() {
             let deadline = now + SNAPSHOT_DELAY_MAX;
@@ -90,7 +92,8 @@ impl Applier {
         self.space.policy.copy_bytes() > 0 && self.room().is_disk_tight()
     }
 
-    /// When an exempt member proposes to clear its own NOSPACE, which an earlier release or an operator has raised.
+    /// When an exempt member proposes to disarm its own NOSPACE, which an earlier release or an
+    /// operator has raised.
     pub(super) fn next_disarm(&self) -> Option<Duration> {
         // etcd 3.5 forgets CORRUPT when NOSPACE changes.
         if self.alarms.is_empty() || self.alarms.is_raised(CORRUPT) || !self.has_leader {

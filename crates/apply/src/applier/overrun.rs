@@ -1,4 +1,4 @@
-//! Keeps the writes that a member has missed from raising NOSPACE when it returns.
+//! Prevents a member from raising NOSPACE while it catches up on missed writes.
 //!
 //! The other members may have reached their quota and been defragmented meanwhile, which the log does not show. So a member
 //! whose file reaches its quota while it catches up defragments that file before it serves clients. If the file is still too
@@ -14,10 +14,11 @@ use crate::quota::has_room;
 
 /// The token of the defragmentation. No command has it.
 const TOKEN: u64 = u64::MAX;
-/// The longest time by which the defragmentation delays the start. A supervisor may kill a member that does not get ready.
+/// The maximum time by which the defragmentation delays startup. A supervisor may kill a member
+/// that does not become ready.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// What a member does whose file has reached the quota during its start.
+/// The state of a member whose database reached the quota during startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overrun {
     CatchingUp,
@@ -35,19 +36,19 @@ impl Overrun {
 }
 
 impl Applier {
-    /// Notes that an entry has exceeded the quota. Returns whether the alarm is put off.
+    /// Records that an entry exceeded the quota. Returns whether the alarm is deferred.
     pub(crate) fn put_off_alarm(&mut self) -> bool {
         let has_peers = self.conf_state.voters.iter().any(|id| *id != self.options.member_id);
         if !self.has_published && has_peers {
             self.overrun = Some(Overrun::CatchingUp);
         }
-        // A defragmentation may wait for good behind a compaction that has met a damaged page.
+        // A defragmentation may wait forever behind a compaction that hit a corrupted page.
         let is_stuck =
             self.has_published && self.compaction_paused_until > self.compaction_stepped_at;
         self.overrun.is_some() && !is_stuck
     }
 
-    /// Begins the defragmentation when the member has caught up, and takes its answer.
+    /// Starts the defragmentation once the member has caught up, and collects its result.
     #[cold]
     pub(super) fn settle_overrun(&mut self, now: Duration, out: &mut Output) {
         out.answers.retain(|(token, _)| *token != TOKEN);
@@ -66,12 +67,13 @@ impl Applier {
             self.overrun = Some(Overrun::Overdue);
         }
         if self.overrun != before {
-            // The owner looks at the member's readiness when this count changes.
+            // The caller rechecks the member's readiness when this counter changes.
             self.stats.cluster_changes += 1;
         }
     }
 
-    /// Under an alarm the writes have stopped already, and the operator needs this member to answer.
+    /// Under an alarm the writes have stopped already, and the operator needs this member to
+    /// respond.
     fn can_free_space(&self) -> bool {
         let fits = has_room(self.options.settings.quota, self.backend.live_size(), 1);
         !self.alarms.is_raised(NOSPACE) && (fits || self.is_freeing_pages())

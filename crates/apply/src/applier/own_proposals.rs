@@ -1,4 +1,5 @@
-//! Requests that the member itself proposes: its name and, as the leader, the end of leases and automatic compactions.
+//! Internal proposals: publishing the member's attributes and, on the leader, revoking expired
+//! leases and auto-compaction.
 
 use std::time::Duration;
 
@@ -48,7 +49,8 @@ impl Applier {
         }
     }
 
-    /// Tells the quotas that entries may be old. Otherwise all that this member has missed would count for one period.
+    /// Notifies the prefix quotas that entries may be old. Otherwise all missed writes would count
+    /// towards a single rate limit period.
     pub(super) fn begin_catching_up(&mut self) {
         if self.store.limits_writes() {
             self.is_catching_up = true;
@@ -56,7 +58,8 @@ impl Applier {
         }
     }
 
-    /// Handles the publication with this request id. One of this process follows all entries that it had missed.
+    /// Handles an applied publish request. If this process proposed it, the member has applied all
+    /// entries that it had missed.
     pub(crate) fn handle_published(&mut self, id: u64) {
         if self.is_own(id) {
             self.has_published = true;
@@ -65,15 +68,15 @@ impl Applier {
         }
     }
 
-    /// Whether a publication that this process has proposed is applied. The state then has every write that was
-    /// acknowledged before the process started. The stored attributes do not prove that, since an earlier process may
-    /// have published them.
+    /// Whether a publish request proposed by this process has been applied. The state then has
+    /// every write that was acknowledged before the process started. The stored attributes do not
+    /// prove that, since an earlier process may have published them.
     #[must_use]
     pub fn has_published(&self) -> bool {
         self.has_published
     }
 
-    /// Makes a publication that is still awaited due at once.
+    /// Schedules an immediate retry of a pending publish request.
     pub(super) fn repeat_awaited_publication(&mut self) {
         if self.awaits_publication() {
             self.published_at = None;
@@ -93,7 +96,8 @@ impl Applier {
         member.is_none_or(|member| member.name == own.name && member.client_urls == own.client_urls)
     }
 
-    /// When this member must publish its name and client URLs: until it has applied its publication, and the cluster shows them.
+    /// When to publish this member's name and client URLs. It retries until its request is applied
+    /// and the member list shows them.
     pub(super) fn next_publication(&self) -> Option<Duration> {
         match self.published_at {
             _ if !self.has_leader => None,
@@ -119,7 +123,8 @@ impl Applier {
         self.propose(OpRef::ClusterMemberAttrSet(&encode(&attributes)), out);
     }
 
-    /// Encodes the requests that consensus has found due. It decides whether they are still needed, and proposes them.
+    /// Encodes the lease revocations and checkpoints that are due. The consensus thread checks that
+    /// they are still needed, and proposes them.
     pub(super) fn encode_lease_requests(&mut self, due: &LeasesDue, out: &mut Output) {
         let mut requests = LeaseRequests { term: due.term, ..LeaseRequests::default() };
         for &id in &due.expired {
@@ -137,7 +142,7 @@ impl Applier {
         out.lease_requests.push(requests);
     }
 
-    /// Whether this process has made the request with this id itself, for no client.
+    /// Whether this ID belongs to an internal request of this process, as opposed to a client's.
     pub(crate) fn is_own(&self, id: u64) -> bool {
         (self.options.first_request_id..self.next_request_id).contains(&id)
     }
@@ -154,7 +159,7 @@ impl Applier {
         }
     }
 
-    /// Proposes a request from this member itself.
+    /// Proposes an internal request.
     pub(crate) fn propose(&mut self, op: OpRef<'_>, out: &mut Output) {
         let request = self.request(op);
         out.proposals.push(request);
@@ -173,8 +178,8 @@ impl Applier {
     fn request(&mut self, op: OpRef<'_>) -> Bytes {
         let mut request =
             InternalRequestRef { id: self.next_request_id, op: Some(op), ..Default::default() };
-        // An expired lease takes all its keys with it, whatever their permissions, so the request is made as root. No other
-        // request of a member itself needs a permission.
+        // Revoking an expired lease deletes all its keys, regardless of permissions, so the request
+        // runs as root. No other internal request needs a permission.
         if matches!(op, OpRef::LeaseRevoke(_)) && self.auth().is_enabled() {
             request.username = auth::ROOT.as_bytes();
             request.auth_revision = self.auth().revision();

@@ -1,13 +1,16 @@
-//! Decides when a compaction takes its next step, and when entries wait for it.
+//! Paces compactions, and applies backpressure to entries when compaction falls behind.
 //!
-//! A compaction pauses between its steps, so that clients hardly notice it. While it runs, the data in use may grow by a budget.
-//! Beyond half of the budget the pauses end, and beyond all of it entries wait. A new budget begins only when all compactions
-//! are in the file. So the size of the database follows from the log, and not from how fast the entries arrive.
+//! A compaction sleeps between steps to limit its effect on client latency. While it runs, the size
+//! in use may grow by a budget. At half of the budget the compaction stops sleeping, and at the
+//! full budget apply stalls. The budget resets only when all compactions are committed to the
+//! backend. The database size therefore depends on the Raft log, and not on how fast entries
+//! arrive.
 //!
-//! A member that serves clients is only slowed down: after each short wait its budget grows, and it ignores the budget while a
-//! long read holds the compaction up. But a follower stops halfway to its quota: it may be replaying what it has missed in a pause
-//! or a partition, and its NOSPACE would stop the writes of all members.
-// DIFF(etcd): etcd always pauses, and lets no entry wait for a compaction.
+//! A member that serves clients is only throttled: after each short stall its budget grows, and it
+//! ignores the budget while a long read blocks the compaction. But a follower stops halfway to its
+//! quota: it may be replaying what it has missed in a pause or a partition, and its NOSPACE would
+//! stop the writes of all members.
+// DIFF(etcd): etcd always sleeps between batches, and never stalls apply for a compaction.
 
 use std::time::Duration;
 
@@ -28,10 +31,11 @@ const ENTRIES_PER_STEP: usize = 64;
 const USED_PARTS: u64 = 4;
 /// For a small database, it is [`Options::snapshot_bytes`](super::Options::snapshot_bytes) divided by this.
 const SNAPSHOT_PARTS: u64 = 16;
-/// It is at most the room below the quota divided by this. The rest is for the overhead of pages, and for copy-on-write.
+/// The budget is at most the headroom below the quota divided by this. The rest is for the overhead
+/// of pages, and for copy-on-write.
 const HEADROOM_DIVISOR: u64 = 8;
 
-/// On a member that serves clients, entries wait for at most this long at a time.
+/// The longest single stall on a member that serves clients.
 const HOLD_MAX: Duration = Duration::from_millis(100);
 /// Then the data may grow by the budget divided by this, and at least by the bytes between two checks.
 const EXTENSION_PARTS: u64 = 8;
@@ -43,7 +47,7 @@ const QUOTA_PARTS: u64 = 256;
 /// Until it serves clients, a member keeps rows of at most `snapshot_bytes` divided by this in memory.
 const UNWRITTEN_PARTS: usize = 8;
 
-/// How far the data in use may grow until the requested compactions are in the file.
+/// How far the data in use may grow until the requested compactions are committed to the backend.
 #[derive(Debug)]
 pub(super) struct GrowthBudget {
     /// The bytes in use at the beginning.
@@ -52,7 +56,8 @@ pub(super) struct GrowthBudget {
     /// How far the data may grow after each wait.
     extension: u64,
     hold: Hold,
-    /// Whether the file had had its first commit then. Before that, free pages count as in use.
+    /// Whether `base` was measured after the first backend commit. Before that, free pages count as
+    /// in use.
     is_measured: bool,
     /// Whether half of the budget has been spent at some time.
     is_urgent: bool,
@@ -60,7 +65,7 @@ pub(super) struct GrowthBudget {
     pub(super) entries_since_step: usize,
 }
 
-/// Whether entries wait on a member that serves clients.
+/// Whether apply is stalled on a member that serves clients.
 #[derive(Clone, Copy, Debug)]
 enum Hold {
     None,
@@ -81,7 +86,8 @@ impl GrowthBudget {
 }
 
 impl Applier {
-    /// How many of `entries` may be applied now. If none, a tick or the end of a commit or of an installation changes that.
+    /// How many of `entries` may be applied now. If none, a tick or the end of a commit or of a
+    /// snapshot installation changes that.
     pub(crate) fn admit(&mut self, entries: &[Entry], now: Duration) -> usize {
         let mut is_installing = self.installing.is_some();
         if known_bug!("overlapping-snapshot-installs") {
@@ -92,7 +98,8 @@ impl Applier {
         }
         let count = self.count_until_check(entries);
         self.update_growth_budget();
-        // A full disk or a damaged page can last for any time, and the remedy may be among the entries.
+        // A full disk or a corrupted page can persist indefinitely, and one of the entries may be
+        // the fix.
         if self.commits.is_blocked() || now < self.compaction_paused_until {
             return count;
         }
@@ -131,7 +138,7 @@ impl Applier {
         self.backend.live_size() + self.backend.unwritten_bytes() as u64
     }
 
-    /// Whether a compaction is running, or not in the file yet.
+    /// Whether a compaction is running, or not committed to the backend yet.
     pub(super) fn is_freeing_pages(&self) -> bool {
         self.is_busy() || self.backend.has_unwritten_removals()
     }

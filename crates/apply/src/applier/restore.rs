@@ -1,4 +1,4 @@
-//! Restores the state from a database: at a start, and when a snapshot replaces it.
+//! Restores the state from a database, at startup and when a snapshot is installed.
 
 use std::time::Duration;
 
@@ -92,7 +92,8 @@ impl Applier {
         Ok((applier, hub))
     }
 
-    /// See [`Store::save_written`]. While the member catches up there is no record, since the last one dates later writes better.
+    /// See [`Store::save_written`]. Nothing is saved while the member catches up, because the
+    /// previous checkpoint gives a better estimate of when later writes happened.
     pub fn save_written(&mut self, now: Duration, unix_time: Duration) -> Option<Vec<u8>> {
         if self.is_catching_up {
             return None;
@@ -105,7 +106,7 @@ impl Applier {
         self.store.resume_written(record, now, unix_time)
     }
 
-    /// Takes over the installed database of a snapshot, then handles the inputs that have waited
+    /// Switches to the installed database of a snapshot, then handles the inputs that have waited
     /// for it.
     ///
     /// # Panics
@@ -135,7 +136,7 @@ impl Applier {
         self.commits.handle_installed(metadata.index);
         self.configure_space(now);
         self.begin_catching_up();
-        // The snapshot may cover the publication, which is then never applied here.
+        // The snapshot may cover the publish request, which is then never applied here.
         self.repeat_awaited_publication();
         if let Some(record) = written {
             self.store.inherit_written(&record, now);
@@ -158,7 +159,7 @@ impl Applier {
         out: &mut Output,
     ) -> Result<(), RestoreError> {
         let mut lessor = Lessor::restore(backend, self.options.lease_ttl_min)?;
-        // The old index leaves memory before the new keys are read.
+        // Free the old index before building the new one.
         self.store.retire();
         self.store = restore_keys(backend, &mut lessor)?;
         self.lessor.replace(lessor);

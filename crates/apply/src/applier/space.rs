@@ -1,4 +1,4 @@
-//! Gives the [`Policy`] for space its facts, and carries out its decisions.
+//! Collects the inputs of the space [`Policy`], and executes its decisions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::execute::{CORRUPT, NOSPACE};
 use crate::space::{AlarmChange, CHECK_INTERVAL, Facts, Policy};
 use crate::{DefragNeed, DefragState, DiskLevel, DiskSpace, Output, Room, SlotAnswer, SpaceEvent};
 
-/// However soon entries fill this part of a segment, a check follows them.
+/// Space is checked at least this many times per WAL segment's worth of entries.
 const CHECKS_PER_SEGMENT: u64 = 16;
-/// An automatic defragmentation waits for at most so many compactions in a row.
+/// The maximum number of consecutive compactions that an automatic defragmentation waits for.
 const AWAITED_COMPACTIONS_MAX: u64 = 2;
 
 /// The policy, and what its checks need.
@@ -32,7 +32,7 @@ pub(super) struct Space {
     /// When the next check is due; `None` unless the member [watches its disks](Applier::watches_disks).
     check_at: Option<Duration>,
     unchecked_bytes: u64,
-    /// When an exempt learner may propose again to clear its alarm.
+    /// When an exempt learner may retry disarming its alarm.
     pub(super) disarm_at: Duration,
     pub(super) delayed_snapshots: Vec<DelayedSnapshot>,
 }
@@ -66,7 +66,7 @@ impl Space {
 }
 
 impl Applier {
-    /// Follows the settings about space.
+    /// Applies the space management settings.
     pub(super) fn configure_space(&mut self, now: Duration) {
         self.store.set_quotas(&self.options.settings.prefix_quotas, now);
         self.store.count_writes(!self.is_catching_up);
@@ -82,14 +82,16 @@ impl Applier {
         }
     }
 
-    /// A record of the ages of revisions, with which `--auto-free-retention` outlasts a restart; `None` if that is off.
+    /// Serialises the ages of revisions, so that `--auto-free-retention` works across restarts;
+    /// `None` if that is off.
     #[must_use]
     pub fn save_revision_ages(&self, now: Duration) -> Option<Vec<u8>> {
         self.options.settings.auto_free_retention?;
         Some(self.space.policy.times.save(self.cluster.id(), now))
     }
 
-    /// Takes over a record of [`Applier::save_revision_ages`], before the first tick. Returns false for a damaged one.
+    /// Loads the output of [`Applier::save_revision_ages`], before the first tick. Returns false if
+    /// it is corrupted.
     pub fn resume_revision_ages(&mut self, record: &[u8], now: Duration) -> bool {
         self.space.policy.times.resume(record, self.cluster.id(), self.store.revision(), now)
     }
@@ -106,13 +108,15 @@ impl Applier {
         self.space.check_at.is_some_and(|at| now >= at)
     }
 
-    /// The space that the database is about to take, for its next commits and for a defragmentation. The log should leave it free.
+    /// The space that the database is about to take, for its next commits and for a
+    /// defragmentation. The WAL should leave it free.
     #[must_use]
     pub fn wanted_disk_bytes(&self) -> u64 {
         self.backend.unwritten_bytes() as u64 + self.space.policy.copy_bytes()
     }
 
-    /// Whether this voter's disk is full while the others are a quorum with room. It then need not wait for room when a write fails.
+    /// Whether this voter's disk is full while the other voters form a quorum with free space. It
+    /// then need not wait for space when a write fails.
     #[must_use]
     pub fn is_dispensable(&self) -> bool {
         self.space.policy.is_dispensable()
@@ -124,7 +128,7 @@ impl Applier {
         self.space.policy.disk_state().0 == DiskLevel::Full
     }
 
-    /// The size of the database beside its limits.
+    /// The size of the database, with its quota and disk space.
     #[must_use]
     pub fn room(&self) -> Room {
         Room {
@@ -136,7 +140,8 @@ impl Applier {
         }
     }
 
-    /// What the other members are told, and whether they must be asked. [`crate::Command::DefragmentIfDue`] begins a defragmentation that is due.
+    /// The state to report to peers, and whether to poll them. [`crate::Command::DefragmentIfDue`]
+    /// begins a defragmentation that is due.
     #[must_use]
     pub fn defrag_state(&self, now: Duration) -> DefragState {
         if !self.space.policy.is_on() {
@@ -211,7 +216,8 @@ impl Applier {
             let index = self.backend.consistent_index().index.to_be_bytes();
             self.backend.put(Bucket::Meta, CONSISTENT_INDEX_KEY, Bytes::copy_from_slice(&index));
         }
-        // An operator may need the history to compare members, and etcd 3.5 forgets CORRUPT when NOSPACE changes.
+        // An operator may need the history to compare members, and etcd 3.5 drops CORRUPT when
+        // NOSPACE changes.
         if !self.has_leader || self.alarms.is_raised(CORRUPT) {
             return;
         }
@@ -230,7 +236,8 @@ impl Applier {
             self.propose_no_space(action, own, out);
             out.space_events.push(event);
         }
-        // No process clears the alarm of a member that was removed, or that came with the snapshot of another cluster.
+        // Nothing else disarms the alarm of a member that was removed, or that came with the
+        // snapshot of another cluster.
         for id in alarmed {
             let mut is_unknown = self.cluster.member(id).is_none();
             if known_bug!("unknown-member-alarm-stays") {
@@ -267,7 +274,7 @@ impl Applier {
         }
     }
 
-    /// Proposes to raise or to clear a member's alarm NOSPACE.
+    /// Proposes to raise or disarm a member's NOSPACE alarm.
     pub(crate) fn propose_no_space(
         &mut self,
         action: AlarmAction,

@@ -1,16 +1,16 @@
-//! What a member tells the others about its automatic defragmentation and its disks, and the text in which it travels.
+//! A member's report to its peers about defragmentation and disk space, and its wire format.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Where a member stands in sharing the slots.
+/// A member's stage in the slot protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     Idle,
     /// The member may want a slot when its compaction has ended.
     Compacting,
     Waiting,
-    /// The member has found no other in its way, and checks that once more.
+    /// The member found no blocking peer, and is confirming that.
     Claiming,
     Running,
 }
@@ -35,18 +35,20 @@ impl Stage {
     }
 }
 
-/// The state of one member. Its text has a line `name=value` for each field; readers skip names that they do not know.
+/// The state of one member. The encoding has a line `name=value` for each field; readers skip names
+/// that they do not know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotReport {
     pub(super) id: u64,
     pub(super) stage: Stage,
     pub(super) is_leader: bool,
     pub(super) compact_revision: i64,
-    /// The number of the member's latest wish for a slot.
+    /// The sequence number of the member's latest slot request.
     pub(super) wish: u64,
-    /// The members that were waiting when this one began its last slot, with the numbers of their wishes.
+    /// The members that were waiting when this one began its last slot, with the sequence numbers
+    /// of their requests.
     pub(super) passed: BTreeMap<u64, u64>,
-    /// See [`crate::DefragState::disk_limit`]. Earlier releases do not tell it.
+    /// See [`crate::DefragState::disk_limit`]. Earlier releases do not report it.
     pub(super) disk_limit: Option<u64>,
 }
 
@@ -74,12 +76,13 @@ impl SlotReport {
         self.disk_limit
     }
 
-    /// Whether the member waits, and all members that it has passed have had their slots.
+    /// Whether the member waits, and all members that it overtook have had their slots.
     pub(super) fn is_in_line(&self) -> bool {
         self.stage == Stage::Waiting && self.passed.is_empty()
     }
 
-    /// Reads the report of the member `id`; `None` if the text is something else, like the report of another member.
+    /// Parses the report of the member `id`; `None` if `text` is something else, like the report of
+    /// another member.
     #[must_use]
     pub fn parse(text: &str, id: u64) -> Option<Self> {
         let fields: BTreeMap<&str, &str> =

@@ -1,4 +1,4 @@
-//! Tests the slots in clusters whose questions, answers and slots interleave as a seed decides.
+//! Tests the slot protocol under seeded random interleavings of requests, responses and slots.
 
 use fastrand::Rng;
 
@@ -13,12 +13,12 @@ const STEP: Duration = Duration::from_millis(50);
 struct Member {
     slots: DefragSlots,
     need: DefragNeed,
-    /// The answers of the open round of questions.
+    /// The responses of the current polling round.
     answers: BTreeMap<u64, SlotAnswer>,
     /// What the others get instead of a report. Such a member does nothing.
     fault: Option<SlotAnswer>,
     is_running: bool,
-    /// The steps at which the open round, the current wish and each slot began.
+    /// The steps at which the current round, the current slot request and each slot began.
     asked_at: usize,
     wished_at: usize,
     begun_at: Vec<usize>,
@@ -167,7 +167,7 @@ fn member(id: u64, need: DefragNeed, compact_revision: i64, is_leader: bool) -> 
     slots
 }
 
-/// The second at which `slots` begins, if it asks member 1 once a second.
+/// The second at which `slots` begins, if it polls member 1 once a second.
 fn begins_at(mut slots: DefragSlots, answer: impl Fn(Duration) -> SlotAnswer) -> Duration {
     let begins = |now: &Duration| {
         let answers = BTreeMap::from([(1, answer(*now))]);
@@ -186,7 +186,7 @@ fn two_members_never_run_at_once_and_none_starves_afterwards() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed);
         while world.step < STEPS {
-            // Bursts let one member get far while the others stand between two answers.
+            // Bursts let one member run far ahead while the others are between two responses.
             let id = world.any();
             for _ in 0..world.rng.usize(1..12) {
                 world.disturb();

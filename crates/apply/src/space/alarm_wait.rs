@@ -1,4 +1,4 @@
-//! Decides how a write that finds no room ends.
+//! Delays the error of an over-quota write until the NOSPACE alarm is raised.
 //!
 //! As in etcd, a client that gets "database space exceeded" finds the alarm raised. Otherwise it could disarm too early.
 
@@ -8,7 +8,7 @@ use known_bugs::known_bug;
 use crate::Alarm;
 use crate::execute::NOSPACE;
 
-/// The calls whose errors wait for this member's alarm NOSPACE, each with its deadline.
+/// The requests whose errors wait for this member's NOSPACE alarm, each with its deadline.
 #[derive(Debug)]
 pub struct AlarmWait<C, T>(Vec<(C, T)>);
 
@@ -19,19 +19,19 @@ impl<C, T> Default for AlarmWait<C, T> {
 }
 
 impl<C, T: PartialOrd> AlarmWait<C, T> {
-    /// Makes a call wait for an alarm that has been proposed.
+    /// Makes a request wait for an alarm that has been proposed.
     pub fn add(&mut self, call: C, deadline: T) {
         self.0.push((call, deadline));
     }
 
-    /// Whether no call waits.
+    /// Whether no request waits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Takes the calls that get their error now: all of them unless [the alarm is due](is_alarm_due), and otherwise those whose
-    /// alarm has not come in time.
+    /// Takes the requests that get their error now: all of them unless [the alarm is
+    /// due](is_alarm_due), and otherwise those whose alarm has not come in time.
     pub fn release(&mut self, is_due: bool, now: T) -> impl Iterator<Item = C> {
         self.0
             .extract_if(.., move |(_, deadline)| !is_due || *deadline <= now)
@@ -47,7 +47,8 @@ pub fn is_alarm_due(member_id: u64, has_leader: bool, alarms: &[Alarm]) -> bool 
 
 /// Whether a member with `--auto-free-retention` [prepares](crate::precautions) this request while an alarm is raised. A write that
 /// the alarm refuses then never enters the log, and one that follows the end of the alarm is never refused.
-// DIFF(etcd): etcd logs each write before it refuses it, so refused writes fill the disk.
+// DIFF(etcd): etcd appends each write to the WAL before rejecting it, so rejected writes fill the
+// disk.
 #[must_use]
 pub fn is_refused_early(op: OpRef<'_>) -> bool {
     if known_bug!("rejected-writes-fill-wal") {

@@ -1,7 +1,8 @@
-//! Judges the member's own disks, and from the reports of the other voters those of the quorum.
+//! Tracks free disk space on this member and, from their reports, on the other voters.
 //!
-//! A member without `--auto-free-retention` always keeps a whole segment of the log in reserve, and ends when it cannot. One with the
-//! setting gives that reserve up, and calls its disk full when it has used a quarter of it. So it stops later than the other would end.
+//! Without `--auto-free-retention`, a member always preallocates a whole WAL segment, and exits if
+//! it cannot. With the flag, it releases that space, and considers its disk full once a quarter of
+//! it is used. So the flag never stops writes before the member would otherwise have exited.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,22 +12,25 @@ use known_bugs::known_bug;
 use super::{DiskSpace, Facts, Room};
 use crate::SlotAnswer;
 
-/// The time in which a replaced file gives its space back to the disk.
+/// The time allowed for the space of a replaced file to be freed.
 const RELEASE_TIME: Duration = Duration::from_secs(10);
-/// How long other files may take the room of a lone voter's log before its disk counts as full.
+/// How long other files may occupy the space that a sole voter's WAL will need before its disk
+/// counts as full.
 const CROWDED_TIME: Duration = Duration::from_secs(15);
-/// The segments to which a log grows between two snapshots, with its reserve.
+/// The number of segments to which the WAL grows between two snapshots, including the preallocated
+/// one.
 const GROWN_SEGMENTS: u64 = 4;
 
-/// How much room a member's disks have.
+/// How much free space a member's disks have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DiskLevel {
-    /// They have enough.
+    /// There is enough space.
     #[default]
     Roomy,
-    /// The member asks the other voters for their room, and lets one with more room lead.
+    /// Space is low. The member polls the other voters, and transfers leadership to one with more
+    /// space.
     Short,
-    /// What is left is needed for deletions. Writes stop unless a quorum has room.
+    /// The remaining space is reserved for deletions. Writes stop unless a quorum has space.
     Full,
 }
 
@@ -87,7 +91,7 @@ pub(super) struct Disks {
     /// The size of the file at the last check, and the last estimate of its copy unless a new file has followed.
     size: u64,
     copy: Option<u64>,
-    /// The most space that the log and its free space have had together, and the largest size of the database.
+    /// The high-water marks of the WAL's size plus its free space, and of the database size.
     wal_capacity_max: u64,
     size_max: u64,
     crowded_since: Option<Duration>,
@@ -95,7 +99,7 @@ pub(super) struct Disks {
 }
 
 impl Disks {
-    /// Takes the facts of a check. Returns the level if it has changed.
+    /// Re-evaluates the level, and returns it if it has changed.
     pub(super) fn check(&mut self, now: Duration, facts: &Facts) -> Option<DiskLevel> {
         let room = facts.room;
         let disk = room.disk?;
@@ -114,7 +118,7 @@ impl Disks {
         let watermarks = Watermarks::new(segment, self.level);
         let is_crowded_out = facts.other_voters.is_empty()
             && self.crowded_since.is_some_and(|since| now >= since + CROWDED_TIME);
-        // Free pages take new rows, but not the log.
+        // Free database pages can hold new keys, but are of no use to the WAL.
         let is_full = free.saturating_add(room.unused()) < watermarks.full + room.unwritten
             || wal_free < watermarks.wal_full
             || disk.is_blocked
@@ -128,7 +132,7 @@ impl Disks {
             DiskLevel::Roomy
         };
         let own = room.size + disk.log_bytes.saturating_sub(segment);
-        // A log with room on a disk of its own does not limit the database.
+        // A dedicated WAL disk with enough space does not limit the database.
         let usable = if level == DiskLevel::Roomy { free } else { least };
         self.limit = Some(if is_full {
             0
@@ -142,13 +146,13 @@ impl Disks {
         Some(level)
     }
 
-    /// Estimates the space of a second copy of the file, which comes back by itself.
+    /// Estimates the space that a second copy of the database file occupies temporarily.
     fn copy_bytes(&mut self, now: Duration, size: u64, disk: &DiskSpace) -> u64 {
         if now >= self.released_at {
             self.without_copy = (size, *disk);
         }
         let (size_before, before) = self.without_copy;
-        // The log may have given its reserve to the copy.
+        // The WAL may have released its preallocated space for the copy.
         let is_shared_with_wal = !disk.seems_to_have_wal_disk();
         let without_files = |size: u64, disk: &DiskSpace| {
             disk.free.saturating_add(size + if is_shared_with_wal { disk.log_bytes } else { 0 })
@@ -160,8 +164,8 @@ impl Disks {
         *self.copy.insert(missing.min(most))
     }
 
-    /// Notes since when other files take the room to which a young log is going to grow. A volume that was always small does not count,
-    /// and neither does the database or its copy.
+    /// Records since when other files have occupied the space that the WAL will grow into. A volume
+    /// that was always small does not count, and neither does the database or its copy.
     fn track_other_files(&mut self, now: Duration, room: &Room, disk: &DiskSpace) {
         let wal_capacity = disk.log_free.saturating_add(disk.log_bytes);
         self.wal_capacity_max = self.wal_capacity_max.max(wal_capacity);
@@ -179,7 +183,8 @@ impl Disks {
         self.copy = None;
     }
 
-    /// Takes a round of answers. A member that runs etcd or lacks the setting is taken to have room for as long as it is up.
+    /// Records a round of responses. A member that runs etcd or lacks the setting is assumed to
+    /// have space while it is up.
     pub(super) fn handle_answers(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
         let before = std::mem::take(&mut self.voters);
         for (id, answer) in answers {
@@ -188,14 +193,14 @@ impl Disks {
                 (SlotAnswer::Absent, _) => Some(u64::MAX),
                 (SlotAnswer::Down, _)
                 | (SlotAnswer::Silent, Some(Voter { is_silent: true, .. })) => Some(0),
-                // One lost question stops no writes.
+                // A single lost request must not stop writes.
                 (SlotAnswer::Silent, last) => last.and_then(|last| last.limit),
             };
             self.voters.insert(*id, Voter { limit, is_silent: *answer == SlotAnswer::Silent });
         }
     }
 
-    /// Forgets the answers, because they may be from a time when this member was cut off.
+    /// Discards the responses, because they may date from a network partition.
     pub(super) fn forget_voters(&mut self) {
         self.voters.clear();
     }
@@ -222,7 +227,8 @@ impl Disks {
         }
     }
 
-    /// The voters that should lead instead of this member. They have a segment more room, so none hands the leadership back.
+    /// Candidates for a leadership transfer. They have over a segment more space, so none transfers
+    /// leadership back.
     pub(super) fn successors(&self, facts: &Facts) -> Vec<u64> {
         let Some((disk, own)) = facts.room.disk.zip(self.limit) else { return Vec::new() };
         let wanted = own.max(facts.room.in_use).saturating_add(disk.segment_bytes);

@@ -14,7 +14,7 @@ pub struct DefragRatio {
 impl FromStr for DefragRatio {
     type Err = String;
 
-    /// Reads a fraction like `0.5` or a percentage like `50%`. An empty text means never.
+    /// Parses a fraction like `0.5` or a percentage like `50%`. An empty string means never.
     fn from_str(text: &str) -> Result<Self, String> {
         let ratio = match text.trim().strip_suffix('%') {
             Some(percent) => percent.trim_end().parse().map(|percent: f64| percent / 100.0),

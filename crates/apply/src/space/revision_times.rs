@@ -1,11 +1,13 @@
-//! Knows which revisions are older than a retention, for both kinds of compaction by age.
+//! Tracks which revisions are older than a retention period, for both kinds of time-based
+//! compaction.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _};
 
-/// Times at which this member had applied a revision. A member that is behind, or has just started, takes revisions for younger than they are.
+/// Times at which this member had applied a revision. A member that is behind, or has just started,
+/// underestimates the age of revisions.
 #[derive(Debug, Default)]
 pub(crate) struct RevisionTimes {
     retention: Duration,
@@ -43,7 +45,7 @@ impl RevisionTimes {
         }
     }
 
-    /// The newest known revision that existed a whole retention ago.
+    /// The newest known revision that existed a whole retention period ago.
     pub(crate) fn expired(&self, now: Duration) -> Option<i64> {
         let (at, revision) = self.samples.front()?;
         (self.age(*at, now) >= self.retention).then_some(*revision)
@@ -64,8 +66,9 @@ impl RevisionTimes {
         record
     }
 
-    /// Takes the samples of a record, as far as they are of this cluster and not beyond the `current` revision. Returns false for a
-    /// damaged record. The downtime does not count, so that a wrong wall clock cannot shorten the history.
+    /// Loads the saved samples that belong to this cluster and are not beyond the `current`
+    /// revision. Returns false for a damaged record. The downtime does not count, so that a wrong
+    /// wall clock cannot shorten the history.
     pub(crate) fn resume(
         &mut self,
         record: &[u8],

@@ -1,26 +1,27 @@
 //! Compares the size of a database with its quota and its disks.
 
-/// The state of a member's disks, in bytes. A free space that the system does not tell is [`u64::MAX`].
+/// The state of a member's disks, in bytes. Unknown free space is [`u64::MAX`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSpace {
     /// The free space on the database's disk.
     pub free: u64,
-    /// The free space on the log's disk, which may be the same.
+    /// The free space on the WAL's disk, which may be the same.
     pub log_free: u64,
-    /// The space that the log takes, with what is reserved for it.
+    /// The size of the WAL, including preallocated space.
     pub log_bytes: u64,
-    /// The number of the log's segments.
+    /// The number of WAL segments.
     pub segments: usize,
     /// The usual size of a segment. All limits for the free space are multiples of it.
     pub segment_bytes: u64,
-    /// Whether the free space is an estimate, because the disk has refused space that the system shows as free.
+    /// Whether the free space is an estimate, because an allocation failed although the OS reported
+    /// free space.
     pub has_hidden_limit: bool,
-    /// Whether a write waits for room.
+    /// Whether a write is blocked on a full disk.
     pub is_blocked: bool,
 }
 
 impl DiskSpace {
-    /// The free space that the log wants.
+    /// The free space that the WAL needs.
     #[must_use]
     pub fn log_needed(&self) -> u64 {
         2 * self.segment_bytes
@@ -34,31 +35,32 @@ impl DiskSpace {
         self.free.abs_diff(self.log_free) > tolerance
     }
 
-    /// Whether the log should be kept small: with short segments, and with snapshots that release them.
+    /// Whether the WAL should be kept small: with short segments, and with snapshots that release
+    /// them.
     #[must_use]
     pub fn is_log_short(&self) -> bool {
         self.log_free < self.log_needed()
     }
 }
 
-/// The sizes that decide whether a member has room, in bytes.
+/// A member's space usage and limits, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Room {
     /// The size of the database's file.
     pub size: u64,
     /// The part of it that new rows cannot take. That includes replaced pages which a reader may still need.
     pub in_use: u64,
-    /// The applied values that the file does not have yet.
+    /// The applied values that are not yet committed to the backend.
     pub unwritten: u64,
-    /// The limit for the size.
+    /// The backend quota.
     pub quota: Option<u64>,
     /// The disks, once they have been measured.
     pub disk: Option<DiskSpace>,
 }
 
 impl Room {
-    /// The free space, and the space with which a defragmentation succeeds while the log goes on. If the log has a disk of its own,
-    /// these are the figures of the disk that has less to spare.
+    /// The free space, and the space needed to defragment while the WAL keeps growing. If the WAL
+    /// has a dedicated disk, the figures are for the disk with less headroom.
     #[must_use]
     pub fn disk_free_and_needed(&self) -> Option<(u64, u64)> {
         let disk = self.disk?;
@@ -80,7 +82,7 @@ impl Room {
         self.size.saturating_sub(self.in_use)
     }
 
-    /// Whether the database's disk will soon have no room for a defragmentation.
+    /// Whether the database's disk will soon have too little space for a defragmentation.
     pub(crate) fn is_disk_tight(&self) -> bool {
         self.disk.is_some_and(|it| !reaches(it.free, 150, self.copy_bytes() + it.log_needed()))
     }

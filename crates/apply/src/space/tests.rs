@@ -9,7 +9,7 @@ fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// One disk for the database and a young log.
+/// One disk for the database and a new WAL.
 fn disk(free: u64) -> DiskSpace {
     DiskSpace {
         free,
@@ -21,7 +21,8 @@ fn disk(free: u64) -> DiskSpace {
     }
 }
 
-/// A member that keeps 80 seconds, and the facts of a lone leader with 1 GiB and plenty of room.
+/// A policy with a retention of 80 seconds, and the inputs of a single-member cluster with 1 GiB
+/// and plenty of space.
 fn member() -> (Policy, Facts) {
     let mut policy = Policy::default();
     policy.configure(DefragRatio::default(), Some(at(80)));
@@ -48,7 +49,7 @@ fn is_defrag_due(policy: &Policy, second: u64, facts: &Facts) -> bool {
     policy.is_defrag_due(at(second), facts.room.size, facts.room.in_use)
 }
 
-/// The report of a member with so much free space, after its way through the page.
+/// The report of a member with `free` bytes, after encoding and parsing.
 fn report(free: u64) -> SlotAnswer {
     let (mut policy, mut facts) = member();
     facts.room.disk = Some(disk(free));
@@ -61,7 +62,8 @@ fn report(free: u64) -> SlotAnswer {
     SlotAnswer::Report(SlotReport::parse(&text, 2).expect("a report"))
 }
 
-/// A member with so much free space, which has got the answers of the other voters so often.
+/// A member with `free` bytes that has received the other voters' responses the given number of
+/// times.
 fn voter(free: u64, answers: &[SlotAnswer], rounds: usize) -> (Policy, Facts) {
     let (mut policy, mut facts) = member();
     let answers: BTreeMap<u64, SlotAnswer> = (2..).zip(answers.iter().cloned()).collect();
@@ -283,7 +285,7 @@ fn no_copy_begins_on_a_tight_disk_while_a_reader_would_keep_the_old_file() {
 #[test]
 fn neither_setting_begins_a_copy_that_leaves_the_log_no_room() {
     let copy = backend::defrag_space(GIB / 4);
-    // The free space, whether the copy begins, and whether the log makes room for it.
+    // The free space, whether the copy begins, and whether the WAL frees space for it.
     for (free, begins, is_planned) in
         [(copy + SEGMENT, true, true), (copy, false, true), (copy - SEGMENT, false, false)]
     {
