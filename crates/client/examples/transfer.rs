@@ -1,4 +1,4 @@
-//! Transactions that are functions: `cargo run -p client --example transfer [ENDPOINT,...]`.
+//! Software transactional memory (STM): `cargo run -p client --example transfer [ENDPOINT,...]`.
 
 #![expect(clippy::print_stdout, reason = "an example")]
 

@@ -1,4 +1,4 @@
-//! Users, roles and permissions.
+//! The Auth API: authentication, and RBAC users, roles and permissions.
 
 use api::authpb::UserAddOptions;
 use api::etcdserverpb as pb;
@@ -33,13 +33,13 @@ impl KeyRange {
         Self { key: key.into().into(), range_end: bytes::Bytes::new() }
     }
 
-    /// The keys from this one up to `end`, which is excluded.
+    /// The keys from this one up to `end` (exclusive).
     #[must_use]
     pub fn range(key: impl Into<Vec<u8>>, end: impl Into<Vec<u8>>) -> Self {
         Self { key: key.into().into(), range_end: end.into().into() }
     }
 
-    /// All keys that begin with this one.
+    /// All keys with this prefix.
     #[must_use]
     pub fn prefix(key: impl Into<Vec<u8>>) -> Self {
         let mut range = Self::key(key);
@@ -56,24 +56,24 @@ impl KeyRange {
     }
 }
 
-/// The method with this name, which must not take effect twice.
+/// The non-idempotent RPC with this name.
 macro_rules! once {
     ($name:literal) => {
         Method::once(concat!("/etcdserverpb.Auth/", $name))
     };
 }
 
-/// The method with this name, which changes nothing.
+/// The read-only RPC with this name.
 macro_rules! read {
     ($name:literal) => {
         Method::read(concat!("/etcdserverpb.Auth/", $name))
     };
 }
 
-/// Users, roles and permissions.
+/// The Auth API: authentication, and RBAC users, roles and permissions.
 ///
-/// Each of these calls returns an error if the cluster refuses the request or the call fails. If its future is dropped,
-/// the request may or may not take effect.
+/// Each of these calls returns an error if the cluster rejects the request or the request fails. If
+/// its future is dropped, the request may or may not take effect.
 #[expect(clippy::missing_errors_doc, reason = "documented once on the impl block")]
 impl Client {
     /// Enables authentication. This needs a user `root` with the role `root`.
@@ -86,7 +86,7 @@ impl Client {
         self.unary(once!("AuthDisable"), pb::AuthDisableRequest {}).await
     }
 
-    /// Returns whether authentication is enabled, and the revision of the users and roles.
+    /// Returns whether authentication is enabled, and the auth revision.
     pub async fn auth_status(&self) -> Result<AuthStatusResponse> {
         self.unary(once!("AuthStatus"), pb::AuthStatusRequest {}).await
     }
@@ -102,10 +102,11 @@ impl Client {
         self.unary(once!("Authenticate"), request).await
     }
 
-    /// Changes the user of the client, for all clones. A program needs this to continue after its password has changed.
-    /// Returns whether authentication is enabled in the cluster; if not, the client logs in once it is.
+    /// Changes the user of the client, for all clones. An application needs this to continue after
+    /// its password has changed. Returns whether authentication is enabled in the cluster; if not,
+    /// the client authenticates once it is.
     ///
-    /// If the login fails or the future is dropped, the client keeps its previous user.
+    /// If authentication fails or the future is dropped, the client keeps its previous user.
     pub async fn change_user(
         &self,
         name: impl Into<String>,
@@ -175,7 +176,7 @@ impl Client {
         self.unary(once!("UserChangePassword"), request).await
     }
 
-    /// Gives a role to a user.
+    /// Grants a role to a user.
     pub async fn user_grant_role(
         &self,
         user: impl Into<String>,
@@ -185,7 +186,7 @@ impl Client {
         self.unary(once!("UserGrantRole"), request).await
     }
 
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     pub async fn user_revoke_role(
         &self,
         user: impl Into<String>,

@@ -1,4 +1,4 @@
-//! Keeps a connection to each endpoint, and gives calls the connected endpoints in turn.
+//! The round-robin load balancer, which keeps a connection to each endpoint.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::error::Result;
 use crate::jitter::jitter;
 use crate::security::{Connector, Security};
 
-/// The factor by which the wait grows after each failure (grpc-go's value).
+/// The multiplier of the exponential backoff (grpc-go's value).
 const WAIT_GROWTH: f64 = 1.6;
 
-/// The random part of the wait, as a fraction (grpc-go's value).
+/// The jitter of the backoff, as a fraction (grpc-go's value).
 const WAIT_JITTER: f64 = 0.2;
 
 /// The endpoints of a client, with their connections.
@@ -61,7 +61,7 @@ struct Table {
 struct Slot {
     endpoint: String,
     channel: Option<Channel>,
-    /// Whether the last attempt to connect failed for a reason that does not go away by waiting.
+    /// Whether the last connection attempt failed with a permanent error.
     is_refused: bool,
     keeper: JoinHandle<()>,
 }
@@ -132,7 +132,7 @@ impl Balancer {
         Ok(())
     }
 
-    /// Returns the next connection in turn. Waits until an endpoint is connected.
+    /// Returns the next connection in round-robin order. Waits until an endpoint is connected.
     pub(crate) async fn pick(&self) -> Channel {
         let mut connectivity = self.shared.connectivity.subscribe();
         loop {
@@ -207,7 +207,8 @@ impl Table {
         }
     }
 
-    /// Records a failed attempt to connect. Returns whether waiting is useless for all endpoints now.
+    /// Records a failed connection attempt. Returns whether all endpoints now have permanent
+    /// errors.
     fn on_connect_failure(&mut self, endpoint: &str, failure: ConnectError) -> bool {
         if let Some(slot) = self.slots.iter_mut().find(|slot| slot.endpoint == endpoint) {
             slot.is_refused = failure.is_permanent();
@@ -217,7 +218,8 @@ impl Table {
     }
 }
 
-/// Connects to an endpoint, and connects again whenever the connection ends. Waits after a failure.
+/// Connects to an endpoint, and reconnects whenever the connection closes. Backs off after a
+/// failure.
 async fn keep_connected(
     shared: Weak<Shared>,
     endpoint: String,

@@ -1,6 +1,6 @@
-//! Makes calls: chooses their connections, and decides whether a failed call is retried.
+//! Sends RPCs: picks a connection for each, and applies the retry policy.
 //!
-//! A read is retried while the cluster is unavailable, and so is a write whose repetition changes nothing. Any other
+//! A read is retried while the cluster is unavailable, and so is an idempotent write. Any other
 //! write is retried only if it is certain that no server has begun to process it.
 //!
 //! When a call times out, the error says why: its [`Progress`] keeps the reason for which the last attempt failed.
@@ -24,7 +24,7 @@ use crate::relay;
 use crate::secret::Secret;
 use crate::security::Security;
 
-/// The random part of the wait between attempts, as a fraction.
+/// The jitter of the retry backoff, as a fraction.
 const JITTER: f64 = 0.1;
 
 /// A method of the API.
@@ -45,27 +45,29 @@ enum Effect {
 }
 
 impl Method {
-    /// A method that changes nothing.
+    /// A read-only method.
     pub(crate) const fn read(path: &'static str) -> Self {
         Self { path, effect: Effect::None }
     }
 
-    /// A method that may take effect twice, since the result is the same.
+    /// An idempotent method, which is safe to retry.
     pub(crate) const fn idempotent(path: &'static str) -> Self {
         Self { path, effect: Effect::Idempotent }
     }
 
-    /// A method that must not take effect twice.
+    /// A method that must take effect at most once.
     pub(crate) const fn once(path: &'static str) -> Self {
         Self { path, effect: Effect::Repeated }
     }
 
     /// Whether the call is retried after this failure although a server may have begun to process it.
     fn is_retried_after(self, code: Code) -> bool {
-        // If a server or a proxy cancels a call or has no time for it, the next attempt may still succeed.
+        // If a server or a proxy cancels a call or times it out, the next attempt may still
+        // succeed.
         let is_temporary =
             matches!(code, Code::Unavailable | Code::Canceled | Code::DeadlineExceeded);
-        // DIFF(etcd): a write that the server gave up is not repeated, since it may have taken effect.
+        // DIFF(etcd): a write that the server aborted is not retried, since it may have taken
+        // effect.
         self.effect != Effect::Repeated && is_temporary
     }
 }
@@ -87,7 +89,7 @@ struct Known {
     status: Option<Status>,
     /// An attempt failed, but may have taken effect.
     may_have_happened: bool,
-    /// A request was sent and is not answered yet.
+    /// A request is in flight.
     is_waiting: bool,
 }
 
@@ -225,7 +227,7 @@ impl Caller {
         &self.security
     }
 
-    /// Makes a call with one request and one response.
+    /// Makes a unary RPC.
     pub(crate) async fn unary<Q: RequestMessage, A: ResponseMessage>(
         &self,
         options: &CallOptions,
@@ -307,11 +309,11 @@ impl Caller {
         }
     }
 
-    /// Prepares a failed call for its next attempt: logs in again if the token is no longer valid, and waits if
-    /// necessary.
+    /// Prepares a failed call for its next attempt: re-authenticates if the token is no longer
+    /// valid, and waits if necessary.
     ///
     /// # Errors
-    /// If the call must not be retried, or the login fails.
+    /// If the call must not be retried, or authentication fails.
     async fn recover(
         &self,
         options: &CallOptions,
@@ -372,7 +374,7 @@ impl Caller {
         result
     }
 
-    /// Opens a call with any number of messages in both directions. It is not retried, since the caller knows how to
+    /// Opens a bidirectional streaming RPC. It is not retried, since the caller knows how to
     /// continue with a new stream.
     pub(crate) async fn streaming<Q: RequestMessage, A: ResponseMessage>(
         &self,
@@ -398,7 +400,7 @@ impl Caller {
         result
     }
 
-    /// Makes a call with one request and any number of responses. It is retried until the server begins to respond.
+    /// Makes a server-streaming RPC. It is retried until the server begins to respond.
     pub(crate) async fn server_streaming<Q: RequestMessage, A: ResponseMessage>(
         &self,
         options: &CallOptions,
@@ -423,7 +425,8 @@ impl Caller {
         }
     }
 
-    /// Waits if this attempt was the last of a round. A round has as many attempts as there are endpoints in a quorum.
+    /// Backs off if this attempt was the last of a round. A round has as many attempts as there are
+    /// endpoints in a quorum.
     pub(crate) async fn wait(&self, attempt: u32) {
         let quorum = u32::try_from(self.balancer.len() / 2 + 1).unwrap_or(u32::MAX);
         if attempt.is_multiple_of(quorum) {

@@ -80,7 +80,8 @@ struct Handle(Arc<Shared>);
 struct Shared {
     state: Mutex<State>,
     closed: watch::Sender<bool>,
-    /// Wakes new calls that wait because the server allows no more at a time. One that gives up leaves nothing behind.
+    /// Wakes new RPCs that are blocked by the server's limit on concurrent streams. A cancelled
+    /// waiter leaves no state behind.
     capacity_freed: Notify,
 }
 
@@ -89,7 +90,7 @@ struct State {
     connection: Connection,
     /// The wakers of calls that wait for a response.
     call_wakers: FxHashMap<CallId, Waker>,
-    /// Whether a call may be waiting for [`Shared::room`].
+    /// Whether a call may be waiting for [`Shared::capacity_freed`].
     is_capacity_awaited: bool,
     /// The waker of the connection's task; `None` if the task is already awake.
     task_waker: Option<Waker>,
@@ -158,24 +159,24 @@ impl Channel {
             .map_err(|failure| failure.at(target))
     }
 
-    /// Whether the connection takes no further calls.
+    /// Whether the connection accepts no new RPCs.
     pub(crate) fn is_closed(&self) -> bool {
         *self.handle.0.closed.borrow()
     }
 
-    /// Waits until the connection takes no further calls.
+    /// Waits until the connection accepts no new RPCs.
     pub(crate) async fn wait_closed(&self) {
         let mut closed = self.handle.0.closed.subscribe();
         // This can't fail: the sender is in `self`.
         let _ = closed.wait_for(|is_closed| *is_closed).await;
     }
 
-    /// Marks the connection as closed, so that it takes no further calls.
+    /// Marks the connection as closed, so that it accepts no new RPCs.
     pub(crate) fn close(&self) {
         self.handle.0.closed.send_replace(true);
     }
 
-    /// Makes a call with one request and one response.
+    /// Makes a unary RPC.
     pub(crate) async fn unary<Q: RequestMessage, A: ResponseMessage>(
         &self,
         path: &'static str,
@@ -200,8 +201,8 @@ impl Channel {
         decode(answer).map_err(|status| Failure { status, is_unsent: false })
     }
 
-    /// Opens a call with any number of messages in both directions. Returns when the server has begun to respond, which
-    /// may be only with its first message.
+    /// Opens a bidirectional streaming RPC. Returns when the server has begun to respond, which may
+    /// be only with its first message.
     pub(crate) async fn streaming<Q: RequestMessage, A: ResponseMessage>(
         &self,
         path: &'static str,
@@ -215,7 +216,8 @@ impl Channel {
         Ok(ResponseStream { call, types: PhantomData })
     }
 
-    /// Begins a call, and sends what `first` queues. Waits while the server allows no more calls at a time.
+    /// Starts an RPC, and sends what `first` queues. Waits while the server's limit on concurrent
+    /// streams is reached.
     async fn start(
         &self,
         path: &'static str,
@@ -262,7 +264,7 @@ async fn pump<Q: Message>(
     while let Some(message) = messages.recv().await {
         let mut state = shared.state();
         state.connection.send(call, &message, false);
-        // The call has failed if the message was too large, and must be told.
+        // The call has failed if the message was too large, and must be notified.
         state.wake_call(call);
         state.wake_task();
     }

@@ -71,14 +71,15 @@ impl Drop for Shared {
 }
 
 impl Client {
-    /// Makes a client of the cluster at the endpoints of `config`. It connects in the background, without waiting for
-    /// that: calls wait until an endpoint is connected. Only two options need a connection first: with [`Config::user`]
-    /// the client logs in, and with [`Config::reject_old_cluster`] it checks the version of each endpoint.
+    /// Creates a client for the cluster at the endpoints of `config`. It connects in the
+    /// background, without waiting for that: calls wait until an endpoint is connected. Only two
+    /// options need a connection first: with [`Config::user`] the client authenticates, and with
+    /// [`Config::reject_old_cluster`] it checks the version of each endpoint.
     ///
     /// If the future is dropped, there is no client.
     ///
     /// # Errors
-    /// If the configuration is invalid, the login fails, or the cluster is too old.
+    /// If the configuration is invalid, authentication fails, or the cluster is too old.
     pub async fn connect(config: Config) -> Result<Self> {
         config.check()?;
         let caller = Arc::new(Caller::new(config.clone())?);
@@ -151,16 +152,16 @@ impl Client {
         Self { prefix: [&self.prefix, prefix.as_ref()].concat().into(), ..self.clone() }
     }
 
-    /// Returns a handle that never goes back in time: if a response is older than what the handle has already returned,
-    /// the read is repeated at another endpoint. This matters for serializable reads, since the members that answer
-    /// them may lag behind.
+    /// Returns a handle with monotonic reads: if a response is older than what the handle has
+    /// already returned, the read is retried at another endpoint. This matters for serializable
+    /// reads, since the members that answer them may lag behind.
     #[must_use]
     pub fn with_ordering(&self) -> Self {
         Self { order: Some(Arc::default()), ..self.clone() }
     }
 
-    /// Returns a client with the same settings and login that sends all calls to `endpoint`, over a connection of its own.
-    /// The endpoint need not be one of this client's.
+    /// Returns a client with the same settings and credentials that sends all calls to `endpoint`,
+    /// over a connection of its own. The endpoint need not be one of this client's.
     ///
     /// # Errors
     /// If the endpoint can never be used.
@@ -218,8 +219,8 @@ impl Client {
         self.shared.caller.balancer.set_endpoints(&endpoints)
     }
 
-    /// Asks the cluster for its members, and replaces the endpoints with the client URLs of all started members that
-    /// have a vote.
+    /// Asks the cluster for its members, and replaces the endpoints with the client URLs of all
+    /// started voting members.
     ///
     /// If the future is dropped, the endpoints stay as they are.
     ///
@@ -309,7 +310,7 @@ impl Client {
         stream.commands(&self.shared.caller, self.options.require_leader)
     }
 
-    /// Makes a call with one request and one response.
+    /// Makes a unary RPC.
     pub(crate) async fn unary<Q: RequestMessage, A: ResponseMessage>(
         &self,
         method: Method,

@@ -1,4 +1,4 @@
-//! The members of a cluster: how to list, add, change and remove them.
+//! The Cluster API: lists, adds, updates and removes members.
 
 use api::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
@@ -28,8 +28,9 @@ fn strings<S: Into<String>>(urls: impl IntoIterator<Item = S>) -> Vec<String> {
 impl Client {
     /// The advertised URLs at which this client may ask a member directly, the most promising first.
     ///
-    /// If all endpoints of the client have TLS, so have these, because its password or token would otherwise travel in plain
-    /// text. A Unix socket leads to a member only on its own machine, so it counts only if an endpoint is one, too.
+    /// If all of the client's endpoints use TLS, so do these URLs, because its password or token
+    /// would otherwise be sent in plaintext. A Unix socket reaches a member only on its own host,
+    /// so it is included only if an endpoint is a Unix socket too.
     #[must_use]
     pub fn urls_of(&self, member: &Member) -> Vec<String> {
         let endpoints = self.endpoints();
@@ -44,12 +45,12 @@ impl Client {
         urls
     }
 
-    /// Adds a member with a vote. It must then be started with these peer URLs.
+    /// Adds a voting member. It must then be started with these peer URLs.
     ///
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If the cluster refuses it, or the call fails.
+    /// If the cluster rejects it, or the request fails.
     pub async fn member_add<S: Into<String>>(
         &self,
         peer_urls: impl IntoIterator<Item = S>,
@@ -63,7 +64,7 @@ impl Client {
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If the cluster refuses it, or the call fails.
+    /// If the cluster rejects it, or the request fails.
     pub async fn member_add_as_learner<S: Into<String>>(
         &self,
         peer_urls: impl IntoIterator<Item = S>,
@@ -77,7 +78,7 @@ impl Client {
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If the cluster refuses it, or the call fails.
+    /// If the cluster rejects it, or the request fails.
     pub async fn member_remove(&self, id: u64) -> Result<MemberRemoveResponse> {
         self.unary(REMOVE, MemberRemoveRequest { id }).await
     }
@@ -85,7 +86,7 @@ impl Client {
     /// Like [`Client::member_remove`], and keeps the member from adding itself again with `--join`. Only `etcdctl` calls this.
     ///
     /// # Errors
-    /// If the cluster refuses it, or the call fails.
+    /// If the cluster rejects it, or the request fails.
     #[doc(hidden)]
     pub async fn member_remove_for_good(&self, id: u64) -> Result<MemberRemoveResponse> {
         self.unary(REMOVE, RemovalRequest { id, is_for_good: true }).await
@@ -96,7 +97,7 @@ impl Client {
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If the cluster refuses it, or the call fails.
+    /// If the cluster rejects it, or the request fails.
     pub async fn member_update<S: Into<String>>(
         &self,
         id: u64,
@@ -110,27 +111,27 @@ impl Client {
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn member_list(&self) -> Result<MemberListResponse> {
         self.unary(LIST, MemberListRequest { linearizable: true }).await
     }
 
-    /// Lists the members as a single member knows them. This is fast, but the list may be old.
+    /// Lists the members with a serializable read. This is fast, but the list may be stale.
     ///
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn member_list_serializable(&self) -> Result<MemberListResponse> {
         self.unary(LIST, MemberListRequest { linearizable: false }).await
     }
 
-    /// Promotes a learner to a member with a vote.
+    /// Promotes a learner to a voting member.
     ///
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If the member is not a learner or lags behind, or the call fails.
+    /// If the member is not a learner or lags behind, or the request fails.
     pub async fn member_promote(&self, id: u64) -> Result<MemberPromoteResponse> {
         self.unary(PROMOTE, MemberPromoteRequest { id }).await
     }

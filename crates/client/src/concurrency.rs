@@ -1,9 +1,9 @@
-//! Coordinates programs on several machines through the cluster: locks, elections, barriers, queues, and software
-//! transactional memory.
+//! Distributed coordination recipes: locks, elections, barriers, queues, and software transactional
+//! memory.
 //!
-//! Keys and protocols are those of etcd's `concurrency` and `recipes` packages, so that programs in Go and in Rust can
-//! share a lock or a queue. What belongs to a [`Session`], such as a lock, ends with it, since the keys are attached to
-//! its lease.
+//! Keys and protocols are those of etcd's `concurrency` and `recipes` packages, so that
+//! applications in Go and in Rust can share a lock or a queue. What belongs to a [`Session`], such
+//! as a lock, ends with it, since the keys are attached to its lease.
 //!
 //! Futures of this module can be dropped, for example by a `select!` or a timeout. A task then completes or undoes what
 //! they have begun, and later operations of the same client on the same keys wait for that.

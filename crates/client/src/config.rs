@@ -14,22 +14,22 @@ pub const SEND_BYTES_MAX: usize = 2 << 20;
 /// The default limit for responses, in bytes. It is 2 GiB, since a range may be large.
 pub const RECEIVE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// The default for how long an attempt to connect may take (grpc-go's minimum).
+/// The default timeout of a connection attempt (grpc-go's minimum).
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The default for the maximum number of attempts of a call.
 const ATTEMPTS_MAX: u32 = 100;
 
-/// The default for the wait between two rounds of attempts.
+/// The default backoff between two rounds of attempts.
 const RETRY_WAIT: Duration = Duration::from_millis(25);
 
-/// The default waits before the client reconnects to an endpoint that failed.
+/// The default bounds of the reconnect backoff.
 ///
 /// DIFF(etcd): grpc-go waits for one second to two minutes.
 const RECONNECT_WAIT: ReconnectWait =
     ReconnectWait { first: Duration::from_millis(100), max: Duration::from_secs(5) };
 
-/// When the client checks with a ping whether a silent server is still alive.
+/// The settings of HTTP/2 keep-alive pings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeepAlive {
     /// How long the server may be silent before the ping.
@@ -38,7 +38,7 @@ pub(crate) struct KeepAlive {
     pub(crate) timeout: Duration,
 }
 
-/// The waits before the client reconnects to an endpoint. They grow from the first to the longest.
+/// The initial and maximum delay of the exponential reconnect backoff.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReconnectWait {
     pub(crate) first: Duration,
@@ -101,9 +101,10 @@ impl Config {
         }
     }
 
-    /// Sets how long the first login may take, and the version check of each endpoint, both part of
-    /// [`Client::connect`](crate::Client::connect). By default they have no limit. The first renewal of a lease whose TTL is not
-    /// known may take a second longer, and at least five seconds.
+    /// Sets the timeout for the initial authentication, and for the version check of each endpoint,
+    /// both part of [`Client::connect`](crate::Client::connect). By default they have no limit. The
+    /// first keep-alive of a lease whose TTL is not known may take a second longer, and at least
+    /// five seconds.
     ///
     /// As in etcd's own client, this is not a limit for connecting: calls wait until an endpoint is connected, for at
     /// most [`Config::timeout`].
@@ -131,11 +132,12 @@ impl Config {
         self
     }
 
-    /// Sets how long calls without a timeout wait while the client has never reached an endpoint. Then they fail with
-    /// [`Error::Unreachable`], which says what to check. They fail at once if waiting can't help, such as when each
-    /// server refuses the client's certificate. After the first connection, this setting has no effect.
+    /// Sets how long calls without a timeout wait while the client has never reached an endpoint.
+    /// Then they fail with [`Error::Unreachable`], which says what to check. They fail at once if
+    /// waiting can't help, such as when each server rejects the client's certificate. After the
+    /// first connection, this setting has no effect.
     ///
-    /// Use it in programs that must not hang on a wrong address, but must wait out an outage.
+    /// Use it in applications that must not hang on a wrong address, but must wait out an outage.
     #[must_use]
     pub fn first_connection_timeout(mut self, timeout: Duration) -> Self {
         self.first_connection_timeout = Some(timeout);
@@ -150,7 +152,7 @@ impl Config {
         self
     }
 
-    /// Sends pings even while no call is in progress. A server may refuse that.
+    /// Sends pings even while no call is in progress. A server may reject that.
     #[must_use]
     pub fn keep_alive_while_idle(mut self) -> Self {
         self.keep_alive_while_idle = true;
@@ -167,7 +169,8 @@ impl Config {
         self
     }
 
-    /// Logs in with a user name and password, and again whenever the token is no longer valid.
+    /// Authenticates with a user name and password, and again whenever the token is no longer
+    /// valid.
     #[must_use]
     pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
         self.credentials =
@@ -197,8 +200,9 @@ impl Config {
         self
     }
 
-    /// Lets only a few large responses arrive at a time, so that many concurrent calls need little memory. This is for
-    /// proxies: a response of more than 64 KiB takes one more round trip, and a stream begins with only 64 KiB in each.
+    /// Limits how many large responses are received at a time, so that many concurrent calls need
+    /// little memory. This is for proxies: a response of more than 64 KiB takes one more round
+    /// trip, and a stream begins with only 64 KiB in each.
     #[must_use]
     pub fn pace_responses(mut self) -> Self {
         self.paces_responses = true;
@@ -220,8 +224,8 @@ impl Config {
         self
     }
 
-    /// Sets how often a call is attempted at most, and how long the client waits after each round of attempts. A round
-    /// has as many attempts as there are endpoints in a quorum.
+    /// Sets the maximum number of attempts per request, and the backoff after each round of
+    /// attempts. A round has as many attempts as there are endpoints in a quorum.
     #[must_use]
     pub fn retries(mut self, attempts_max: u32, wait: Duration) -> Self {
         self.attempts_max = attempts_max.max(1);
@@ -229,7 +233,7 @@ impl Config {
         self
     }
 
-    /// Sets the first and the longest wait before the client reconnects to an endpoint that failed.
+    /// Sets the initial and maximum backoff for reconnecting to a failed endpoint.
     #[must_use]
     pub fn reconnect_wait(mut self, first: Duration, max: Duration) -> Self {
         self.reconnect_wait = ReconnectWait { first, max };
@@ -250,7 +254,7 @@ impl Config {
     }
 }
 
-/// Leaves out the password and the token.
+/// Redacts the password and the token.
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Config")

@@ -11,23 +11,24 @@ pub struct ConnectError {
     failure: ConnectFailure,
 }
 
-/// The step at which an attempt to connect failed.
+/// The step at which an connection attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConnectErrorKind {
     /// The endpoint has no valid host and port.
     InvalidAddress,
-    /// No address was found for the name of the host.
+    /// The host name could not be resolved.
     Lookup,
     /// The socket could not be connected, for example because nothing listens there.
     Dial,
     /// The TLS handshake failed.
     Handshake,
-    /// The server's first message could not be read. With TLS 1.3, a server refuses a client's certificate at this step.
+    /// The server's first message could not be read. With TLS 1.3, a server rejects a client's
+    /// certificate at this step.
     Preface,
     /// The server closed a connection without TLS before it sent anything. Servers that want TLS do that.
     ClosedAtOnce,
-    /// The server responded with TLS on a connection without.
+    /// The server responded with TLS on a plaintext connection.
     WantsTls,
     /// The server does not speak HTTP/2.
     NotGrpc,
@@ -125,7 +126,7 @@ impl ConnectError {
         matches!(self.target, Target::Unix(_))
     }
 
-    /// The text of the underlying error, without the address and the step.
+    /// The message of the underlying error, without the address and the step.
     #[must_use]
     pub fn cause(&self) -> &str {
         &self.failure.cause

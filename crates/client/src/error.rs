@@ -17,7 +17,7 @@ const IS_OPEN: &str = "; the call may have taken effect";
 
 /// Why a call failed. The messages are those of etcd.
 ///
-/// After a failed write, [`Error::may_have_taken_effect`] tells whether it can simply be repeated.
+/// After a failed write, [`Error::may_have_taken_effect`] tells whether it can simply be retried.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -42,7 +42,7 @@ pub enum Error {
     /// [`Client::http`](crate::Client::http) could not connect. Nothing was sent.
     #[error("no endpoint can be reached: {reason}")]
     Unreachable {
-        /// Why the last attempt to connect failed, and what to check.
+        /// Why the last connection attempt failed, and what to check.
         reason: String,
     },
     /// The configuration names no endpoint.
@@ -91,7 +91,7 @@ pub enum Error {
         /// The error of the operating system.
         error: Arc<io::Error>,
     },
-    /// The received snapshot is incomplete or damaged.
+    /// The received snapshot is incomplete or corrupted.
     #[error("{0}")]
     Snapshot(String),
     /// A request of [`Client::http`](crate::Client::http) was sent, but the response is missing, invalid or too large.
@@ -160,11 +160,12 @@ impl Error {
         }
     }
 
-    /// Whether the call may have taken effect although it failed: the request was sent, and no response says what
-    /// became of it. If this is false, a write can be repeated without the risk that it takes effect twice.
+    /// Whether the call may have taken effect although it failed: the request was sent, and no
+    /// response says what became of it. If this is false, a write can be retried without the risk
+    /// that it takes effect twice.
     ///
-    /// There are two exceptions, in which an applied write gets the same error as a refused one: the write has filled the
-    /// database's quota, or its response exceeds the size limit.
+    /// There are two exceptions, in which an applied write gets the same error as a rejected one:
+    /// the write has exceeded the backend quota, or its response exceeds the size limit.
     ///
     /// For a call that only reads, the result has no meaning.
     ///
@@ -196,8 +197,8 @@ impl Error {
                     | E::TimeoutLeaderTransfer
                     | E::TimeoutWaitAppliedIndex
             ),
-            // These are the codes of broken connections and cancelled calls. A server that refuses a request uses
-            // others.
+            // These are the codes of broken connections and cancelled calls. A server that rejects
+            // a request uses others.
             Self::Status(status) => matches!(
                 status.code,
                 Code::Canceled
@@ -229,8 +230,8 @@ impl Error {
         Self::Unreachable { reason: format!("{why}. {advice}") }
     }
 
-    /// Converts the error of a preparation, such as a login, into that of the call that needed it. That call was not
-    /// sent.
+    /// Converts the error of a preliminary step, such as authentication, into that of the call that
+    /// needed it. That call was not sent.
     pub(crate) fn into_not_sent(self) -> Self {
         if self.may_have_taken_effect() {
             return Self::NotSent(Status::new(self.code(), self.to_string()));

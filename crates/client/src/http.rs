@@ -1,4 +1,5 @@
-//! Requests to a member's HTTP pages, such as `/metrics`. Each request has an HTTP/1.1 connection of its own.
+//! Requests to a member's HTTP endpoints, such as `/metrics`. Each request has an HTTP/1.1
+//! connection of its own.
 
 use std::error::Error as StdError;
 use std::pin::pin;
@@ -20,7 +21,8 @@ use crate::error::{Error, Result};
 use crate::secret::Secret;
 use crate::security::{Connector, Tls};
 
-/// The largest accepted body. The largest page of a member, `/metrics`, has a few hundred kilobytes.
+/// The largest accepted body. The largest response of a member, `/metrics`, has a few hundred
+/// kilobytes.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
 /// The response to [`Client::http`] or [`http_get`].
@@ -33,11 +35,13 @@ pub struct HttpResponse {
 }
 
 impl Client {
-    /// Requests an HTTP page of the member at `endpoint`, which need not be one of the client's endpoints. The method
-    /// is GET, or POST if there is a `json_body`. The request uses the client's TLS settings, timeout and token.
+    /// Requests an HTTP endpoint of the member at `endpoint`, which need not be one of the client's
+    /// endpoints. The method is GET, or POST if there is a `json_body`. The request uses the
+    /// client's TLS settings, timeout and token.
     ///
-    /// A response with any status is a success, and redirects are not followed. After a 401, a client with a password
-    /// logs in again and repeats the request once. Nothing else is retried.
+    /// A response with any status is a success, and redirects are not followed. After a 401, a
+    /// client with a password re-authenticates and retries the request once. Nothing else is
+    /// retried.
     ///
     /// If the future is dropped, the connection is closed. A POST may have taken effect.
     ///
@@ -49,15 +53,16 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if there is no connection, [`Error::Http`] if the response is invalid or its body is
-    /// larger than 16 MiB, and the errors of a timeout or a login.
+    /// [`Error::Unreachable`] if there is no connection, [`Error::Http`] if the response is invalid
+    /// or its body is larger than 16 MiB, and the errors of a timeout or authentication.
     pub async fn http(
         &self,
         endpoint: &str,
         path: &str,
         json_body: Option<&str>,
     ) -> Result<HttpResponse> {
-        // Boxed, since a TLS handshake and a login would make the future of every caller large.
+        // Boxed, since a TLS handshake and authentication would make the future of every caller
+        // large.
         let work = Box::pin(self.http_with_login(endpoint, path, json_body));
         match self.options().timeout {
             Some(limit) => timeout(limit, work).await.map_err(|_| {
@@ -99,10 +104,12 @@ impl Client {
     }
 }
 
-/// Requests an HTTP page without a [`Client`], which would also connect for gRPC. Use it for a port that serves only pages,
-/// such as one of `--listen-metrics-urls`. `tls` applies if the endpoint begins with `https://` or `unixs:`.
+/// Requests an HTTP endpoint without a [`Client`], which would also connect for gRPC. Use it for a
+/// port that serves only plain HTTP requests, such as one of `--listen-metrics-urls`. `tls` applies
+/// if the endpoint begins with `https://` or `unixs:`.
 ///
-/// A response with any status is a success. No token is sent, nothing is retried, and only connecting has a time limit.
+/// A response with any status is a success. No token is sent, nothing is retried, and only
+/// connecting has a timeout.
 ///
 /// # Errors
 /// Those of [`Client::http`], and [`Error::Tls`] if `tls` is needed and can't be used.

@@ -1,4 +1,5 @@
-//! Adds a random part to waits, so that clients that failed at the same time do not retry at the same time.
+//! Adds jitter to backoff delays, so that clients that failed at the same time do not retry at the
+//! same time.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;

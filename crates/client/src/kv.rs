@@ -1,4 +1,4 @@
-//! Keys: reads, writes, transactions and compaction.
+//! The KV API: reads, writes, transactions and compaction.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -25,7 +25,7 @@ const RANGE: Method = Method::read("/etcdserverpb.KV/Range");
 const RANGE_STREAM: Method = Method::read("/etcdserverpb.KV/RangeStream");
 const PUT: Method = Method::once("/etcdserverpb.KV/Put");
 const DELETE_RANGE: Method = Method::once("/etcdserverpb.KV/DeleteRange");
-/// For transactions that change nothing.
+/// For read-only transactions.
 const TXN_READ: Method = Method::read("/etcdserverpb.KV/Txn");
 const TXN: Method = Method::once("/etcdserverpb.KV/Txn");
 /// For transactions whose conditions let them take effect only once, however often they are sent.
@@ -73,7 +73,7 @@ impl Client {
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If the revision was already compacted or does not exist yet, or the call fails.
+    /// If the revision was already compacted or does not exist yet, or the request fails.
     pub async fn compact(&self, revision: i64, physical: bool) -> Result<CompactResponse> {
         self.unary(COMPACT, CompactionRequest { revision, physical }).await
     }
@@ -122,8 +122,9 @@ impl Client {
         })
     }
 
-    /// Sends an operation, and repeats it as long as the response is older than what the handle has already returned.
-    /// A write is never repeated. Its response is older only if the cluster was restored or replaced.
+    /// Sends an operation, and retries it as long as the response is older than what the handle has
+    /// already returned. A write is never retried. Its response is older only if the cluster was
+    /// restored or replaced.
     async fn send_in_order(&self, op: Op) -> Result<OpResponse> {
         let Some(order) = self.order() else { return Ok(self.send(op).await?.0) };
         let asked = order.load(Ordering::Relaxed);
@@ -142,8 +143,8 @@ impl Client {
         Err(Error::NoGreaterRevision)
     }
 
-    /// Sends a transaction that has the same effect however often it is sent, and retries it like a read. Does not wait
-    /// for pending keys, since such a transaction is what settles them.
+    /// Sends an idempotent transaction, and retries it like a read. Does not wait for pending keys,
+    /// since such a transaction is what settles them.
     pub(crate) async fn txn_idempotent(&self, txn: Txn) -> Result<TxnResponse> {
         self.send_txn(TXN_IDEMPOTENT, txn).await
     }
@@ -198,15 +199,15 @@ impl Kv for Client {
 }
 
 impl Get<Client> {
-    /// Reads the range in parts, if it may be too large to be held in memory at once. All parts are of the same
-    /// revision.
+    /// Reads the range in chunks, if it may be too large to be held in memory at once. All chunks
+    /// are read at the same revision.
     ///
-    /// The server refuses this for reads with a sort order or with limits on the revisions of keys.
+    /// The server rejects this for reads with a sort order or with limits on the revisions of keys.
     ///
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the server refuses the request, or the call fails.
+    /// If the server rejects the request, or the request fails.
     pub async fn stream(self) -> Result<RangeStream> {
         let mut request: RangeRequest = self.request;
         let client: Client = self.client;
@@ -221,7 +222,7 @@ impl Get<Client> {
     }
 }
 
-/// A range of keys that arrives in parts.
+/// A range of keys that arrives in chunks.
 #[derive(Debug)]
 pub struct RangeStream {
     responses: ResponseStream<RangeStreamResponse>,
@@ -229,12 +230,13 @@ pub struct RangeStream {
 }
 
 impl RangeStream {
-    /// Returns the next part, or `None` after the last. The last part has the header and the count.
+    /// Returns the next chunk, or `None` after the last. The last chunk has the header and the
+    /// count.
     ///
     /// If the future is dropped, nothing is lost: the next call continues where it stopped.
     ///
     /// # Errors
-    /// If the stream breaks. The parts that have arrived are then only a part of the range.
+    /// If the stream breaks. The chunks received so far then cover only part of the range.
     pub async fn next(&mut self) -> Result<Option<GetResponse>> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await.transpose()
     }

@@ -37,10 +37,11 @@ const TIME_TO_LIVE: Method = Method::read("/etcdserverpb.Lease/LeaseTimeToLive")
 const LEASES: Method = Method::read("/etcdserverpb.Lease/LeaseLeases");
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
-/// The wait before a broken stream is opened again, and before an unanswered request is repeated (as in clientv3).
+/// The backoff before a broken stream is opened again, and before an unanswered request is retried
+/// (as in clientv3).
 const RETRY_WAIT: Duration = Duration::from_millis(500);
 
-/// How many renewals may wait for the owner of a lease to read them. Further ones are left out.
+/// How many keep-alive responses are buffered for the owner of a lease. Further ones are dropped.
 const ANSWERS_MAX: usize = 16;
 
 /// Grants a lease.
@@ -52,7 +53,7 @@ pub struct LeaseGrant {
 }
 
 impl LeaseGrant {
-    /// Sets the id of the lease. By default the server chooses one.
+    /// Sets the ID of the lease. By default the server chooses one.
     pub fn id(mut self, id: i64) -> Self {
         self.request.id = id;
         self
@@ -64,16 +65,18 @@ impl IntoFuture for LeaseGrant {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        // Without a chosen id, the request may be repeated: if a response is lost, the lease expires by itself.
+        // Without a chosen ID, the request may be retried: if a response is lost, the lease expires
+        // by itself.
         let method = if self.request.id == 0 { GRANT } else { GRANT_WITH_ID };
         Box::pin(async move { self.client.unary(method, self.request).await })
     }
 }
 
 impl Client {
-    /// Grants a lease that lives for this number of seconds without renewal. The server may make it longer.
+    /// Grants a lease with this TTL, in seconds. The server may grant a longer one.
     ///
-    /// If the future is dropped, there may be a lease that no program knows; it expires by itself.
+    /// If the future is dropped, there may be a lease that no application knows; it expires by
+    /// itself.
     ///
     /// ```
     /// # async fn example(client: client::Client) -> client::Result<()> {
@@ -95,18 +98,18 @@ impl Client {
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If there is no such lease, or the call fails.
+    /// If there is no such lease, or the request fails.
     pub async fn lease_revoke(&self, id: i64) -> Result<LeaseRevokeResponse> {
         self.unary(REVOKE, LeaseRevokeRequest { id }).await
     }
 
-    /// Returns how long a lease has left. The TTL is -1 if there is no such lease. With `keys`, the response has the
-    /// keys that are attached to it.
+    /// Returns the remaining TTL of a lease. The TTL is -1 if there is no such lease. With `keys`,
+    /// the response has the keys that are attached to it.
     ///
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<LeaseTimeToLiveResponse> {
         let request = LeaseTimeToLiveRequest { id, keys };
         let mut response: LeaseTimeToLiveResponse = self.unary(TIME_TO_LIVE, request).await?;
@@ -121,7 +124,7 @@ impl Client {
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn leases(&self) -> Result<LeaseLeasesResponse> {
         self.unary(LEASES, LeaseLeasesRequest {}).await
     }
@@ -159,7 +162,7 @@ impl Client {
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If there is no such lease, or the call fails.
+    /// If there is no such lease, or the request fails.
     pub async fn lease_keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
         let progress = Progress::default();
         let work = self.keep_alive_attempts(id, &progress);
@@ -182,7 +185,8 @@ impl Client {
                 Err(error) => error,
             };
             progress.on_failure(&error);
-            // Each stream is opened with the current token. If a new one is refused, too, another login does not help.
+            // Each stream is opened with the current token. If a new one is rejected, too,
+            // re-authenticating does not help.
             let may_log_in = self.caller().wants_login(&error) && !token_is_new;
             token_is_new |= may_log_in;
             if !error.is_transient() && !may_log_in {
@@ -216,7 +220,7 @@ pub struct LeaseKeepAlive {
 }
 
 impl LeaseKeepAlive {
-    /// The id of the lease.
+    /// The ID of the lease.
     #[must_use]
     pub fn id(&self) -> i64 {
         self.id
@@ -227,8 +231,9 @@ impl LeaseKeepAlive {
         &self.deadline
     }
 
-    /// Returns the next renewal. An error is the last item: the lease has ended, or was not renewed in time. Renewals
-    /// that are not read in time are left out, but the lease is still kept alive.
+    /// Returns the next keep-alive response. An error is the last item: the lease has ended, or was
+    /// not renewed in time. Responses that are not read in time are dropped, but the lease is still
+    /// kept alive.
     ///
     /// If the future is dropped, nothing is lost: the next call continues where it stopped.
     pub async fn next(&mut self) -> Option<Result<LeaseKeepAliveResponse>> {

@@ -1,10 +1,12 @@
-//! A cache for keys that are read often. It answers repeated reads without a request, and is never out of date.
+//! A client-side cache for frequently read keys. It serves repeated reads locally, and is never
+//! stale.
 //!
-//! A client that reads a key also takes a lease on it. This lease is a key of its own, and allows the client to answer
-//! further reads from its cache. A client that writes a key on which another one has a lease first asks for that back,
-//! and waits. So each read sees the last write, as if all reads had gone to the cluster. This pays off for keys that
-//! are read often and written rarely. It requires that all programs that write these keys use a [`Leasing`] with the
-//! same prefix (or etcd's `leasing` package, in Go).
+//! A client that reads a key also takes a lease on it. This lease is a key of its own, and allows
+//! the client to serve further reads from its cache. A client that writes a key on which another
+//! one has a lease first asks the holder to release it, and waits. So each read sees the last
+//! write, as if all reads had gone to the cluster. This pays off for keys that are read often and
+//! written rarely. It requires that all applications that write these keys use a [`Leasing`] with
+//! the same prefix (or etcd's `leasing` package, in Go).
 //!
 //! ```
 //! # async fn example(client: client::Client) -> client::Result<()> {
@@ -46,17 +48,17 @@ use crate::op::{
 };
 use cache::{Cache, Held};
 
-/// The value that a writer gives the lease of a key to ask its holder to give it back.
+/// The value that a writer gives the lease of a key to ask its holder to release it.
 const REVOKE: &str = "REVOKE";
 
 /// How long the leases live if the client fails, in seconds (the default of sessions).
 const TTL_S: i64 = 60;
 
-/// A client that answers reads from its cache where possible. Clones share the cache.
+/// A client that serves reads from its cache where possible. Clones share the cache.
 #[derive(Clone, Debug)]
 pub struct Leasing(Arc<Inner>);
 
-/// The session, or why the cluster has refused one; `None` while that is not known.
+/// The session, or why the cluster has rejected one; `None` while that is not known.
 type SessionState = Option<Result<Session>>;
 
 #[derive(Debug)]
@@ -84,7 +86,8 @@ struct Keys {
 }
 
 impl Leasing {
-    /// Stores its leases as keys below this prefix. All programs that write the same keys must use the same prefix.
+    /// Stores its leases as keys below this prefix. All applications that write the same keys must
+    /// use the same prefix.
     #[must_use]
     pub fn new(client: &Client, prefix: impl Into<Vec<u8>>) -> Self {
         let client = client.clone();
@@ -124,12 +127,12 @@ impl Leasing {
         Txn::with_client(self.clone())
     }
 
-    /// Gives back all leases, for all clones.
+    /// Releases all leases, for all clones.
     ///
     /// If the future is dropped, the leases expire by themselves.
     ///
     /// # Errors
-    /// If the call fails. The leases then expire by themselves.
+    /// If the request fails. The leases then expire by themselves.
     pub async fn close(self) -> Result<()> {
         self.0.keeper.abort();
         self.0.keys.cache.clear();
@@ -140,7 +143,8 @@ impl Leasing {
         }
     }
 
-    /// Returns the session that holds the leases. Waits until there is one, or the cluster refuses one.
+    /// Returns the session that holds the leases. Waits until there is one, or the cluster rejects
+    /// one.
     async fn session(&self) -> Result<Session> {
         let mut session = self.0.session.clone();
         let found = session.wait_for(Option::is_some).await;
@@ -217,7 +221,7 @@ async fn keep_session(keys: Arc<Keys>, sender: watch::Sender<SessionState>) {
     }
 }
 
-/// Whether the cluster does not let this client in, so that a write must not wait for a session.
+/// Whether the cluster denies this client access, so that a write must not wait for a session.
 fn is_refusal(error: &Error) -> bool {
     use api::Error as E;
     [E::UserEmpty, E::PermissionDenied, E::InvalidAuthToken, E::AuthFailed]
@@ -226,7 +230,8 @@ fn is_refusal(error: &Error) -> bool {
 }
 
 impl Keys {
-    /// Waits before a failed call about a lease is repeated. Returns `false` if there is no need to repeat it.
+    /// Waits before a failed call about a lease is retried. Returns `false` if there is no need to
+    /// repeat it.
     async fn wait_for_retry(&self) -> bool {
         tokio::time::sleep(cache::RETRY_WAIT).await;
         !self.is_abandoned.load(Ordering::Relaxed)
@@ -292,10 +297,11 @@ impl Keys {
         Ok(shown)
     }
 
-    /// Sends a transaction on the condition that no other client has a lease on the keys that it writes. While there is
-    /// one, asks for it back and tries again.
+    /// Sends a transaction on the condition that no other client has a lease on the keys that it
+    /// writes. While there is one, asks its holder to release it, and retries.
     ///
-    /// DIFF(etcd): a write is sent once, even for a key without a lease, and is not repeated after a failure.
+    /// DIFF(etcd): a write is sent once, even for a key without a lease, and is not retried after a
+    /// failure.
     async fn write(&self, request: TxnRequest) -> Result<TxnResponse> {
         let mut writes = Vec::new();
         collect_writes(&request.success, &mut writes);
@@ -330,7 +336,7 @@ impl Keys {
         }
     }
 
-    /// Asks the holders of all leases that have prevented a write to give them back.
+    /// Asks the holders of all leases that have prevented a write to release them.
     async fn revoke_all(&self, refused: TxnResponse) -> Result<()> {
         for op in refused.responses {
             let Some(Response::ResponseRange(range)) = op.response else { continue };
@@ -354,7 +360,7 @@ impl Keys {
         if end.is_empty() { condition } else { condition.range(end) }
     }
 
-    /// Asks the holder of a lease to give it back, and waits until it has.
+    /// Asks the holder of a lease to release it, and waits until it has.
     async fn revoke(&self, holder: &KeyValue) -> Result<()> {
         let same =
             Compare::create_revision(holder.key.clone(), Comparison::Equal, holder.create_revision);
@@ -378,7 +384,7 @@ impl Keys {
         Err(Error::Unexpected("lost watcher waiting for a lease on a key"))
     }
 
-    /// Gives back a lease that a writer has asked for at this revision.
+    /// Releases a lease that a writer has asked for at this revision.
     async fn rescind(&self, key: &Bytes, revision: i64) {
         if self.cache.evict(key) > revision {
             return;
@@ -398,8 +404,8 @@ impl Keys {
     }
 }
 
-/// Watches a lease of this client, and gives it back when a writer asks for it. Ends when the lease is gone. `known` is
-/// a revision at which the lease existed.
+/// Watches a lease of this client, and releases it when a writer asks for it. Ends when the lease
+/// is gone. `known` is a revision at which the lease existed.
 async fn monitor(keys: Arc<Keys>, key: Bytes, mut known: Option<i64>) {
     let lease_key = keys.lease_key(&key);
     loop {

@@ -1,12 +1,14 @@
-//! A client for etcd v3, and so for this server. It is for Rust what clientv3 is for Go.
+//! An async Rust client for the etcd v3 API, the counterpart of Go's clientv3. It works with both
+//! etcd and quorate.
 //!
 //! # Getting started
 //!
-//! A [`Client`] is made with a [`Config`], which has at least the addresses of some members. Clones of a client are
-//! cheap, share their connections, and can be used from any task of a tokio runtime.
+//! A [`Client`] is created from a [`Config`], which has at least the addresses of some members.
+//! Clones of a client are cheap, share their connections, and can be used from any task of a tokio
+//! runtime.
 //!
-//! This program lets several machines share the configuration of a service. Each of them stores its own address, which
-//! disappears when the program ends, and follows what the others store:
+//! This example lets several machines share the configuration of a service. Each of them stores its
+//! own address, which disappears when the process exits, and watches what the others store:
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -68,18 +70,21 @@
 //!
 //! # Failures
 //!
-//! Every failure is an [`Error`]. Calls go to the connected endpoints in turn. The client reconnects to the others in
-//! the background. While no endpoint is connected, calls wait, for at most [`Config::timeout`]. After a failure:
+//! Every failure is an [`Error`]. Requests are balanced round-robin across the connected endpoints.
+//! The client reconnects to the others in the background. While no endpoint is connected, requests
+//! wait, for at most [`Config::timeout`]. After a failure:
 //!
 //! - A read is retried while the cluster is unavailable.
-//! - A write is retried only if it is certain that no server has begun to process it, or if repeating it does no harm,
-//!   as for the revocation of a lease. So it never takes effect twice.
-//! - [Watches](Client::watch) continue after the last revision that was delivered. No event is lost or repeated.
+//! - A write is retried only if it is certain that no server has begun to process it, or if it is
+//!   idempotent, like revoking a lease. So it never takes effect twice.
+//! - [Watches](Client::watch) resume after the last revision that was delivered. No event is lost
+//!   or duplicated.
 //! - [Leases](Client::lease_keep_alive) are renewed over the next connection.
-//! - A client with a [user name and password](Config::user) logs in again when its token is no longer valid, even while
-//!   calls, watches and lease renewals are in progress.
+//! - A client with a [user name and password](Config::user) re-authenticates when its token is no
+//!   longer valid, even while calls, watches and lease keep-alives are in progress.
 //!
-//! If a call fails because no endpoint is connected, [`Client::last_connect_error`] has the cause as a value.
+//! If a request fails because no endpoint is connected, [`Client::last_connect_error`] has the
+//! cause as a value.
 //!
 //! # Streams
 //!
@@ -165,7 +170,7 @@ pub use watch::{Event, EventType, KeyValue, Watch, WatchResponse, Watcher};
 /// The version of etcd's API that the client reports to servers with each request.
 pub const API_VERSION: &str = "3.7";
 
-/// Compiles the programs in the manual.
+/// Compiles the examples in the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/reference/rust-client.md")]
 struct Manual;

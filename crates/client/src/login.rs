@@ -1,7 +1,8 @@
 //! The identity of a client: its credentials, and the token that it got for them.
 //!
-//! A call that fails because its token is no longer valid requests a new one here, and is then retried. If many calls
-//! fail at the same time, there is only one login, and its result applies to all of them.
+//! A call that fails because its token is no longer valid requests a new one here, and is then
+//! retried. If many calls fail at the same time, they share one `Authenticate` RPC, and its result
+//! applies to all of them.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,10 +15,11 @@ use crate::channel::Metadata;
 use crate::error::{Error, Result};
 use crate::secret::Secret;
 
-/// A login can be repeated: if a response is lost, its token expires by itself.
+/// Authentication can be retried: if a response is lost, its token expires by itself.
 const AUTHENTICATE: Method = Method::idempotent("/etcdserverpb.Auth/Authenticate");
 
-/// How long a token counts as fresh. With an older one, the client logs in again before it opens a stream.
+/// How long a token counts as fresh. With an older one, the client re-authenticates before it opens
+/// a stream.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// The credentials that the user has configured.
@@ -32,7 +34,7 @@ pub(crate) enum Credentials {
 pub(crate) struct Identity {
     /// Calls read it on any thread; the lock is held only briefly.
     known: Mutex<Known>,
-    /// Locked during a login, so that there is only one at a time.
+    /// Locked during authentication, so that there is only one at a time.
     login: tokio::sync::Mutex<LastLogin>,
 }
 
@@ -42,11 +44,11 @@ struct Known {
     token: Option<Secret>,
     /// When the token was obtained; `None` if the next stream needs a new one.
     since: Option<Instant>,
-    /// The number of logins that have begun.
+    /// The number of authentication attempts that have started.
     logins: u64,
 }
 
-/// The result of the last login.
+/// The result of the last authentication attempt.
 #[derive(Debug, Default)]
 struct LastLogin {
     number: u64,
@@ -90,8 +92,8 @@ impl Identity {
         }
         match &known.credentials {
             Some(Credentials::Token(_)) => false,
-            // `UserEmpty` means that the call had no token, for example because authentication was off when the client
-            // logged in.
+            // `UserEmpty` means that the call had no token, for example because authentication was
+            // off when the client authenticated.
             Some(Credentials::Password { .. }) => is_old || error.is(api::Error::UserEmpty),
             // A client with a certificate needs no token. The error only says that users or roles have changed during
             // the call, so that a retry may succeed.
@@ -101,10 +103,10 @@ impl Identity {
 }
 
 impl Caller {
-    /// Logs in if the client has a name and a password, and its token is still `old`.
+    /// Authenticates if the client has a name and a password, and its token is still `old`.
     ///
     /// # Errors
-    /// If the login fails. The call that needs it has not taken effect then.
+    /// If authentication fails. The call that needs it has not taken effect then.
     pub(crate) async fn log_in(&self, old: Option<&Secret>) -> Result<()> {
         let identity = self.identity();
         let asked_after = identity.known().logins;
@@ -131,8 +133,8 @@ impl Caller {
         Ok(())
     }
 
-    /// Logs in before a stream is opened, unless the token is fresh: some servers do not refuse a stream with an old
-    /// token at once.
+    /// Authenticates before a stream is opened, unless the token is fresh: some servers do not
+    /// reject a stream with an old token at once.
     pub(crate) async fn log_in_for_stream(&self) -> Result<()> {
         let (token, since) = {
             let known = self.identity().known();
@@ -144,7 +146,8 @@ impl Caller {
         self.log_in(token.as_ref()).await
     }
 
-    /// Logs in as another user, who replaces the current one if that succeeds. Returns whether authentication is on.
+    /// Authenticates as another user, who replaces the current one if that succeeds. Returns
+    /// whether authentication is on.
     pub(crate) async fn change_user(&self, name: String, password: String) -> Result<bool> {
         let identity = self.identity();
         let password = Secret::from(password);
@@ -153,7 +156,7 @@ impl Caller {
         let is_on = token.is_some();
         identity.known().credentials = Some(Credentials::Password { name, password });
         identity.set_token(token);
-        // If the login of the previous user failed, that does not concern the new one.
+        // If authentication of the previous user failed, that does not concern the new one.
         last.failure = None;
         Ok(is_on)
     }

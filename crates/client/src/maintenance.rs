@@ -1,4 +1,4 @@
-//! Calls for operators. Those that concern a single member need its endpoint.
+//! The Maintenance API. RPCs that concern a single member take its endpoint.
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
@@ -31,18 +31,19 @@ impl Client {
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn alarm_list(&self) -> Result<AlarmResponse> {
         self.unary(ALARM, AlarmRequest::default()).await
     }
 
-    /// Raises an alarm in the name of a member, for example to try out monitoring. It has the effect of a real one until
-    /// it is disarmed: with [`AlarmType::Nospace`], the cluster refuses writes that need space.
+    /// Raises an alarm on behalf of a member, for example to try out monitoring. It has the effect
+    /// of a real one until it is disarmed: with [`AlarmType::Nospace`], the cluster rejects writes
+    /// that need space.
     ///
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn alarm_activate(&self, alarm: AlarmMember) -> Result<AlarmResponse> {
         let AlarmMember { member_id, alarm } = alarm;
         let action = AlarmAction::Activate.into();
@@ -55,7 +56,7 @@ impl Client {
     /// If the future is dropped, some of the alarms may be disarmed.
     ///
     /// # Errors
-    /// If a call fails.
+    /// If a request fails.
     pub async fn alarm_disarm(&self, alarm: AlarmMember) -> Result<AlarmResponse> {
         if alarm != AlarmMember::default() {
             return self.disarm(alarm).await;
@@ -77,7 +78,7 @@ impl Client {
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn status(&self, endpoint: &str) -> Result<StatusResponse> {
         self.unary_at(endpoint, STATUS, StatusRequest {}).await
     }
@@ -87,7 +88,7 @@ impl Client {
     /// If the future is dropped, the member continues.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn defragment(&self, endpoint: &str) -> Result<DefragmentResponse> {
         self.unary_at(endpoint, DEFRAGMENT, DefragmentRequest {}).await
     }
@@ -97,7 +98,7 @@ impl Client {
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the revision was compacted or does not exist yet, or the call fails.
+    /// If the revision was compacted or does not exist yet, or the request fails.
     pub async fn hash_kv(&self, endpoint: &str, revision: i64) -> Result<HashKvResponse> {
         self.unary_at(endpoint, HASH_KV, HashKvRequest { revision }).await
     }
@@ -107,7 +108,7 @@ impl Client {
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn hash(&self, endpoint: &str) -> Result<HashResponse> {
         self.unary_at(endpoint, HASH, HashRequest {}).await
     }
@@ -117,7 +118,7 @@ impl Client {
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If the endpoint is not the leader, or the call fails.
+    /// If the endpoint is not the leader, or the request fails.
     pub async fn move_leader(&self, target_id: u64) -> Result<MoveLeaderResponse> {
         self.unary(MOVE_LEADER, MoveLeaderRequest { target_id }).await
     }
@@ -127,7 +128,7 @@ impl Client {
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If the cluster refuses it, or the call fails.
+    /// If the cluster rejects it, or the request fails.
     pub async fn downgrade(
         &self,
         action: DowngradeAction,

@@ -29,7 +29,7 @@ use crate::op::{Get, GetResponse, prefix_end};
 use crate::step::Step;
 use crate::watch::Watcher;
 
-/// The number of keys in each part of the base (as in clientv3).
+/// The batch size of the initial sync, in keys (as in clientv3).
 const PART_KEYS: i64 = 1000;
 
 /// Reads the keys with a prefix as of one revision, and then follows their changes since.
@@ -59,7 +59,7 @@ impl Syncer {
     /// The future can be dropped, and the method called again.
     ///
     /// # Errors
-    /// If a call fails.
+    /// If a request fails.
     pub async fn sync_base(&mut self) -> Result<BaseStream> {
         if self.revision == 0 {
             let answer = self.range(Bytes::new()).count_only().await?;
@@ -69,7 +69,7 @@ impl Syncer {
         Ok(BaseStream { syncer: self.clone(), next, reading: Step::default() })
     }
 
-    /// Watches the changes since the revision of the base.
+    /// Watches the changes since the revision of the initial sync.
     ///
     /// The future can be dropped, and the method called again.
     ///
@@ -96,11 +96,11 @@ impl Syncer {
     }
 }
 
-/// The keys as of one revision, in parts; made by [`Syncer::sync_base`].
+/// The keys as of one revision, in chunks; made by [`Syncer::sync_base`].
 #[derive(Debug)]
 pub struct BaseStream {
     syncer: Syncer,
-    /// Where the next part begins.
+    /// Where the next chunk begins.
     next: Option<Bytes>,
     reading: Step<GetResponse>,
 }
@@ -110,19 +110,19 @@ pub struct BaseStream {
 pub type Base = BaseStream;
 
 impl BaseStream {
-    /// Returns the next part, or `None` after the last.
+    /// Returns the next chunk, or `None` after the last.
     ///
     /// If the future is dropped, nothing is lost: the next call continues where it stopped.
     ///
     /// # Errors
-    /// If the call fails. Calling this again repeats the same part.
+    /// If the request fails. Calling this again retries the same chunk.
     pub async fn next(&mut self) -> Result<Option<GetResponse>> {
         self.reading.cancel();
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await.transpose()
     }
 }
 
-/// An error does not end the stream: it then reads the same part again.
+/// An error does not end the stream: it then reads the same chunk again.
 impl Stream for BaseStream {
     type Item = Result<GetResponse>;
 

@@ -114,7 +114,7 @@ impl Manager {
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If a key does not begin with `<target>/`, or the call fails.
+    /// If a key does not begin with `<target>/`, or the request fails.
     pub async fn update(&self, updates: impl IntoIterator<Item = Update>) -> Result<()> {
         let mut txn: Txn<Client> = self.client.txn();
         for update in updates {
@@ -140,7 +140,8 @@ impl Manager {
         Ok(())
     }
 
-    /// Adds an endpoint. It is removed when the lease ends; a lease of 0 means none.
+    /// Adds an endpoint. It is removed when the lease expires or is revoked; a lease of 0 means
+    /// none.
     ///
     /// If the future is dropped, the request may or may not take effect.
     ///
@@ -165,12 +166,12 @@ impl Manager {
         self.update([Update::Delete { key: key.into() }]).await
     }
 
-    /// Lists the endpoints by their keys. Values that are not endpoints are left out.
+    /// Lists the endpoints by their keys. Values that are not endpoints are skipped.
     ///
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn list(&self) -> Result<BTreeMap<String, Endpoint>> {
         let answer = self.client.get(format!("{}/", self.target)).prefix().serializable().await?;
         Ok(answer.kvs.iter().filter_map(endpoint).collect())
@@ -181,7 +182,7 @@ impl Manager {
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If a call fails.
+    /// If a request fails.
     pub async fn watch(&self) -> Result<EndpointWatcher> {
         let known = BTreeSet::new();
         let state = State::watching(&known, self.clone().start().await?);
@@ -242,8 +243,8 @@ impl State {
     }
 }
 
-// Released programs may rely on these, which the `Client` inside would take away. A panic leaves a client as usable as any of
-// its clones.
+// Released applications may rely on these, which the `Client` inside would take away. A panic
+// leaves a client as usable as any of its clones.
 impl UnwindSafe for EndpointWatcher {}
 impl RefUnwindSafe for EndpointWatcher {}
 

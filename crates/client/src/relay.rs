@@ -24,10 +24,10 @@ use crate::{Client, Error, Kv, Op, OpResponse};
 #[cfg(feature = "tls")]
 use crate::{channel::Socket, endpoint::Target};
 
-/// When a failed call is sent again.
+/// The retry policy of a relayed RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
-    /// Whenever a member is unavailable. For calls that may take effect twice.
+    /// Whenever a member is unavailable. For idempotent RPCs.
     IfUnavailable,
     /// Only if it is certain that no member has begun to process it.
     IfUnsent,
@@ -46,7 +46,7 @@ impl Relay {
         Self(client.with_options(CallOptions { timeout: None, require_leader, token }))
     }
 
-    /// Makes a call with one request and one response. The client's namespace and ordering do not apply.
+    /// Makes a unary RPC. The client's namespace and ordering do not apply.
     pub async fn unary(&self, rpc: Rpc, retry: Retry, request: Bytes) -> Result<Bytes, Status> {
         let method = match retry {
             Retry::IfUnavailable => Method::idempotent(rpc.method().path),
@@ -79,8 +79,8 @@ impl Relay {
         Ok(Stream { sender, responses: opening.await.map_err(status)? })
     }
 
-    /// Makes a call with one request and many responses on a connection of its own, so that it holds up no other calls
-    /// if it is read slowly. It is retried until a member begins to respond.
+    /// Makes a server-streaming RPC on a connection of its own, so that it blocks no other RPCs if
+    /// it is read slowly. It is retried until a member begins to respond.
     pub async fn download(&self, rpc: Rpc, request: Bytes) -> Result<Stream, Status> {
         let caller = self.0.caller().with_own_connections().map_err(status)?;
         let progress = Progress::default();

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// A text that `Debug` does not show. Clones share it, and it is freed with the last of them.
+/// A string that `Debug` does not show. Clones share it, and it is freed with the last of them.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Secret(Arc<str>);
 
 impl Secret {
-    /// The text, which may be sent to the server and nowhere else.
+    /// The string, which may be sent to the server and nowhere else.
     pub(crate) fn reveal(&self) -> &str {
         &self.0
     }

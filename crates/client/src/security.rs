@@ -1,4 +1,4 @@
-//! How connections are encrypted: the settings of a client, and what follows from them for each endpoint.
+//! The client's TLS configuration, and how it applies to each endpoint.
 
 #[cfg(feature = "tls")]
 use std::path::PathBuf;
@@ -12,10 +12,10 @@ use tls::Options;
 use crate::endpoint::Scheme;
 use crate::error::{Error, Result};
 
-/// The protocols that the client offers over TLS for gRPC calls.
+/// The ALPN protocols for gRPC.
 const GRPC_PROTOCOLS: &[&str] = &["h2"];
 
-/// The protocols that the client offers over TLS for HTTP pages.
+/// The ALPN protocols for plain HTTP requests.
 const HTTP_PROTOCOLS: &[&str] = &["http/1.1"];
 
 /// A build without TLS has no connectors.
@@ -25,9 +25,9 @@ pub(crate) enum Connector {}
 
 /// How a client uses TLS: which servers it trusts, and which certificate it presents.
 ///
-/// Files are in PEM format. They are read again when they have changed, so that certificates can be replaced while the
-/// program runs. A new file that can't be used is reported in the log, and the previous one stays in use. The methods
-/// that end in `_pem` take the contents from memory instead.
+/// Files are in PEM format. They are reloaded when they change, so that certificates can be rotated
+/// while the application runs. A new file that can't be used is reported in the log, and the
+/// previous one stays in use. The methods that end in `_pem` take the contents from memory instead.
 ///
 /// ```no_run
 /// # async fn example() -> client::Result<()> {
@@ -44,7 +44,7 @@ pub(crate) enum Connector {}
 pub struct Tls(#[cfg(feature = "tls")] Options, #[cfg(not(feature = "tls"))] ());
 
 impl Tls {
-    /// Trusts servers whose certificate was signed by an authority that this system trusts, and presents no
+    /// Trusts servers whose certificate was signed by a CA that this system trusts, and presents no
     /// certificate.
     pub fn new() -> Self {
         Self::default()
@@ -58,7 +58,7 @@ impl Tls {
         self.connector(GRPC_PROTOCOLS).map(drop)
     }
 
-    /// A connector for HTTP pages, for a request that belongs to no client.
+    /// A connector for HTTP endpoints, for a request that belongs to no client.
     pub(crate) fn http_connector(&self) -> Result<Connector> {
         self.connector(HTTP_PROTOCOLS)
     }
@@ -76,10 +76,11 @@ impl Tls {
     }
 }
 
-// Without the feature, a program that needs these settings fails when it is built, and not when it runs.
+// Without the feature, an application that needs these settings fails when it is built, and not
+// when it runs.
 #[cfg(feature = "tls")]
 impl Tls {
-    /// Trusts only servers whose certificate was signed by one of the authorities in this file.
+    /// Trusts only servers whose certificate was signed by one of the CAs in this file.
     pub fn authorities(mut self, path: impl Into<PathBuf>) -> Self {
         self.0.trusted_ca = Some(path.into());
         self
@@ -90,7 +91,7 @@ impl Tls {
         Self(self.0.with_trusted_ca_pem(pem))
     }
 
-    /// Presents this certificate to servers that ask for one.
+    /// Presents this client certificate to servers that request one (mTLS).
     pub fn certificate(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         let path = |path: PathBuf| Some(path).filter(|path| !path.as_os_str().is_empty());
         self.0.cert = path(cert.into());
@@ -130,9 +131,9 @@ impl From<Options> for Tls {
 pub(crate) struct Security {
     /// The user's settings. Without any, `https://` and `unixs:` endpoints use the default ones.
     settings: Option<Tls>,
-    /// The connector for gRPC calls. Made when it is first needed.
+    /// The connector for gRPC calls. Created lazily.
     grpc: Arc<OnceLock<Connector>>,
-    /// The connector for HTTP pages. Made when it is first needed.
+    /// The connector for HTTP endpoints. Created lazily.
     http: Arc<OnceLock<Connector>>,
 }
 
@@ -155,7 +156,7 @@ impl Security {
         self.cached(&self.grpc, GRPC_PROTOCOLS, scheme)
     }
 
-    /// Like [`Self::connector`], for HTTP pages.
+    /// Like [`Self::connector`], for HTTP endpoints.
     pub(crate) fn http_connector(&self, scheme: Scheme) -> Result<Option<Connector>> {
         self.cached(&self.http, HTTP_PROTOCOLS, scheme)
     }

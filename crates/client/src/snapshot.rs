@@ -30,12 +30,12 @@ const SECTOR_BYTES: u64 = 512;
 const FILE_MODE: u32 = 0o600;
 
 impl Client {
-    /// Reads the database of the member that responds, in parts, followed by its trailer.
+    /// Reads the database of the member that responds, in chunks, followed by its trailer.
     ///
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn snapshot(&self) -> Result<Snapshot> {
         let caller = self.caller();
         let options = self.options();
@@ -59,13 +59,13 @@ impl Client {
 
     /// Saves the database of the member that responds. With a single endpoint it is certain which member that is.
     ///
-    /// The data is first written to a file that is named like `path`, with `.part` appended. When it is complete, it is
-    /// checked against its trailer, synced, and renamed to `path`. If the call fails, or the future is dropped before
-    /// all data has arrived, the partial file is removed, and a file that existed at `path` stays. `progress` is called
-    /// after each part.
+    /// The data is first written to a file that is named like `path`, with `.part` appended. When
+    /// it is complete, it is checked against its trailer, fsynced, and renamed to `path`. If the
+    /// request fails, or the future is dropped before all data has arrived, the partial file is
+    /// removed, and a file that existed at `path` stays. `progress` is called after each chunk.
     ///
     /// # Errors
-    /// If the call fails, the file can't be written, or the data is incomplete or damaged.
+    /// If the request fails, the file can't be written, or the data is incomplete or corrupted.
     pub async fn snapshot_save(
         &self,
         path: impl AsRef<Path>,
@@ -83,7 +83,7 @@ impl Client {
             });
         }
         let size = part.size;
-        // Syncing and renaming block the thread, so they run on another one.
+        // The fsync and the rename block, so they run on another thread.
         let target = path.to_owned();
         tokio::task::spawn_blocking(move || part.finish(&target))
             .await
@@ -124,7 +124,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Returns the next part, or `None` after the last. The last part is the trailer.
+    /// Returns the next chunk, or `None` after the last. The last chunk is the trailer.
     ///
     /// If the future is dropped, nothing is lost: the next call continues where it stopped.
     ///
@@ -189,7 +189,7 @@ impl PartFile {
         Ok(())
     }
 
-    /// Checks the file, syncs it, and gives it its final name.
+    /// Checks the file, fsyncs it, and renames it into place.
     fn finish(mut self, target: &Path) -> Result<()> {
         if self.size % SECTOR_BYTES != TRAILER_BYTES as u64 {
             let text = format!("sha256 checksum not found [bytes: {}]", self.size);
@@ -211,7 +211,7 @@ impl PartFile {
 
     fn rename(&self, target: &Path) -> io::Result<()> {
         fs::rename(&self.path, target)?;
-        // The new name is on disk only after the directory is synced.
+        // The rename is durable only after the directory is fsynced.
         OsDisk.sync_dir(target.parent().unwrap_or(Path::new(".")))
     }
 }

@@ -10,8 +10,8 @@ use crate::error::{Error, Result};
 
 /// Runs one step of a stream at a time, on a task that ends when this is dropped.
 ///
-/// A future that the stream kept would stand still while the stream is not polled. In the middle of a login, it would
-/// then block all other calls of the client that need one.
+/// A future that the stream kept would make no progress while the stream is not polled. In the
+/// middle of authentication, it would then block all other calls of the client that need a token.
 #[derive(Debug)]
 pub(crate) struct Step<T>(Option<JoinHandle<Result<T>>>);
 
@@ -42,7 +42,7 @@ impl<T: Send + 'static> Step<T> {
 }
 
 impl<T> Step<T> {
-    /// Gives up the running step, so that the next one has the whole timeout.
+    /// Cancels the running step, so that the next one has the whole timeout.
     pub(crate) fn cancel(&mut self) {
         if let Some(task) = self.0.take() {
             task.abort();

@@ -1,9 +1,9 @@
-//! Watches that continue when connections break and members restart.
+//! Watches that resume when connections break and members restart.
 //!
-//! All watchers of a client share one stream, or two if some of them require a leader. When a stream breaks, a new one
-//! is opened, and each watcher continues after the last revision that it was given. If the owner of a watcher does not
-//! keep up, the watcher is cancelled on the server, and created again when its queue has room. So it neither delays the
-//! others nor fills the memory.
+//! All watchers of a client share one stream, or two if some of them require a leader. When a
+//! stream breaks, a new one is opened, and each watcher resumes after the last revision that it was
+//! given. If the owner of a watcher does not keep up, the watcher is cancelled on the server, and
+//! created again when its queue has capacity. So it neither delays the others nor exhausts memory.
 
 mod queue;
 mod watches;
@@ -39,10 +39,10 @@ pub use api::mvccpb::{Event, KeyValue};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// The first wait before a broken stream is opened again (as in clientv3).
+/// The initial backoff before a broken stream is opened again (as in clientv3).
 const REOPEN_WAIT: Duration = Duration::from_millis(1);
 
-/// The longest such wait (as in clientv3).
+/// The maximum backoff (as in clientv3).
 const REOPEN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The key of the next watcher. Keys increase in the order in which watchers are requested.
@@ -95,7 +95,7 @@ impl Watch {
         Self { client, request, created_notify: false }
     }
 
-    /// Watches all keys that begin with this one.
+    /// Watches all keys with this prefix.
     pub fn prefix(mut self) -> Self {
         to_prefix(&mut self.request.key, &mut self.request.range_end);
         self
@@ -107,7 +107,7 @@ impl Watch {
         self
     }
 
-    /// Watches the keys from this one up to `end`, which is excluded.
+    /// Watches the keys from this one up to `end` (exclusive).
     pub fn range(mut self, end: impl Into<Vec<u8>>) -> Self {
         self.request.range_end = end.into().into();
         self
@@ -137,19 +137,19 @@ impl Watch {
         self
     }
 
-    /// Allows the server to split large responses. The client puts them together again.
+    /// Allows the server to fragment large responses. The client reassembles them.
     pub fn fragment(mut self) -> Self {
         self.request.fragment = true;
         self
     }
 
-    /// Leaves out puts.
+    /// Filters out put events.
     pub fn no_put(mut self) -> Self {
         self.request.filters.push(FilterType::Noput.into());
         self
     }
 
-    /// Leaves out deletions.
+    /// Filters out delete events.
     pub fn no_delete(mut self) -> Self {
         self.request.filters.push(FilterType::Nodelete.into());
         self

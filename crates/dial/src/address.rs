@@ -23,12 +23,12 @@ pub(crate) fn literal(text: &str) -> Option<SocketAddr> {
         return Some(SocketAddr::new(text.parse::<IpAddr>().ok()?.to_canonical(), 0));
     };
     ip.parse::<Ipv6Addr>().ok()?;
-    // The C library knows the numbers of the interfaces. For an address, it asks no name server.
+    // The C library knows the numbers of the interfaces. For an address, it queries no name server.
     format!("[{text}]:0").parse().ok().or_else(|| (text, 0).to_socket_addrs().ok()?.next())
 }
 
-/// Whether name servers are asked for this text: its labels are letters, digits, `_` and inner `-`, and it is not only
-/// numbers.
+/// Whether name servers are queried for this name: its labels are letters, digits, `_` and inner
+/// `-`, and it is not only numbers.
 pub(crate) fn is_domain_name(text: &str) -> bool {
     let name = without_root(text);
     let is_label = |label: &str| {
@@ -42,8 +42,8 @@ pub(crate) fn is_domain_name(text: &str) -> bool {
         && name.contains(|c: char| c != '.' && !c.is_ascii_digit())
 }
 
-/// Whether a name is below `localhost` or `invalid`. hickory's resolver answers for these by itself (RFC 6761), while Go
-/// asks the name servers, and private ones do have such zones.
+/// Whether a name is below `localhost` or `invalid`. hickory's resolver answers for these by itself
+/// (RFC 6761), while Go queries the name servers, and private ones do have such zones.
 pub(crate) fn is_reserved(name: &str) -> bool {
     let last = without_root(name).rsplit('.').next().unwrap_or_default();
     ["localhost", "invalid"].iter().any(|zone| last.eq_ignore_ascii_case(zone))

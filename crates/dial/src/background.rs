@@ -1,8 +1,8 @@
-//! Runs lookups on a thread of their own, which the first one starts.
+//! Runs DNS lookups on a dedicated thread, which starts with the first lookup.
 //!
-//! A caller only waits for an answer, so it can leave at its time limit, and neither the end of its runtime nor that of
-//! the program waits for a lookup. Callers with the same question share one lookup, as in Go. That lets a member reach
-//! its peers even if the name server takes longer than one attempt to connect may take.
+//! A caller only waits for the result, so it can give up at its timeout, and a lookup never delays
+//! runtime shutdown or process exit. Callers with the same query share one lookup, like Go's
+//! singleflight. That lets a member reach its peers even if DNS takes longer than the dial timeout.
 
 use std::io;
 use std::pin::pin;
@@ -24,7 +24,7 @@ const GRACE: Duration = Duration::from_secs(1);
 
 type Outlet<A> = watch::Sender<Option<A>>;
 
-/// The running lookups, by their questions.
+/// The lookups in flight, by query.
 pub(crate) struct Lookups<Q, A>(Mutex<Vec<(Q, Weak<Outlet<A>>)>>);
 
 impl<Q, A> Lookups<Q, A>
@@ -36,7 +36,8 @@ where
         Self(Mutex::new(Vec::new()))
     }
 
-    /// Waits at most `limit` for the answer. Starts `look_up`, unless it already runs for this question.
+    /// Waits at most `limit` for the response. Starts `look_up`, unless it already runs for this
+    /// query.
     pub(crate) async fn ask<F: Future<Output = A> + Send + 'static>(
         &'static self,
         question: Q,
@@ -122,7 +123,8 @@ pub fn wait<T>(lookup: impl Future<Output = T>) -> T {
     }
 
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    // Within a task that has used up its turn, tokio would otherwise wait for that task to yield.
+    // Within a task that has used up its cooperative scheduling budget, tokio would otherwise wait
+    // for that task to yield.
     let mut lookup = pin!(tokio::task::unconstrained(lookup));
     loop {
         match lookup.as_mut().poll(&mut Context::from_waker(&waker)) {

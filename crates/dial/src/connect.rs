@@ -12,10 +12,10 @@ use crate::{Error, resolve};
 
 /// The head start of the preferred address family (RFC 8305).
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
-/// The least time for one address, unless less is left.
+/// The minimum timeout for one address, unless less time is left.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
-/// Connects to `host:port` within `limit`, which includes the lookup. Small writes are sent at once.
+/// Connects to `host:port` within `limit`, which includes the lookup. Sets `TCP_NODELAY`.
 ///
 /// The addresses of each family are tried in turn, and share the time. The second family starts when the first has
 /// failed, or after 300 ms.
@@ -52,7 +52,8 @@ pub async fn connect_from(
     Box::pin(race(&targets, time_left, |target| attempt(source, target))).await
 }
 
-/// Tries the family of the first target, and after a delay the other one beside it.
+/// Happy Eyeballs: tries the address family of the first target, and after a delay the other family
+/// in parallel.
 async fn race<T, F: Future<Output = io::Result<T>>>(
     targets: &[SocketAddr],
     time_left: impl Fn() -> Duration,

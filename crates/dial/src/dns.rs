@@ -1,6 +1,8 @@
-//! Asks the name servers with hickory's resolver, which tries the search domains, the servers and both families.
+//! Queries the name servers with hickory's resolver, which tries the search domains, the servers
+//! and both families.
 //!
-//! Each lookup has a resolver of its own. So it follows the settings of the moment, and, as in Go, caches nothing.
+//! Each lookup has a resolver of its own. So it follows the current settings, and, as in Go, caches
+//! nothing.
 
 mod server;
 mod socket;
@@ -26,12 +28,12 @@ use crate::settings::Settings;
 use crate::{Error, Reason};
 use server::Servers;
 
-/// Limits the lookups that ask servers at the same time. Each has up to two sockets.
+/// Limits the lookups that query servers at the same time. Each has up to two sockets.
 static PERMITS: Semaphore = Semaphore::const_new(16);
-/// hickory's limit for all servers together must not pass before the last one has had its own time.
+/// hickory's overall timeout must not expire before the last server has had its full timeout.
 const POOL_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The addresses of a host, in the order of the answers.
+/// The addresses of a host, in the order of the responses.
 pub(crate) async fn addresses(host: &str, settings: &Settings) -> Result<Vec<IpAddr>, Error> {
     look_up(host, settings, async |name, servers| {
         Ok(resolver(settings, servers)?.lookup_ip(name).await?.iter().collect())
@@ -59,8 +61,8 @@ pub(crate) async fn pointers(ip: IpAddr, settings: &Settings) -> Result<Vec<RDat
     .await
 }
 
-/// Asks the servers for just this name. hickory's resolver would not ask them for a reserved name or for the name of a
-/// loopback address.
+/// Queries the servers for just this name. hickory's resolver would not query them for a reserved
+/// name or for the name of a loopback address.
 async fn ask_pool(
     mut name: Name,
     kind: RecordType,
@@ -76,7 +78,7 @@ async fn ask_pool(
     Ok(answer.await?.into_message().answers.into_iter().map(|record| record.data).collect())
 }
 
-/// Runs `ask` when it has a permit, and words its error as Go does.
+/// Runs `ask` when it has a permit, and formats its error as Go does.
 async fn look_up<T>(
     text: &str,
     settings: &Settings,
@@ -105,7 +107,7 @@ fn resolver(settings: &Settings, servers: Servers) -> Result<Resolver<Servers>, 
 fn name_servers(settings: &Settings) -> Vec<NameServerConfig> {
     let mut servers = Vec::new();
     for address in &settings.servers {
-        // `Servers` turns to TCP by itself.
+        // `Servers` falls back to TCP by itself.
         let mut server = NameServerConfig::udp(address.ip());
         server.connections.iter_mut().for_each(|connection| connection.port = address.port());
         servers.push(server);
@@ -120,7 +122,7 @@ fn name_servers(settings: &Settings) -> Vec<NameServerConfig> {
 fn options(settings: &Settings) -> ResolverOpts {
     let mut options = ResolverOpts::default();
     options.ndots = settings.ndots;
-    // hickory counts only the repetitions.
+    // hickory counts only the retries.
     options.attempts = settings.attempts - 1;
     options.timeout = POOL_TIMEOUT;
     options.num_concurrent_reqs = 1;

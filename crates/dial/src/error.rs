@@ -1,4 +1,4 @@
-//! Why a lookup failed, in the words of Go's resolver.
+//! Lookup errors, with the messages of Go's resolver.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ pub enum Error {
     Lookup {
         /// The name that was looked up.
         name: String,
-        /// The name server that was asked last.
+        /// The name server that was queried last.
         server: Option<SocketAddr>,
         /// What went wrong.
         reason: Reason,
@@ -42,13 +42,13 @@ pub enum Reason {
     /// The server answered with an error code, or with a message that is not valid.
     #[error("server misbehaving")]
     Misbehaving,
-    /// The server neither has the zone nor asks other servers.
+    /// The server is neither authoritative nor recursive.
     #[error("lame referral")]
     LameReferral,
     /// A record points to a name that is not a host name.
     #[error("DNS response contained records which contain invalid names")]
     InvalidTarget,
-    /// The time limit of the caller or of `resolv.conf` has passed.
+    /// The timeout of the caller or of `resolv.conf` has passed.
     #[error("i/o timeout")]
     Timeout,
     /// An error of the operating system.

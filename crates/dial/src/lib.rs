@@ -1,8 +1,9 @@
 //! Looks up names and opens TCP connections as Go does, and finds the members of an etcd cluster in DNS.
 //!
-//! [`connect`] is the dialer of all programs. [`resolve`] finds addresses, [`names_of`] names, and [`srv`] members. Each
-//! takes a time limit, for which [`Duration::MAX`] means none. An IP address needs no lookup: no file is read, and no
-//! thread is started. Lookups work in any runtime, and code without one passes them to [`wait`].
+//! [`connect`] is the dialer of all binaries. [`resolve`] finds addresses, [`names_of`] names, and
+//! [`srv`] members. Each takes a timeout, for which [`Duration::MAX`] means none. An IP address
+//! needs no lookup: no file is read, and no thread is started. Lookups work in any runtime, and
+//! code without one passes them to [`wait`].
 //!
 //! ```
 //! use std::time::Duration;

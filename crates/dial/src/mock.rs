@@ -17,7 +17,8 @@ pub fn record(target: &str, port: u16) -> Record {
     Record { target: target.to_owned(), port, priority: 0, weight: 0 }
 }
 
-/// Serves records under their names until the process ends. Returns the value for [`crate::srv::SERVERS_VARIABLE`].
+/// Serves records under their names until the process exits. Returns the value for
+/// [`crate::srv::SERVERS_VARIABLE`].
 ///
 /// # Errors
 /// If a name is too long, or no port can be opened.
@@ -37,7 +38,8 @@ pub fn serve<'a>(records: impl IntoIterator<Item = (&'a str, Record)>) -> io::Re
     Ok(address.to_string())
 }
 
-/// Serves the addresses of hosts, and the names of these addresses, at `address` until the process ends.
+/// Serves the addresses of hosts, and the names of these addresses, at `address` until the process
+/// exits.
 ///
 /// # Errors
 /// If a name is too long, or the port can't be opened.
@@ -74,7 +76,8 @@ pub(crate) fn answer(query: &Message, zone: &[(Name, RData)]) -> Message {
     answer
 }
 
-/// Encodes an answer. One that is too long for the client's datagrams is cut off, even within a record.
+/// Encodes a response. One that is too long for the client's datagrams is truncated, even within a
+/// record.
 pub(crate) fn encode(query: &Message, answer: &Message, is_udp: bool) -> Vec<u8> {
     let size_max = usize::from(if is_udp { query.max_payload() } else { u16::MAX });
     let mut answer = answer.clone();

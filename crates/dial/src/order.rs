@@ -35,7 +35,7 @@ fn source_for(mut to: SocketAddr) -> Option<IpAddr> {
 fn merit(from: IpAddr, to: IpAddr) -> impl Ord {
     let (_, source_label) = policy(from);
     let (precedence, label) = policy(to);
-    // Among IPv4 addresses, rule 9 would undo the rotation with which name servers spread the load.
+    // Among IPv4 addresses, rule 9 would defeat round-robin DNS.
     let common_bits = match (from, to) {
         (IpAddr::V6(from), IpAddr::V6(to)) => {
             (from.to_bits() ^ to.to_bits()).leading_zeros().min(64)

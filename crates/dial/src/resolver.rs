@@ -61,7 +61,8 @@ impl Resolver {
         limit: Duration,
     ) -> Result<Vec<SocketAddr>, Error> {
         if without_root(host).eq_ignore_ascii_case("localhost") {
-            // DIFF(etcd): the default URLs work without a hosts file, and no name server is asked (RFC 6761).
+            // DIFF(etcd): the default URLs work without a hosts file, and no name server is queried
+            // (RFC 6761).
             let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
             return Ok(self.in_hosts(host).unwrap_or_else(|| sorted(loopback)));
         }
@@ -72,7 +73,8 @@ impl Resolver {
             }
             sources.remove(0);
         }
-        // Every C library reads addresses such as `127.1`, and asks the name servers for reserved names.
+        // Every C library reads addresses such as `127.1`, and queries the name servers for
+        // reserved names.
         if !is_domain_name(host) || is_reserved(host) {
             sources.retain(|source| *source != Source::Library);
             sources.insert(0, Source::Library);

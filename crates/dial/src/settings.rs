@@ -1,4 +1,4 @@
-//! The settings for questions to name servers.
+//! The DNS resolver configuration.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,19 +20,19 @@ pub(crate) struct Settings {
     pub(crate) search: Vec<String>,
     /// A name with this many dots is tried as it is before it is tried in the search domains.
     pub(crate) ndots: usize,
-    /// The time for one answer of one server.
+    /// The timeout of one query to one server.
     pub(crate) timeout: Duration,
-    /// How often each server is asked; at least once.
+    /// How often each server is queried; at least once.
     pub(crate) attempts: usize,
     pub(crate) rotates: bool,
     pub(crate) is_tcp_only: bool,
-    /// Whether the question for IPv6 waits for the answer for IPv4.
+    /// Whether the AAAA query waits for the response to the A query.
     pub(crate) is_sequential: bool,
 }
 
 impl Settings {
-    /// Reads the text of a `resolv.conf`, and skips invalid lines. Without servers, this machine is asked. Without
-    /// search domains, the domain of this machine's name is searched.
+    /// Reads the text of a `resolv.conf`, and skips invalid lines. Without servers, this machine is
+    /// queried. Without search domains, the domain of this machine's name is searched.
     pub(crate) fn parse(text: &str, port: u16) -> Self {
         let (conf, _) = resolv_conf::Config::parse_with_errors(text.as_bytes());
         let servers = conf.get_nameservers_or_local().into_iter();

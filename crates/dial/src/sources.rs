@@ -23,7 +23,7 @@ pub(crate) enum Library {
 }
 
 impl Library {
-    /// The library of this program.
+    /// The C library that this binary is linked with.
     pub(crate) fn linked() -> Self {
         // With these variables, glibc departs from `resolv.conf`.
         let is_overridden = ["LOCALDOMAIN", "RES_OPTIONS", "HOSTALIASES"]
@@ -41,8 +41,8 @@ impl Library {
 
 /// The sources in the order of the line `hosts:` in the text of an `nsswitch.conf`.
 ///
-/// DIFF(etcd): etcd's releases never ask the C library on Linux. Here it is asked in the place of the first module
-/// that only it can load, or else last, unless it has no modules.
+/// DIFF(etcd): etcd's releases never query the C library on Linux. Here it is queried in the place
+/// of the first module that only it can load, or else last, unless it has no modules.
 pub(crate) fn in_order(nsswitch: &str, library: Library) -> Vec<Source> {
     let mut modules = modules(nsswitch);
     if modules.is_empty() {

@@ -15,7 +15,7 @@ use crate::{Error, Reason, dns};
 /// The environment variable that replaces `/etc/resolv.conf` for SRV records: name servers as `ip` or `ip:port`,
 /// separated by commas.
 ///
-/// DIFF(etcd): etcd can only ask the servers of `/etc/resolv.conf`, at port 53.
+/// DIFF(etcd): etcd can only query the servers of `/etc/resolv.conf`, at port 53.
 pub const SERVERS_VARIABLE: &str = "QUORATE_DNS_SERVERS";
 
 static SERVICES: Lookups<(String, Settings), Result<Vec<RData>, Error>> = Lookups::new();
@@ -128,7 +128,8 @@ pub(crate) async fn records(
     if records.is_empty() { Err(failed(Reason::NotFound)) } else { Ok(by_preference(records)) }
 }
 
-/// Refuses targets that are not host names, because they become part of URLs and of lists of members.
+/// Rejects targets that are not host names, because they become part of URLs and of lists of
+/// members.
 fn record(data: &SRV) -> Result<Record, Reason> {
     let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
     let target = data.target.to_ascii();

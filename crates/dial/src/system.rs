@@ -1,4 +1,4 @@
-//! Has the system look up names, in builds without the feature `resolver`.
+//! Uses the system resolver, in builds without the feature `resolver`.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -12,7 +12,7 @@ use crate::TokenError;
 pub struct Claims {
     /// The user's name.
     pub username: String,
-    /// The revision of users and roles at which the user logged in.
+    /// The auth revision at which the user authenticated.
     pub revision: u64,
     /// The time until the token expires; `None` if it does not.
     pub remaining: Option<Duration>,
@@ -33,7 +33,8 @@ pub(crate) fn method(header: &[u8]) -> Option<String> {
     object::<Header>(header).map(|header| header.alg)
 }
 
-/// Parses a JSON object. Serde would also accept an array with the same values, which is refused here.
+/// Parses a JSON object. Serde would also accept an array with the same values, which is rejected
+/// here.
 fn object<'t, T: Deserialize<'t>>(text: &'t [u8]) -> Option<T> {
     let is_object = text.trim_ascii_start().starts_with(b"{");
     if is_object { serde_json::from_slice(text).ok() } else { None }
@@ -84,7 +85,7 @@ pub(crate) fn username(claims: &[u8]) -> Option<String> {
     }
 }
 
-/// Checks and returns the claims. `now` is the time since 1970.
+/// Checks and returns the claims. `now` is the time since the Unix epoch.
 pub(crate) fn decode(claims: &[u8], now: Duration) -> Result<Claims, TokenError> {
     let claims: Text = object(claims).ok_or(TokenError::Claims)?;
     let remaining = match date("exp", &claims.exp)? {
@@ -104,7 +105,7 @@ pub(crate) fn decode(claims: &[u8], now: Duration) -> Result<Claims, TokenError>
     Ok(Claims { username, revision, remaining })
 }
 
-/// Parses a date in seconds since 1970, without its fraction; 0 counts as a missing date.
+/// Parses a date in seconds since the Unix epoch, without its fraction; 0 counts as a missing date.
 fn date(name: &'static str, claim: &Known<f64>) -> Result<Option<Duration>, TokenError> {
     match claim {
         Known::Missing => Ok(None),

@@ -8,7 +8,7 @@ use x509::Certificate;
 
 use crate::{Method, SignError, TokenError, pem};
 
-/// Why keys cannot be used. The texts are etcd's where it has one.
+/// Why keys cannot be used. The messages are etcd's where it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyError {
@@ -21,14 +21,14 @@ pub enum KeyError {
     /// The public key is not in PEM.
     #[error("invalid key: Key must be a PEM encoded PKCS1 or PKCS8 public key")]
     PublicPem,
-    /// The private key is damaged or encrypted, or belongs to another method.
+    /// The private key is malformed or encrypted, or belongs to another method.
     #[error(
         "key is not a valid {family} private key: {0} needs {need}, not encrypted",
         family = family(*.0),
         need = need(*.0)
     )]
     Private(Method),
-    /// The public key is damaged or belongs to another method.
+    /// The public key is malformed or belongs to another method.
     #[error("key is not a valid {family} public key: {0} needs {need}", family = family(*.0), need = need(*.0))]
     Public(Method),
     /// The keys belong to different pairs.

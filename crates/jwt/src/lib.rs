@@ -8,9 +8,9 @@
 //! {"alg":"RS256","typ":"JWT"} . {"exp":1700000000,"revision":7,"username":"alice"} . signature     each in base64url
 //! ```
 //!
-//! A member must accept the tokens of all other members, including etcd's, and of any program that has the key.
-//! Therefore this crate accepts and refuses the same tokens as golang-jwt, etcd's library: a token without `exp` does
-//! not expire, `nbf` is checked, and `iat` is not.
+//! A member must accept the tokens of all other members, including etcd's, and of any application
+//! that has the key. Therefore this crate accepts and rejects the same tokens as golang-jwt, etcd's
+//! library: a token without `exp` does not expire, `nbf` is checked, and `iat` is not.
 //!
 //! [`Jwt::verify`] checks the signature before it parses the claims. So without the key, the only JSON that anyone can make a
 //! member parse is the header, from which it uses nothing but `alg`.
@@ -35,7 +35,7 @@ use key::Key;
 /// The longest token that is accepted. etcd's tokens have a few hundred bytes.
 pub const TOKEN_BYTES_MAX: usize = 64 << 10;
 
-/// Why a token is refused. The texts are golang-jwt's where it has one.
+/// Why a token is rejected. The messages are golang-jwt's where it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TokenError {
@@ -120,7 +120,8 @@ impl Jwt {
         self.key.is_verify_only()
     }
 
-    /// Makes a token for a user who logged in at this revision of users and roles. It is valid until `expires`.
+    /// Creates a token for a user who authenticated at this auth revision. It is valid until
+    /// `expires`.
     ///
     /// # Errors
     /// [`SignError::VerifyOnly`] without a private key.
@@ -167,8 +168,8 @@ impl Jwt {
     }
 }
 
-/// The user that a token names, for a client that wants to know whose token it holds. Nothing is verified, so this name must
-/// never decide about access.
+/// The user that a token names, for a client that wants to know whose token it holds. Nothing is
+/// verified, so this name must never be used for authorization.
 #[must_use]
 pub fn unverified_username(token: &[u8]) -> Option<String> {
     claims::username(&decode(token.split(|byte| *byte == b'.').nth(1)?)?)
@@ -180,7 +181,7 @@ fn decode(part: &[u8]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Whole seconds since 1970.
+/// Whole seconds since the Unix epoch.
 fn seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs()
 }

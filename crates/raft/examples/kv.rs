@@ -18,10 +18,10 @@ fn main() {
     print!("{}", story());
 }
 
-// ---- the state machine, which raft replicates without knowing its content ----
+// ---- the state machine, which Raft replicates without knowing its content ----
 
-/// A state machine whose commands are texts like `set KEY VALUE`. The same commands in the same order produce the same
-/// state.
+/// A state machine whose commands are strings like `set KEY VALUE`. The same commands in the same
+/// order produce the same state.
 #[derive(Default)]
 struct Store(BTreeMap<String, String>);
 
@@ -47,8 +47,8 @@ impl Store {
 // ---- one member ----
 
 struct Member {
-    /// The raft member with its storage. A real program has the storage on disk; here the `MemoryStorage` is what
-    /// survives a crash.
+    /// The Raft member with its storage. A real application has the storage on disk; here the
+    /// `MemoryStorage` is what survives a crash.
     node: RawNode<MemoryStorage>,
     store: Store,
     /// The configuration as of the last applied entry, which each snapshot must contain.
@@ -58,8 +58,8 @@ struct Member {
 }
 
 fn config(id: u64) -> Config {
-    // As in etcd: a member asks whether it could win before it starts an election (pre_vote), and a leader that is cut
-    // off from the majority steps down (check_quorum).
+    // As in etcd: a member asks whether it could win before it starts an election (pre_vote), and a
+    // leader that is partitioned from the majority steps down (check_quorum).
     Config { pre_vote: true, check_quorum: true, ..Config::new(id) }
 }
 
@@ -71,8 +71,8 @@ impl Member {
         Self { node, store: Store::default(), conf_state: ConfState::default(), reads: Vec::new() }
     }
 
-    /// Restarts a member from its disk. The state machine starts with the last snapshot; raft hands out the entries
-    /// after it again as they are known to be committed.
+    /// Restarts a member from its disk. The state machine starts with the last snapshot; Raft
+    /// returns the entries after it again as they are known to be committed.
     fn restart(id: u64, disk: MemoryStorage) -> Self {
         let snapshot = raft::Storage::snapshot(&disk).expect("in memory");
         let store = Store::load(&snapshot.data);
@@ -96,8 +96,8 @@ impl Member {
                 ));
             }
 
-            // 1. Write the snapshot, the entries, and the hard state to disk. A real disk needs a sync here if
-            //    `must_sync` is set or there is a snapshot.
+            // 1. Write the snapshot, the entries, and the hard state to disk. A real disk needs an
+            //    fsync here if `must_sync` is set or there is a snapshot.
             let disk = self.node.storage_mut();
             if let Some(snapshot) = &ready.snapshot {
                 disk.apply_snapshot(snapshot.clone()).expect("raft takes newer ones only");
@@ -119,7 +119,7 @@ impl Member {
             }
             self.reads.append(&mut ready.read_states);
 
-            // 4. Tell raft that the work is done, so that it can hand out more.
+            // 4. Tell Raft that the work is done, so that it can return more.
             self.node.advance(ready);
         }
         outgoing
@@ -144,7 +144,7 @@ impl Member {
         }
     }
 
-    /// Takes a snapshot of the state machine and removes the log up to there.
+    /// Takes a snapshot of the state machine and compacts the Raft log up to its index.
     fn compact(&mut self) {
         let applied = self.node.basic_status().applied;
         let conf_state = self.conf_state.clone();
@@ -169,7 +169,7 @@ impl Log {
 }
 
 struct Cluster {
-    /// The running members by id. Of the others only the disk is left, in `down`.
+    /// The running members by ID. Of the others only the disk is left, in `down`.
     up: BTreeMap<u64, Member>,
     down: BTreeMap<u64, MemoryStorage>,
     network: VecDeque<Message>,
@@ -217,8 +217,9 @@ impl Cluster {
         self.settle();
     }
 
-    /// A linearizable read, which sees every write that finished before it. The leader returns an index after a quorum
-    /// has confirmed that it is still the leader. The member answers the read once it has applied that index.
+    /// A linearizable read, which sees every write that finished before it. The leader returns an
+    /// index after a quorum has confirmed that it is still the leader. The member serves the read
+    /// once it has applied that index.
     fn get(&mut self, at: u64, key: &str) {
         self.member(at).node.read_index(Bytes::copy_from_slice(key.as_bytes()));
         self.settle();

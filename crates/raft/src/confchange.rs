@@ -1,9 +1,9 @@
-//! Configuration changes: one voter at a time, or through a joint configuration (thesis §4).
+//! Configuration changes: one voter at a time, or through joint consensus (thesis §4).
 
 use crate::pb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 use crate::tracker::{Config, Progress, ProgressMap, ProgressTracker};
 
-/// Why a configuration change is refused. The current configuration stays as it is.
+/// Why a configuration change is rejected. The current configuration stays as it is.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfChangeError {
     /// The configuration is joint already. It must be left before another joint configuration is entered.
@@ -24,8 +24,8 @@ pub enum ConfChangeError {
     /// The change would leave no voter.
     #[error("removed all voters")]
     RemovedAllVoters,
-    /// After this entry was handed out, the member received a snapshot that includes the change and is not installed
-    /// yet. The current configuration is already the snapshot's.
+    /// After this entry was passed to the application, the member received a snapshot that includes
+    /// the change and is not installed yet. The current configuration is already the snapshot's.
     #[error("superseded by a snapshot that is being installed")]
     Superseded,
     /// A stored configuration contradicts itself.
@@ -133,7 +133,7 @@ impl Draft<'_> {
     fn apply(&mut self, changes: &[ConfChangeSingle]) -> Result<(), ConfChangeError> {
         for change in changes {
             let id = change.node_id;
-            // etcd's server zeroes the id of a change that it decides not to make.
+            // etcd's server zeroes the ID of a change that it decides not to make.
             if id == 0 {
                 continue;
             }

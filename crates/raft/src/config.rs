@@ -4,27 +4,27 @@ use crate::logger::Level;
 
 /// The value for "no limit" in the size limits of [`Config`].
 pub const NO_LIMIT: u64 = u64::MAX;
-/// The id that no member has. It means "no leader" or "no vote".
+/// The ID that no member has. It means "no leader" or "no vote".
 pub const NONE: u64 = 0;
-/// Recipient id of `StorageAppend` messages, which tell the application to write to stable storage.
+/// Recipient ID of `StorageAppend` messages, which tell the application to write to stable storage.
 pub const LOCAL_APPEND_THREAD: u64 = u64::MAX;
-/// Recipient id of `StorageApply` messages, which tell the application to apply committed entries.
+/// Recipient ID of `StorageApply` messages, which tell the application to apply committed entries.
 pub const LOCAL_APPLY_THREAD: u64 = u64::MAX - 1;
 
-/// Whether `id` is [`LOCAL_APPEND_THREAD`] or [`LOCAL_APPLY_THREAD`] and not the id of a member.
+/// Whether `id` is [`LOCAL_APPEND_THREAD`] or [`LOCAL_APPLY_THREAD`] and not the ID of a member.
 pub const fn is_local_target(id: u64) -> bool {
     id == LOCAL_APPEND_THREAD || id == LOCAL_APPLY_THREAD
 }
 
-/// How a leader makes sure that it is still the leader before it answers a read: thesis §6.4.
+/// How a leader makes sure that it is still the leader before it serves a read: thesis §6.4.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadOnlyOption {
     /// The leader confirms that it still leads by exchanging heartbeats with a quorum.
     #[default]
     Safe,
-    /// The leader answers at once, because it assumes that no other leader can be elected within an election timeout
-    /// after it last heard from a quorum. Stale reads are possible when clocks run at different speeds or a process is
-    /// paused for long. Requires `check_quorum`.
+    /// The leader serves reads at once, because it assumes that no other leader can be elected
+    /// within an election timeout after it last heard from a quorum. Stale reads are possible when
+    /// clocks run at different speeds or a process is paused for long. Requires `check_quorum`.
     LeaseBased,
 }
 
@@ -32,8 +32,8 @@ pub enum ReadOnlyOption {
 /// sizes are in bytes.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The member's id, unique in the cluster and never reused. It must not be 0, [`LOCAL_APPEND_THREAD`] or
-    /// [`LOCAL_APPLY_THREAD`].
+    /// The member's ID, unique in the cluster and never reused. It must not be 0,
+    /// [`LOCAL_APPEND_THREAD`] or [`LOCAL_APPLY_THREAD`].
     pub id: u64,
     /// Election timeout: ticks without a message from the leader until a follower starts an election. The actual
     /// timeout is chosen at random from `election_tick..2 * election_tick` each time. Must be greater than
@@ -41,10 +41,10 @@ pub struct Config {
     pub election_tick: u32,
     /// Heartbeat interval of a leader.
     pub heartbeat_tick: u32,
-    /// Index of the last entry that the application applied before a restart. Entries up to it are not handed out
-    /// again.
+    /// Index of the last entry that the application applied before a restart. Entries up to it are
+    /// not passed to the application again.
     pub applied: u64,
-    /// Hand out storage work as messages instead of through `Ready` and `advance`.
+    /// Deliver storage work as messages instead of through `Ready` and `advance`.
     ///
     /// `Ready::messages` then contains `StorageAppend` messages for [`LOCAL_APPEND_THREAD`] and `StorageApply` messages
     /// for [`LOCAL_APPLY_THREAD`]. Each recipient must handle its messages in order and drop none. The content of an
@@ -52,8 +52,8 @@ pub struct Config {
     pub async_storage_writes: bool,
     /// Maximum size of the encoded entries in one append message; 0 means one entry per message.
     pub max_size_per_msg: u64,
-    /// Maximum size of the encoded committed entries that are handed out but not yet acknowledged as applied; 0 means
-    /// `max_size_per_msg`.
+    /// Maximum size of the encoded committed entries that are passed to the application but not yet
+    /// acknowledged as applied; 0 means `max_size_per_msg`.
     pub max_committed_size_per_ready: u64,
     /// Maximum payload of the uncommitted entries in a leader's log, above which the leader drops proposals; 0 means no
     /// limit. Entries count until they are applied.
@@ -65,8 +65,8 @@ pub struct Config {
     /// A leader steps down when it has not heard from a quorum for an election timeout, and a member that has heard
     /// from its leader within an election timeout ignores vote requests.
     pub check_quorum: bool,
-    /// Before an election, ask the other members whether it could be won. This keeps a member that was cut off from
-    /// disrupting the cluster when it returns: thesis §9.6.
+    /// Before an election, ask the other members whether it could be won. This keeps a member that
+    /// was partitioned from disrupting the cluster when it returns: thesis §9.6.
     pub pre_vote: bool,
     /// How reads are confirmed.
     pub read_only_option: ReadOnlyOption,
@@ -180,7 +180,7 @@ pub enum ConfigError {
     /// The stored commit index or `applied` is outside the stored log.
     #[error("{id:x} {name} {index} is out of range [{low}, {high}]")]
     OutOfRange {
-        /// The member's id.
+        /// The member's ID.
         id: u64,
         /// The name of the value: `state.commit` or `applied`.
         name: &'static str,

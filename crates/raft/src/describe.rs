@@ -1,4 +1,5 @@
-//! Text formats of raft's types. They are equal to those of etcd's raft, because logs and tests contain them.
+//! Text formats of Raft's types. They are equal to those of etcd's Raft, because logs and tests
+//! contain them.
 
 use std::fmt::Write as _;
 

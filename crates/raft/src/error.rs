@@ -2,7 +2,7 @@
 
 use crate::pb::MessageType;
 
-/// Why a proposal or a message was refused.
+/// Why a proposal or a message was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The proposal was dropped: there is no leader, leadership is being transferred, the leader was removed from the
@@ -25,10 +25,11 @@ pub enum Error {
         /// What is wrong with the message.
         reason: &'static str,
     },
-    /// The leader's commit index is beyond the end of this member's log, although the leader knows that the member once
-    /// had these entries. The log was lost or damaged, and the member must not continue.
+    /// The leader's commit index is beyond the end of this member's log, although the leader knows
+    /// that the member once had these entries. The log was lost or corrupted, and the member must
+    /// not continue.
     ///
-    /// DIFF(etcd): etcd's process panics with this text.
+    /// DIFF(etcd): etcd's process panics with this message.
     #[error(
         "tocommit({commit}) is out of range [lastIndex({last_index})]. Was the raft log corrupted, truncated, or lost?"
     )]
@@ -49,7 +50,7 @@ pub enum BootstrapError {
     /// The storage has entries or a snapshot.
     #[error("can't bootstrap a nonempty Storage")]
     NonemptyStorage,
-    /// A peer's id is 0, [`LOCAL_APPEND_THREAD`](crate::LOCAL_APPEND_THREAD) or
+    /// A peer's ID is 0, [`LOCAL_APPEND_THREAD`](crate::LOCAL_APPEND_THREAD) or
     /// [`LOCAL_APPLY_THREAD`](crate::LOCAL_APPLY_THREAD).
     #[error("{0:x} is not a valid member id")]
     PeerId(u64),

@@ -1,4 +1,5 @@
-//! The raft consensus algorithm as etcd implements it, compatible with etcd-io/raft v3.7 on the wire and on disk.
+//! The Raft consensus algorithm as etcd implements it, compatible with etcd-io/raft v3.7 on the
+//! wire and on disk.
 //!
 //! Start with [`RawNode`], [`Ready`], [`Config`], [`Storage`] and [`Message`]. The library is a state machine that its
 //! caller owns. It reads no clock, uses no random numbers of the system, no disks and no sockets, and starts no
@@ -13,50 +14,55 @@
 //!
 //! # What it does, and what your program does
 //!
-//! The library makes the decisions, and your program carries them out. The library elects leaders (with pre-vote and
-//! CheckQuorum if you enable them), replicates the log, determines what is committed, changes the configuration,
-//! confirms linearizable reads and transfers leadership. Your program provides:
+//! The library makes the decisions, and your application carries them out. The library elects
+//! leaders (with pre-vote and CheckQuorum if you enable them), replicates the log, determines what
+//! is committed, changes the configuration, confirms linearizable reads and transfers leadership.
+//! Your application provides:
 //!
 //! - *time*: call [`RawNode::tick`] at a regular interval, for example every 100 ms;
 //! - *the network*: deliver each of the [`Ready::messages`] to [`RawNode::step`] of the member in its `to` field.
 //!   Messages may be lost, duplicated, delayed and reordered, but not forged or altered. [`Message::encode_to_vec`]
 //!   encodes them as etcd does;
-//! - *the disk*: persist what a [`Ready`] contains and make it readable through [`Storage`]. Data that was reported as
-//!   written must survive a crash: all of raft's guarantees depend on it;
+//! - *the disk*: persist what a [`Ready`] contains and make it readable through [`Storage`]. Data
+//!   that was reported as written must survive a crash: all of Raft's guarantees depend on it;
 //! - *the state machine*: apply the committed entries in order, take snapshots, and compact the log up to them
 //!   ([`MemoryStorage`] shows how);
-//! - *identity*: never reuse the id of a member that was removed or whose disk was lost.
+//! - *identity*: never reuse the ID of a member that was removed or whose disk was lost.
 //!
-//! A `RawNode` is a plain value for a program with a single event loop. For several threads or async tasks there is the
-//! crate `raft_node`: its `Node` is a shared handle to a `RawNode`.
+//! A `RawNode` is a plain value for an application with a single event loop. For several threads or
+//! async tasks there is the crate `raft_node`: its `Node` is a shared handle to a `RawNode`.
 //!
 //! # How to handle a Ready
 //!
 //! After each call that may have changed something, check [`RawNode::has_ready`]. If there is work, take it with
 //! [`RawNode::ready`] and handle it in this order:
 //!
-//! 1. Write `snapshot`, `entries` and `hard_state` to the disk and make them readable through the storage. Sync once if
-//!    `must_sync` is set or there is a snapshot. A crash before the end of this step loses only data that no other
-//!    member and no client has been told about.
+//! 1. Write `snapshot`, `entries` and `hard_state` to the disk and make them readable through the
+//!    storage. Call fsync once if `must_sync` is set or there is a snapshot. A crash before the end
+//!    of this step loses only data that no other member and no client has been told about.
 //! 2. Send `messages`. Votes and acknowledgements among them are promises about the data written in step 1. (A leader's
 //!    appends to its followers promise nothing, so a leader may send while it is still writing: thesis §10.2.1.)
-//! 3. Replace the state machine's state with `snapshot`, then apply `committed_entries`. Pass configuration changes to
-//!    [`RawNode::apply_conf_change`] as well. Then answer the clients and reads whose index is applied.
+//! 3. Replace the state machine's state with `snapshot`, then apply `committed_entries`. Pass
+//!    configuration changes to [`RawNode::apply_conf_change`] as well. Then respond to the clients
+//!    and reads whose index is applied.
 //! 4. Pass the `Ready` back to [`RawNode::advance`].
 //!
-//! One `Ready` contains the work of all calls since the previous one, so many proposals can share one sync.
+//! One `Ready` contains the work of all calls since the previous one, so many proposals can share
+//! one fsync.
 //!
 //! # Synchronous and asynchronous storage writes
 //!
 //! *Synchronous*, as above: `ready` returns no new work before step 4. This is simple, and sufficient if the disk is
 //! fast.
 //!
-//! *Asynchronous*, with [`Config::async_storage_writes`]: the work comes as messages. Those to [`LOCAL_APPEND_THREAD`]
-//! contain what to write, those to [`LOCAL_APPLY_THREAD`] what to apply. The next `Ready` may be taken at once, so
-//! disk, state machine and network work in parallel. Each of the two recipients handles its messages in order. When a
-//! message is done (for an append: synced), deliver its `responses`: those to this member with [`RawNode::step_local`],
-//! the others over the network. Do not call `advance`. Committed entries are handed out only once they are durable on
-//! this member. See etcd-io/raft's doc.go, "Usage with Asynchronous Storage Writes".
+//! *Asynchronous*, with [`Config::async_storage_writes`]: the work comes as messages. Those to
+//! [`LOCAL_APPEND_THREAD`] contain what to write, those to [`LOCAL_APPLY_THREAD`] what to apply.
+//! The next `Ready` may be taken at once, so disk, state machine and network work in parallel. Each
+//! of the two recipients handles its messages in order. When a message is done (for an append:
+//! fsynced), deliver its `responses`: those to this member with [`RawNode::step_local`], the others
+//! over the network. Do not call `advance`. Committed entries are passed to the application only
+//! once they are durable on this member. See etcd-io/raft's doc.go, "Usage with Asynchronous
+//! Storage Writes".
 //!
 //! # Examples
 //!
@@ -98,9 +104,9 @@
 //!
 //! # References
 //!
-//! "Thesis" is Diego Ongaro, *Consensus: Bridging Theory and Practice*, 2014. Names, messages, log texts and the times
-//! at which messages are sent are those of etcd-io/raft v3.7: [`script`] replays its test scripts and compares the
-//! output byte for byte.
+//! "Thesis" is Diego Ongaro, *Consensus: Bridging Theory and Practice*, 2014. Names, messages, log
+//! messages and the times at which messages are sent are those of etcd-io/raft v3.7: [`script`]
+//! replays its test scripts and compares the output byte for byte.
 //!
 //! | subject | thesis | here |
 //! |---|---|---|
@@ -116,9 +122,10 @@
 //!
 //! # Invalid input
 //!
-//! Mistakes that a peer or client can make are returned as an [`Error`]. Mistakes that only your own program can make
-//! (a storage that returns entries other than those it was given, an `advance` without a `Ready`) cause a panic whose
-//! text names the broken rule. `tests/raft/bad_input.rs` has an example of each.
+//! Mistakes that a peer or client can make are returned as an [`Error`]. Mistakes that only your
+//! own application can make (a storage that returns entries other than those it was given, an
+//! `advance` without a `Ready`) cause a panic whose message names the broken rule.
+//! `tests/raft/bad_input.rs` has an example of each.
 //!
 //! Differences from etcd's library are marked `DIFF(etcd)` in the source. None changes the output of a replayed script.
 //! Most make the library more robust; for example, a message that no correct peer sends is an error here, not a panic.

@@ -1,4 +1,4 @@
-//! The raft log: the stable part is in a [`Storage`], the rest in memory.
+//! The Raft log: the stable part is in a [`Storage`], the rest in memory.
 
 mod unstable;
 
@@ -27,21 +27,21 @@ pub(crate) enum OutOfLog {
     Unavailable,
 }
 
-/// The raft log of a member. Invariant: `applied <= applying <= committed <= last_index`.
+/// The Raft log of a member. Invariant: `applied <= applying <= committed <= last_index`.
 #[derive(Debug)]
 pub(crate) struct RaftLog<S> {
     pub(crate) storage: S,
     unstable: Unstable,
     /// Highest index known to be on a quorum's stable storage.
     pub(crate) committed: u64,
-    /// Highest index handed out for applying.
+    /// Highest index passed to the application.
     applying: u64,
     /// Highest index applied.
     pub(crate) applied: u64,
-    /// Limit on the encoded size of entries that are handed out but not applied.
+    /// Limit on the encoded size of entries that are passed to the application but not applied.
     applying_size_max: u64,
     applying_size: u64,
-    /// Whether no more entries are handed out until some are applied.
+    /// Whether no more entries are passed to the application until some are applied.
     applying_paused: bool,
 }
 
@@ -253,7 +253,8 @@ impl<S: Storage> RaftLog<S> {
         self.applying_paused = self.applying_size >= self.applying_size_max;
     }
 
-    /// Records that the entries up to `index` are handed out for applying; `size` is their encoded size.
+    /// Records that the entries up to `index` are passed to the application; `size` is their
+    /// encoded size.
     pub(crate) fn accept_applying(&mut self, index: u64, size: u64, allow_unstable: bool) {
         assert!(
             index <= self.committed,
@@ -263,8 +264,8 @@ impl<S: Storage> RaftLog<S> {
         );
         self.applying = index;
         self.applying_size = self.applying_size.saturating_add(size);
-        // If the limit left committed entries out, pause even though it is not quite reached. Otherwise the next
-        // hand-out could be a single small entry.
+        // If the limit left committed entries out, pause even though it is not quite reached.
+        // Otherwise the next batch could be a single small entry.
         self.applying_paused = self.applying_size >= self.applying_size_max
             || index < self.appliable_index(allow_unstable);
     }
@@ -279,7 +280,8 @@ impl<S: Storage> RaftLog<S> {
             && self.applying < self.appliable_index(allow_unstable)
     }
 
-    /// Returns the committed entries to hand out next. With `allow_unstable` they need not be on stable storage yet.
+    /// Returns the committed entries to apply next. With `allow_unstable` they need not be on
+    /// stable storage yet.
     pub(crate) fn next_committed_entries(&self, allow_unstable: bool) -> Vec<Entry> {
         if !self.has_next_committed_entries(allow_unstable) {
             return Vec::new();

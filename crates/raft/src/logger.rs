@@ -1,8 +1,9 @@
-//! The log lines that etcd's raft writes, collected for the caller.
+//! The log lines that etcd's Raft writes, collected for the caller.
 //!
-//! The library itself writes no log. If [`Config::log_level`](crate::Config::log_level) is set, it keeps the lines of
-//! that level and above until the caller takes them with [`RawNode::take_log_lines`](crate::RawNode::take_log_lines);
-//! otherwise it formats no lines at all. The texts are etcd's, because operators and tests search for them.
+//! The library itself does no logging. If [`Config::log_level`](crate::Config::log_level) is set,
+//! it keeps the lines of that level and above until the caller takes them with
+//! [`RawNode::take_log_lines`](crate::RawNode::take_log_lines); otherwise it formats no lines at
+//! all. The messages are etcd's, because operators and tests search for them.
 
 use std::fmt;
 
@@ -13,7 +14,7 @@ pub enum Level {
     Debug,
     /// Elections and configurations.
     Info,
-    /// Something unexpected that raft can handle.
+    /// Something unexpected that Raft can handle.
     Warning,
     /// A request that was ignored.
     Error,

@@ -1,10 +1,11 @@
 //! The messages of etcd's protobuf package `raftpb`, which are sent between members and stored on disk.
 //!
-//! They are hand-written structs, not generated ones, for two reasons. An [`Entry`] is encoded or decoded several times
-//! for each proposal, and proto2 *field presence* is visible on the wire and on disk: raft v3.7 writes a field that its
-//! code has set, even to zero, and omits a field that it has not set; releases up to 3.6 wrote every scalar. So each
-//! type documents which zeros it writes. Decoders accept both forms, skip unknown fields, and return an error for
-//! malformed bytes.
+//! They are hand-written structs, not generated ones, for two reasons. An [`Entry`] is encoded or
+//! decoded several times for each proposal, and proto2 *field presence* is visible on the wire and
+//! on disk: Raft v3.7 writes a field that its code has set, even to zero, and omits a field that it
+//! has not set; releases up to 3.6 wrote every scalar. So each type documents which zeros it
+//! writes. Decoders accept both forms, skip unknown fields, and return an error for malformed
+//! bytes.
 
 mod codec;
 mod wire;
@@ -138,7 +139,7 @@ impl ConfState {
         self.auto_leave == Some(true)
     }
 
-    /// Whether both describe the same configuration, whatever the order of their ids.
+    /// Whether both describe the same configuration, whatever the order of their IDs.
     pub fn is_equivalent(&self, other: &Self) -> bool {
         fn sorted(ids: &[u64]) -> Vec<u64> {
             let mut ids = ids.to_vec();
@@ -174,7 +175,7 @@ impl SnapshotMetadata {
 /// The state of the application at a certain index of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// The application's state, which raft does not interpret; omitted from the encoding if empty.
+    /// The application's state, which Raft does not interpret; omitted from the encoding if empty.
     pub data: Bytes,
     /// The snapshot's index, term and configuration.
     pub metadata: SnapshotMetadata,
@@ -226,7 +227,7 @@ pub enum MessageType {
     ReadIndex = 15,
     /// Response to `ReadIndex`.
     ReadIndexResp = 16,
-    /// A pre-candidate's question whether the recipient would vote for it: thesis §9.6.
+    /// A pre-candidate asks whether the recipient would vote for it: thesis §9.6.
     PreVote = 17,
     /// Response to `PreVote`.
     PreVoteResp = 18,
@@ -279,7 +280,8 @@ impl MessageType {
         Self::ALL.into_iter().find(|msg_type| msg_type.name() == name)
     }
 
-    /// Whether a member may send this message only to itself. If it comes from a peer, it is refused.
+    /// Whether a member may send this message only to itself. If it comes from a peer, it is
+    /// rejected.
     pub const fn is_local(self) -> bool {
         matches!(
             self,
@@ -349,10 +351,11 @@ impl fmt::Display for MessageType {
 
 /// A message between members, or between a member and its own storage threads.
 ///
-/// The encoding always contains `type`. It contains other fields that are zero only where raft v3.7 sets them for the
-/// type of the message: `index`, `log_term` and `commit` of `App`, `commit` of `Heartbeat`, `index` and `log_term` of
-/// `Vote`, `PreVote` and a rejecting `AppResp` (with its `reject_hint`), `index` of `ReadIndexResp`. A message without
-/// sender and recipient, like the heartbeat that keeps a stream alive, contains none of these zeros.
+/// The encoding always contains `type`. It contains other fields that are zero only where Raft v3.7
+/// sets them for the type of the message: `index`, `log_term` and `commit` of `App`, `commit` of
+/// `Heartbeat`, `index` and `log_term` of `Vote`, `PreVote` and a rejecting `AppResp` (with its
+/// `reject_hint`), `index` of `ReadIndexResp`. A message without sender and recipient, like the
+/// heartbeat that keeps a stream alive, contains none of these zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
     /// The kind of message.
@@ -403,7 +406,7 @@ pub enum ConfChangeType {
     AddNode = 0,
     /// Remove it.
     RemoveNode = 1,
-    /// Change nothing in raft; the application updates the member's address.
+    /// Change nothing in Raft; the application updates the member's address.
     UpdateNode = 2,
     /// Make it a learner.
     AddLearnerNode = 3,
@@ -466,7 +469,7 @@ pub struct ConfChange {
     pub node_id: u64,
     /// The application's own data.
     pub context: Bytes,
-    /// The application's request id; omitted from the encoding if 0.
+    /// The application's request ID; omitted from the encoding if 0.
     pub id: u64,
 }
 

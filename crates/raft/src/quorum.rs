@@ -19,8 +19,8 @@ impl fmt::Display for VoteResult {
     }
 }
 
-/// A set of member ids whose majority decides. The empty set agrees with everything, which makes a joint
-/// configuration with one empty half behave like the other half.
+/// A set of member IDs whose majority decides. The empty set agrees with everything, which makes a
+/// joint configuration with one empty half behave like the other half.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MajorityConfig {
     /// Invariant: ascending, without duplicates.
@@ -37,12 +37,12 @@ impl FromIterator<u64> for MajorityConfig {
 }
 
 impl MajorityConfig {
-    /// The ids, ascending.
+    /// The IDs, ascending.
     pub fn ids(&self) -> &[u64] {
         &self.ids
     }
 
-    /// Number of ids.
+    /// Number of IDs.
     pub const fn len(&self) -> usize {
         self.ids.len()
     }

@@ -1,5 +1,5 @@
-//! The raft algorithm of one member: roles, terms and the dispatch of messages. The modules below contain what each
-//! role does.
+//! The Raft algorithm of one member: roles, terms and the dispatch of messages. The modules below
+//! contain what each role does.
 
 mod election;
 mod follower;
@@ -45,7 +45,7 @@ struct LeaderState {
     uncommitted_size: u64,
 }
 
-/// The raft state of one member.
+/// The Raft state of one member.
 #[derive(Debug)]
 pub(crate) struct Raft<S> {
     config: Config,
@@ -59,7 +59,7 @@ pub(crate) struct Raft<S> {
     pub(crate) outbox: Outbox,
     pub(crate) read_states: Vec<ReadState>,
     read_only: ReadOnly,
-    /// Read index requests that arrived before this leader had committed an entry in its term.
+    /// `ReadIndex` requests that arrived before this leader had committed an entry in its term.
     pending_read_index: Vec<Message>,
     leader_state: LeaderState,
     timers: Timers,
@@ -260,7 +260,8 @@ impl<S: Storage> Raft<S> {
 
     fn follow_higher_term(&mut self, m: &Message) {
         match m.msg_type {
-            // A pre-vote request contains the term of a possible election, in which no member is yet.
+            // A pre-vote request contains the term of a possible election, which no member has
+            // entered yet.
             MessageType::PreVote => {}
             // A granted pre-vote contains that same term. A rejection has the term of the rejecting member.
             MessageType::PreVoteResp if !m.reject => {}

@@ -28,7 +28,7 @@ use ready::PendingAdvance;
 /// An initial member of a new cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
-    /// The member's id.
+    /// The member's ID.
     pub id: u64,
     /// The context of the configuration change that adds the member.
     pub context: Bytes,
@@ -43,7 +43,7 @@ pub enum SnapshotStatus {
     Failure,
 }
 
-/// One member of a raft cluster, without a clock, disk or network of its own.
+/// One member of a Raft cluster, without a clock, disk or network of its own.
 ///
 /// Call [`tick`](Self::tick) at a regular interval and [`step`](Self::step) with each message from a peer. After each
 /// call check [`has_ready`](Self::has_ready), and handle the [`Ready`] if there is one.
@@ -142,23 +142,25 @@ impl<S: Storage> RawNode<S> {
         self.raft.tick();
     }
 
-    /// Advances the clock by one tick without starting an election or sending heartbeats. This is for programs with
-    /// very many raft groups, of which some are known to be idle, as in etcd's rawnode.go. The ticks still count
-    /// towards the next election timeout.
+    /// Advances the clock by one tick without starting an election or sending heartbeats. This is
+    /// for applications with very many Raft groups, of which some are known to be idle, as in
+    /// etcd's rawnode.go. The ticks still count towards the next election timeout.
     pub const fn tick_quiesced(&mut self) {
         self.raft.tick_quiesced();
     }
 
-    /// Starts an election now instead of after the timeout; with `pre_vote` it starts with a pre-vote. The call is
-    /// ignored, with a line in the log, on a leader, on a member without a vote, while a snapshot is being installed,
-    /// and while a committed configuration change is not applied. (etcd's `MsgHup`.)
+    /// Starts an election now instead of after the timeout; with `pre_vote` it starts with a
+    /// pre-vote. The call is ignored, with a log message, on a leader, on a non-voting member,
+    /// while a snapshot is being installed, and while a committed configuration change is not
+    /// applied. (etcd's `MsgHup`.)
     pub fn campaign(&mut self) -> Result<(), Error> {
         self.step_own(Message::default())
     }
 
-    /// Proposes an entry: thesis §3.5. A leader appends it, and a follower forwards it to its leader without learning
-    /// the result. The proposal is committed when it appears in [`Ready::committed_entries`]. It may be lost before
-    /// that, so give it an id and retry after a while.
+    /// Proposes an entry: thesis §3.5. A leader appends it, and a follower forwards it to its
+    /// leader without learning the result. The proposal is committed when it appears in
+    /// [`Ready::committed_entries`]. It may be lost before that, so give it an ID and retry after a
+    /// while.
     ///
     /// # Errors
     /// [`Error::ProposalDropped`] if there is no leader, during a leadership transfer, on a leader that was removed
@@ -224,9 +226,10 @@ impl<S: Storage> RawNode<S> {
     /// Applies a committed configuration change. The application must call this for each such entry when it applies the
     /// entry, unless it rejects the change. Returns the configuration to store with the next snapshot.
     ///
-    /// The error `Superseded` can occur with `async_storage_writes` and may be ignored. Any other error means that the
-    /// change is impossible and has no effect. The leader refuses only some impossible changes when they are proposed:
-    /// it does not check, for example, that a voter remains.
+    /// The error `Superseded` can occur with `async_storage_writes` and may be ignored. Any other
+    /// error means that the change is impossible and has no effect. The leader rejects only some
+    /// impossible changes when they are proposed: it does not check, for example, that a voter
+    /// remains.
     pub fn apply_conf_change(
         &mut self,
         change: &ConfChangeV2,
@@ -234,12 +237,12 @@ impl<S: Storage> RawNode<S> {
         self.raft.apply_conf_change(change)
     }
 
-    /// Handles a message from a peer. Any message that can be decoded is either handled or refused with an error. Late
-    /// and duplicate messages do no harm.
+    /// Handles a message from a peer. Any message that can be decoded is either handled or rejected
+    /// with an error. Late and duplicate messages do no harm.
     ///
     /// # Errors
-    /// See [`Error`]. A refused message changes neither the log nor the commit index nor the configuration. After
-    /// [`Error::LogLost`] the member must not continue.
+    /// See [`Error`]. A rejected message changes neither the log nor the commit index nor the
+    /// configuration. After [`Error::LogLost`] the member must not continue.
     pub fn step(&mut self, m: Message) -> Result<(), Error> {
         self.raft.validate(&m)?;
         self.raft.step(m)
@@ -357,7 +360,7 @@ impl<S: Storage> RawNode<S> {
         Status { basic, config: &self.raft.trk.config, progress }
     }
 
-    /// Calls `visit` with the progress of each member in the order of ids. Does not allocate.
+    /// Calls `visit` with the progress of each member in the order of IDs. Does not allocate.
     pub fn with_progress(&self, mut visit: impl FnMut(u64, &Progress)) {
         self.raft.trk.progress.iter().for_each(|(id, progress)| visit(id, progress));
     }

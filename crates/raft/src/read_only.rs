@@ -1,4 +1,4 @@
-//! Read index requests that wait until a quorum has confirmed the leader: thesis §6.4.
+//! `ReadIndex` requests that wait until a quorum has confirmed the leader: thesis §6.4.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +8,7 @@ use crate::config::ReadOnlyOption;
 use crate::pb::Message;
 use crate::quorum::JointConfig;
 
-/// The response to a read index request.
+/// The response to a `ReadIndex` request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadState {
     /// Once the entry at this index is applied, the state machine reflects all writes that finished before the request.
@@ -17,9 +17,10 @@ pub struct ReadState {
     pub request_ctx: Bytes,
 }
 
-/// Read index requests in the order of arrival. They are confirmed by counting: a heartbeat carries the number of
-/// requests accepted so far in this term, and a quorum that echoes `n` confirms the first `n`. (Echoing the requests'
-/// own contexts is not safe: if two are equal, a late heartbeat response for the first confirms the second too early.)
+/// `ReadIndex` requests in the order of arrival. They are confirmed by counting: a heartbeat
+/// carries the number of requests accepted so far in this term, and a quorum that echoes `n`
+/// confirms the first `n`. (Echoing the requests' own contexts is not safe: if two are equal, a
+/// late heartbeat response for the first confirms the second too early.)
 #[derive(Debug)]
 pub(crate) struct ReadOnly {
     pub(crate) option: ReadOnlyOption,

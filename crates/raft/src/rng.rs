@@ -4,7 +4,7 @@
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// Mixes the id into the seed, so that members with equal seeds draw different timeouts.
+    /// Mixes the ID into the seed, so that members with equal seeds draw different timeouts.
     pub(crate) const fn new(seed: u64, id: u64) -> Self {
         Self(seed ^ id.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }

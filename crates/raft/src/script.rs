@@ -42,7 +42,7 @@ impl fmt::Display for Mismatch {
 /// Why a command has no output to compare.
 #[derive(Debug)]
 enum Failure {
-    /// An error of raft or the storage. It is part of the output, so the script may expect it.
+    /// An error of Raft or the storage. It is part of the output, so the script may expect it.
     Reported(String),
     /// The script itself is wrong.
     Fatal(String),

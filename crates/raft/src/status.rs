@@ -9,7 +9,7 @@ use crate::tracker::{Config, ProgressMap};
 /// The state of a member without its view of the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BasicStatus {
-    /// The member's id.
+    /// The member's ID.
     pub id: u64,
     /// Its term, vote and commit index.
     pub hard_state: HardState,
@@ -78,7 +78,7 @@ impl fmt::Display for OwnedStatus {
 }
 
 impl fmt::Display for Status<'_> {
-    /// Formats it as JSON as etcd does, with the members in the order of their ids.
+    /// Formats it as JSON as etcd does, with the members in the order of their IDs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let BasicStatus { id, hard_state, soft_state, applied, lead_transferee } = &self.basic;
         write!(

@@ -1,4 +1,5 @@
-//! The interface through which raft reads the stable part of the log, and an implementation in memory.
+//! The interface through which Raft reads the stable part of the log, and an implementation in
+//! memory.
 
 use std::collections::VecDeque;
 
@@ -17,11 +18,11 @@ pub enum StorageError {
     /// The storage already has a snapshot that is as new or newer.
     #[error("requested index is older than the existing snapshot")]
     SnapOutOfDate,
-    /// A snapshot is still being created; raft asks again later.
+    /// A snapshot is still being created; Raft retries later.
     #[error("snapshot is temporarily unavailable")]
     SnapshotTemporarilyUnavailable,
-    /// The storage medium failed. At start this is returned as an error. Later raft panics, because it can no longer
-    /// keep the promises that rest on the stored data.
+    /// The storage medium failed. At startup this is returned as an error. Later Raft panics,
+    /// because it can no longer uphold the guarantees that depend on the stored data.
     #[error(transparent)]
     Other(Box<dyn std::error::Error + Send + Sync>),
 }
@@ -29,8 +30,8 @@ pub enum StorageError {
 /// The stable part of a member's log and state. Raft only reads it; the application writes to it what each
 /// [`Ready`](crate::Ready) contains. Raft panics if a method returns something that contradicts its description.
 pub trait Storage {
-    /// Returns the hard state and the configuration saved before the last stop, or defaults at the first start. Called
-    /// once, at start.
+    /// Returns the hard state and the configuration saved before the last stop, or defaults at the
+    /// first startup. Called once, at startup.
     fn initial_state(&self) -> Result<(HardState, ConfState), StorageError>;
 
     /// Returns the entries of `[lo, hi)` from `lo` on: as many as fit into `max_size` encoded bytes, but at least one.

@@ -1,4 +1,4 @@
-//! A trace of state transitions, to check a run against the TLA+ model of raft.
+//! A trace of state transitions, to check a run against the TLA+ model of Raft.
 //!
 //! The events, their fields and their JSON format are those of etcd-io/raft built with the tag `with_tla` (its
 //! `state_trace.go`). So its `Traceetcdraft.tla` can check traces of this library too. Pass a [`Tracer`] to
@@ -41,7 +41,7 @@ pub enum TraceEventType {
     ChangeConf,
     /// A new configuration takes effect; the event's `conf` is still the previous one.
     ApplyConfChange,
-    /// A `Ready` is handed out. From now on its content may be durable.
+    /// A `Ready` is passed to the application. From now on its content may be durable.
     Ready,
     /// An append, heartbeat or snapshot is sent.
     SendAppendEntriesRequest,
@@ -94,7 +94,7 @@ impl TraceEventType {
 pub struct TraceEvent {
     /// The kind of event.
     pub name: TraceEventType,
-    /// The member's id.
+    /// The member's ID.
     pub node_id: u64,
     /// Its term, vote and commit index.
     pub state: HardState,
@@ -262,7 +262,7 @@ impl fmt::Display for TraceMessage {
     }
 }
 
-/// Formats ids as a list of strings, because a model checker's integers are too small for them.
+/// Formats IDs as a list of strings, because a model checker's integers are too small for them.
 struct Ids<'a>(&'a MajorityConfig);
 
 impl fmt::Display for Ids<'_> {

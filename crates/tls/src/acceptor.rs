@@ -1,4 +1,4 @@
-//! The server's side of TLS.
+//! The server side of TLS.
 
 mod hello;
 mod origin;
@@ -37,15 +37,15 @@ use x509::Certificate;
 
 pub use socket::Socket;
 
-/// Time limit for a client's handshake, as in etcd.
+/// Timeout for a client's handshake, as in etcd.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that are read from a client that does not speak TLS.
 const UNREAD_MAX: usize = 1024;
 /// The first byte of every TLS handshake.
 const HANDSHAKE: u8 = 22;
 
-/// Whether the client begins with a TLS handshake, for ports that also accept plain connections. False for a client
-/// that sends nothing within the time limit of a handshake.
+/// Whether the client begins with a TLS handshake, for ports that also accept plain connections.
+/// False for a client that sends nothing within the timeout of a handshake.
 pub async fn begins_handshake(socket: &impl Socket) -> bool {
     let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, socket.first_byte()).await;
     matches!(first, Ok(Ok(Some(HANDSHAKE))))
@@ -109,19 +109,20 @@ impl Current {
     }
 }
 
-/// A client whose connection was refused.
+/// A client whose connection was rejected.
 #[derive(Debug)]
 pub struct Refused {
-    /// The server name that the client asked for, if it sent one.
+    /// The server name (SNI) that the client sent, if any.
     pub server_name: String,
-    /// The addresses and names in the client's certificate, if the handshake got that far.
+    /// The IP and DNS SANs of the client's certificate, if the handshake got that far.
     pub names: Option<(Vec<IpAddr>, Vec<String>)>,
-    /// The reason, in Go's words.
+    /// The reason, as Go reports it.
     pub error: io::Error,
 }
 
 impl Refused {
-    /// Logs that the client at `remote` was refused, with the fields that etcd logs and this `message`.
+    /// Logs that the client at `remote` was rejected, with the fields that etcd logs and this
+    /// `message`.
     pub fn log(&self, remote: &dyn std::fmt::Display, message: &str) {
         let Self { server_name, names, error } = self;
         if let Some((addresses, names)) = names {
@@ -149,8 +150,8 @@ impl std::fmt::Debug for Acceptor {
 }
 
 impl Acceptor {
-    /// Reads the files. `protocols` are the application protocols of the server, the preferred one first; a client that
-    /// offers only others is refused.
+    /// Reads the files. `protocols` are the ALPN protocols of the server, the preferred one first;
+    /// a client that offers only others is rejected.
     ///
     /// # Errors
     /// If a file is missing or invalid, or the options contradict each other.
@@ -169,8 +170,8 @@ impl Acceptor {
         }
         let identity = Arc::new(Identity::read(options, (cert, key), "peer")?);
         if let (Some(cert), Some(key)) = (&options.client_cert, &options.client_key) {
-            // Only connections to other servers use this pair, but an error in it must be found when the program
-            // starts.
+            // Only connections to other servers use this pair, but an error in it must be found
+            // when the process starts.
             Identity::read(options, (cert, key), "client")?;
         }
         let authorities = match Bundle::read(options)? {
@@ -188,14 +189,15 @@ impl Acceptor {
         Ok(Self { shared, timeout: HANDSHAKE_TIMEOUT, checks_origin: false })
     }
 
-    /// Makes this acceptor and its clones use the files and options of `other` from the next handshake on. Earlier sessions
-    /// cannot be resumed.
+    /// Switches this acceptor and its clones to the files and options of `other`, starting with the
+    /// next handshake. Earlier sessions cannot be resumed.
     pub fn replace(&self, other: &Self) {
         let shared = other.shared();
         *self.shared.lock() = shared;
     }
 
-    /// When the server's own certificates and those of its CA bundle expire. Files that have changed are read again.
+    /// When the server's own certificates and those of its CA bundle expire. Files that have
+    /// changed are reloaded.
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         let shared = self.shared();
         let mut expiries = shared.identity.expiries();
@@ -212,14 +214,14 @@ impl Acceptor {
         Arc::clone(&self.shared.lock())
     }
 
-    /// Refuses clients that connect from an address for which their certificate is not valid, as etcd's members do,
-    /// unless the options turn this off.
+    /// Rejects clients whose source address does not match their certificate's SANs, as etcd does
+    /// for peers, unless the options disable the check.
     #[must_use]
     pub fn checking_origin(self) -> Self {
         Self { checks_origin: !self.shared().options.skip_client_san_verification, ..self }
     }
 
-    /// Changes the time limit for the handshake.
+    /// Changes the timeout for the handshake.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
@@ -229,7 +231,7 @@ impl Acceptor {
     /// memory.
     ///
     /// # Errors
-    /// If the client is refused.
+    /// If the client is rejected.
     pub async fn accept<S: Socket>(&self, mut socket: S) -> Result<Stream<S>, Refused> {
         let refused = |error| Refused { server_name: String::new(), names: None, error };
         let deadline = Instant::now() + self.timeout;
@@ -333,8 +335,9 @@ impl Acceptor {
 }
 
 impl Shared {
-    /// Prevents all existing sessions from being resumed. A resumed session keeps the certificate of its first
-    /// handshake; if that is refused now, the client may have a new one, and must be asked for it.
+    /// Prevents all existing sessions from being resumed. A resumed session keeps the certificate
+    /// of its first handshake; if that is rejected now, the client may have a new one, and must be
+    /// asked for it.
     fn forget_sessions(&self) {
         self.current.lock().authorities = None;
     }

@@ -8,9 +8,10 @@ use x509::{Certificate, Roots};
 
 use crate::Error;
 
-/// The most bytes of subjects that a server sends to clients. A handshake has room for little more.
+/// The maximum total size of the CA subjects that a server sends to clients. A handshake message
+/// can hold little more.
 const SUBJECT_BYTES_MAX: usize = 60_000;
-/// The most warnings about the keys of one bundle.
+/// The maximum number of warnings about the keys of one bundle.
 const WARNINGS_MAX: usize = 10;
 
 /// Trusted certificates.
@@ -42,7 +43,7 @@ impl Authorities {
         for (number, block) in (1..).zip(gotext::pem::blocks(pem)) {
             match Certificate::parse(&block.bytes) {
                 Ok(certificate) => roots.add(certificate),
-                // DIFF(etcd): etcd does not start if the bundle also has a key or a revocation list.
+                // DIFF(etcd): etcd does not start if the bundle also has a key or a CRL.
                 Err(_) if !block.label.ends_with("CERTIFICATE") => {}
                 Err(error) => {
                     return Err(Error::content(path, format!("{error}: certificate {number}")));

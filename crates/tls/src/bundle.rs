@@ -1,4 +1,4 @@
-//! The file with the trusted CAs.
+//! The trusted CA bundle.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::files::{PEM_BYTES_MAX, wrong_format};
 use crate::reloaded::{Reloaded, Sources};
 use crate::{Error, Options};
 
-/// A CA bundle, which is read again when the file has changed.
+/// A CA bundle, which is reloaded when the file has changed.
 #[derive(Debug)]
 pub(crate) struct Bundle(Reloaded<Parsed>);
 

@@ -1,4 +1,4 @@
-//! The client's side of TLS.
+//! The client side of TLS.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -21,7 +21,8 @@ use crate::verifier::{AllowedNames, ServerVerifier};
 use crate::{Error, Expiry, Options, Stream, system};
 use x509::Certificate;
 
-/// Makes TLS connections to servers. Clones share the files' contents and the sessions that can be resumed.
+/// Opens TLS connections to servers. Clones share the files' contents and the sessions that can be
+/// resumed.
 #[derive(Clone)]
 pub struct Connector(Arc<Mutex<Arc<Inner>>>);
 
@@ -75,8 +76,8 @@ impl std::fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// Reads the files. `protocols` are the client's application protocols, such as `h2`; without any, none is
-    /// negotiated.
+    /// Reads the files. `protocols` are the client's ALPN protocols, such as `h2`; without any,
+    /// none is negotiated.
     ///
     /// # Errors
     /// If a file is missing or invalid, or the options contradict each other.
@@ -97,13 +98,15 @@ impl Connector {
         Ok(Self(Arc::new(Mutex::new(Arc::new(inner)))))
     }
 
-    /// Makes this connector and its clones use the files and options of `other` from the next connection on.
+    /// Switches this connector and its clones to the files and options of `other`, starting with
+    /// the next connection.
     pub fn replace(&self, other: &Self) {
         let inner = other.inner();
         *self.0.lock() = inner;
     }
 
-    /// The common name of the client's own certificate, which etcd takes for the user if there is no login.
+    /// The common name of the client's own certificate, which etcd uses as the user name if the
+    /// client sends no token.
     #[must_use]
     pub fn common_name(&self) -> Option<String> {
         let own = self.inner().identity.as_ref()?.get();
@@ -111,13 +114,15 @@ impl Connector {
         (!name.is_empty()).then_some(name)
     }
 
-    /// Says which of the client's own certificates servers will refuse for its signature, and why. This is also logged.
+    /// Says which of the client's own certificates servers will reject for its signature, and why.
+    /// This is also logged.
     #[must_use]
     pub fn weak_signature(&self) -> Option<String> {
         self.inner().identity.as_ref()?.weak_signature()
     }
 
-    /// When the client's own certificates and those of its CA bundle expire. Files that have changed are read again.
+    /// When the client's own certificates and those of its CA bundle expire. Files that have
+    /// changed are reloaded.
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         let inner = self.inner();
         let mut expiries = inner.identity.as_deref().map(Identity::expiries).unwrap_or_default();
@@ -131,11 +136,12 @@ impl Connector {
         Arc::clone(&self.0.lock())
     }
 
-    /// Performs the handshake over `io`, an open connection to `host`, which is a name or an address without a port. It
-    /// has no time limit of its own.
+    /// Performs the handshake over `io`, an open connection to `host`, which is a name or an
+    /// address without a port. It has no timeout of its own.
     ///
     /// # Errors
-    /// In Go's words: `tls: failed to verify certificate: x509: certificate signed by unknown authority`.
+    /// As Go reports it: `tls: failed to verify certificate: x509: certificate signed by unknown
+    /// authority`.
     pub async fn connect<IO>(&self, host: &str, io: IO) -> io::Result<Stream<IO>>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
@@ -145,7 +151,8 @@ impl Connector {
         let name = inner.options.server_name.as_deref().unwrap_or(bare);
         let (name, config) = match ServerName::try_from(name.to_owned()) {
             Ok(name) => (name, inner.config(UnixTime::now())),
-            // Go takes any text for a name, and rustls only DNS names and addresses. With an address, it sends no name.
+            // Go accepts any string as a server name, and rustls only DNS names and IP addresses.
+            // With an address, it sends no SNI.
             Err(_) => (ServerName::from(Ipv4Addr::UNSPECIFIED), inner.config_for(name)),
         };
         let config = config.map_err(io::Error::other)?;

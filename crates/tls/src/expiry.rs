@@ -1,4 +1,4 @@
-//! When the certificates in use expire.
+//! Certificate expiry monitoring.
 
 use std::borrow::Borrow;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,8 @@ use crate::{Error, Options};
 /// A certificate expires soon if it has less than this time left.
 const SOON_SECONDS: i64 = 30 * DAY_SECONDS;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
-/// The most certificates of one file that are reported, so that a large bundle cannot flood the log and the metrics.
+/// The maximum number of certificates of one file that are reported, so that a large bundle cannot
+/// flood the log and the metrics.
 const REPORTED_MAX: usize = 200;
 
 /// The end of the validity of a certificate that an [`Acceptor`](crate::Acceptor) or a
@@ -29,7 +30,7 @@ pub struct Expiry {
     pub kind: &'static str,
     /// Its common name, which may be empty.
     pub common_name: String,
-    /// Its last valid second, since 1970.
+    /// Its last valid second, since the Unix epoch.
     pub not_after: i64,
 }
 
@@ -63,8 +64,9 @@ impl Expiry {
 }
 
 impl Options {
-    /// Checks that the first certificate in the file `cert` is valid now. A program starts with an expired one, as etcd
-    /// does, but must not change to one. Other faults of the file are found when it is loaded.
+    /// Checks that the first certificate in the file `cert` is valid now. An application starts
+    /// with an expired one, as etcd does, but must not reload one. Other errors in the file are
+    /// found when it is loaded.
     ///
     /// # Errors
     /// If the file cannot be read, or the certificate has expired or is not yet valid.

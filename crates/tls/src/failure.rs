@@ -6,11 +6,11 @@ use std::{fmt, io};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Failure {
-    /// The other side closed the connection without an alert.
+    /// The remote peer closed the connection without an alert.
     Closed,
-    /// The other side sent data that is not TLS.
+    /// The remote peer sent data that is not TLS.
     NotTls,
-    /// No trusted authority has signed the server's certificate.
+    /// No trusted CA has signed the server's certificate.
     UnknownAuthority,
     /// The server's certificate, or one of its chain, has expired or is not valid yet.
     Expired,
@@ -20,9 +20,9 @@ pub enum Failure {
     InvalidCertificate,
     /// The server wants a certificate, and the client has sent none.
     CertificateRequired,
-    /// The server speaks none of the client's application protocols.
+    /// The server speaks none of the client's ALPN protocols.
     NoApplicationProtocol,
-    /// The other side sent another alert, usually because it refuses this side's certificate.
+    /// The remote peer sent another alert, usually because it rejects this side's certificate.
     Alert,
 }
 

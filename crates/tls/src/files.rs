@@ -12,7 +12,7 @@ use crate::{Error, Options};
 /// The largest file with certificates or a key. All public CAs together take a sixtieth of it.
 // DIFF(etcd): etcd reads files of any size.
 pub(crate) const PEM_BYTES_MAX: u64 = 16 << 20;
-/// The largest revocation list, enough for a million certificates.
+/// The largest CRL, enough for a million certificates.
 pub(crate) const CRL_BYTES_MAX: u64 = 64 << 20;
 
 /// The contents of a file.
@@ -25,7 +25,8 @@ pub(crate) struct Pipes(Arc<Mutex<Vec<Pipe>>>);
 
 struct Pipe {
     path: PathBuf,
-    /// The device and the inode, where the system tells them. One pipe can have several paths, such as `/dev/stdin` and `/dev/fd/0`.
+    /// The device and the inode, where the system reports them. One pipe can have several paths,
+    /// such as `/dev/stdin` and `/dev/fd/0`.
     id: Option<(u64, u64)>,
     /// `None` if it was too large.
     contents: Option<Contents>,
@@ -77,13 +78,15 @@ impl Pipes {
 }
 
 impl Options {
-    /// Makes these options share with `other` what either reads from pipes from now on, as clones of options do. This is
-    /// needed if both may name the same pipe, because a pipe can be read only once.
+    /// Shares the pipe contents that these options and `other` read from now on, as clones of
+    /// options do. This is needed if both may name the same pipe, because a pipe can be read only
+    /// once.
     pub fn share_pipes_with(&mut self, other: &Self) {
         self.pipes = other.pipes.clone();
     }
 
-    /// The paths and contents of the pipes and devices that were read, for a program that restarts itself. The contents may be keys.
+    /// The paths and contents of the pipes and devices that were read, for an application that
+    /// restarts itself. The contents may be keys.
     #[must_use]
     pub fn piped_files(&self) -> Vec<(PathBuf, Vec<u8>)> {
         let pipes = self.pipes.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -114,7 +117,7 @@ impl Options {
     }
 }
 
-/// Reads a regular file. Anything else is refused without waiting for it.
+/// Reads a regular file. Anything else is rejected without waiting for it.
 pub(crate) fn read_regular(path: &Path, max: u64) -> Result<Contents, Error> {
     let failed = |error| Error::Open(path.to_owned(), error);
     // Opening a device can have effects, so the path is checked first. It may be replaced before it is opened, so the
@@ -171,7 +174,7 @@ pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
     }
 }
 
-/// The error for a text in UTF-16, which Windows PowerShell writes by default.
+/// The error for a file in UTF-16, which Windows PowerShell writes by default.
 pub(crate) fn wrong_encoding(path: &Path, contents: &[u8]) -> Option<Error> {
     let text = "tls: the file is encoded in UTF-16, but PEM must be ASCII; convert it with \
                 `(umask 077; iconv -f UTF-16 -t UTF-8 FILE > FILE.pem)`";

@@ -1,4 +1,5 @@
-//! Translates connection errors into the texts of Go's crypto/tls, which users of etcd search for.
+//! Translates connection errors into the messages of Go's crypto/tls, which users of etcd search
+//! for.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -17,7 +18,7 @@ use crate::sessions::seconds;
 const VERIFY: &str = "tls: failed to verify certificate: ";
 pub(crate) const NO_HANDSHAKE: &str = "tls: first record does not look like a TLS handshake";
 
-/// The error of a server that distrusts a client's certificate, for which it sends Go's alert.
+/// The error of a server that rejects a client's certificate, for which it sends Go's alert.
 pub(crate) fn refuse_client(error: &Distrust, authorities: &Authorities) -> Error {
     let at = |seconds: i64| {
         UnixTime::since_unix_epoch(Duration::from_secs(seconds.max(0).unsigned_abs()))
@@ -27,7 +28,8 @@ pub(crate) fn refuse_client(error: &Distrust, authorities: &Authorities) -> Erro
             refuse(format!("tls: failed to parse client certificate: {error}"))
         }
         Distrust::UnknownAuthority => CertificateError::UnknownIssuer.into(),
-        // DIFF(etcd): Go sends this alert for the other causes, too. rustls has no error for it that keeps a text.
+        // DIFF(etcd): Go sends this alert for the other causes, too. rustls has no error for it
+        // that keeps a message.
         Distrust::RefusedAuthority { ref cause, .. }
             if matches!(**cause, Distrust::WrongSignature(_)) =>
         {
@@ -44,7 +46,8 @@ pub(crate) fn refuse_client(error: &Distrust, authorities: &Authorities) -> Erro
     }
 }
 
-/// The error of a client that distrusts a server's certificate. It sends "bad certificate" for any reason.
+/// The error of a client that rejects a server's certificate. It sends "bad certificate" for any
+/// reason.
 pub(crate) fn refuse_server(error: &Distrust, authorities: &Authorities) -> Error {
     match error {
         Distrust::Malformed(_) => {
@@ -79,13 +82,14 @@ fn refuse_with_advice(error: &Distrust, authorities: &Authorities) -> Error {
     refuse_as(mark(failure), format!("{VERIFY}{error}{advice}"))
 }
 
-/// An error with this text, for which the other side gets the alert "bad certificate".
+/// An error with this message, for which the remote peer gets the alert "bad certificate".
 pub(crate) fn refuse(text: String) -> Error {
     refuse_as(Ipv4Addr::BROADCAST.into(), text)
 }
 
-/// rustls has no error with the alert "bad certificate" that keeps a text and a cause. So both are stored in the fields
-/// of its error for wrong names, which does not occur otherwise, because this crate compares the names itself.
+/// rustls has no error with the alert "bad certificate" that keeps a message and a cause. So both
+/// are stored in the fields of its error for wrong names, which does not occur otherwise, because
+/// this crate compares the names itself.
 fn refuse_as(mark: ServerName<'static>, text: String) -> Error {
     CertificateError::NotValidForNameContext { expected: mark, presented: vec![text] }.into()
 }
@@ -95,7 +99,7 @@ fn mark(failure: Failure) -> ServerName<'static> {
     Ipv4Addr::from_bits(failure as u32).into()
 }
 
-/// Replaces a connection error's text with Go's, and adds its cause; the kind stays.
+/// Replaces a connection error's message with Go's, and adds its cause; the kind stays.
 pub(crate) fn translate(error: io::Error) -> io::Error {
     let explained = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(error) => Explained { text: message(error), failure: failure(error) },
@@ -172,7 +176,7 @@ fn expired(now: UnixTime, validity: Validity) -> String {
     format!("{VERIFY}{}", Distrust::Expired { now: seconds(now), validity })
 }
 
-/// Go's texts for alerts.
+/// Go's messages for alerts.
 fn alert_message(alert: AlertDescription) -> String {
     use AlertDescription as A;
     let text = match alert {

@@ -15,7 +15,7 @@ use crate::files::PEM_BYTES_MAX;
 use crate::reloaded::{Reloaded, Sources};
 use crate::{Error, Options, key_pair};
 
-/// A certificate with its key, which are read again when one of the files has changed.
+/// A certificate with its key, which are reloaded when one of the files has changed.
 #[derive(Debug)]
 pub(crate) struct Identity {
     cert: PathBuf,
@@ -69,7 +69,8 @@ impl Identity {
     }
 }
 
-/// Logs etcd's message, and that the previous certificate stays in use, where etcd refuses connections.
+/// Logs etcd's message, and that the previous certificate stays in use, where etcd rejects
+/// connections.
 fn report(error: &Error, role: &str, cert: &Path, key: &Path) {
     let failed = if matches!(error, Error::Open(..)) {
         format!("failed to find {role} cert files")

@@ -1,4 +1,4 @@
-//! The certificates that a program uses, as a whole.
+//! The certificates that an application uses, as a whole.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ pub struct InUse {
 }
 
 impl InUse {
-    /// How often a program that runs for long calls [`InUse::check`].
+    /// How often a long-running process should call [`InUse::check`].
     pub const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
     /// Adds the certificates of an acceptor, if there is one.
@@ -29,8 +29,8 @@ impl InUse {
         self
     }
 
-    /// When each certificate expires: own ones, their intermediates, and those of CA bundles, but not the system's CAs.
-    /// Files that have changed are read again.
+    /// When each certificate expires: own ones, their intermediates, and those of CA bundles, but
+    /// not the system's CAs. Files that have changed are reloaded.
     #[must_use]
     pub fn expiries(&self) -> Vec<Expiry> {
         let mut all: Vec<Expiry> = self.acceptors.iter().flat_map(Acceptor::expiries).collect();

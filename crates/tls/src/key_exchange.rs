@@ -1,7 +1,8 @@
 //! The groups for the key exchange, in Go's order.
 //!
-//! The first are *hybrids* of a curve and ML-KEM, which protect recorded traffic against quantum computers. They need TLS 1.3. A
-//! client sends a key share of the first group. rustls adds one of that hybrid's curve, so a server without hybrids needs no second hello.
+//! The first are *hybrids* of a curve and ML-KEM, which protect recorded traffic against quantum
+//! computers. They need TLS 1.3. A client sends a key share of the first group. rustls adds one of
+//! that hybrid's curve, so a server without hybrids needs no second `ClientHello`.
 
 use rustls::crypto::aws_lc_rs::kx_group::{
     SECP256R1, SECP256R1MLKEM768, SECP384R1, X25519, X25519MLKEM768,

@@ -70,8 +70,9 @@ fn check_size(leaf: &Certificate, cert: &Path) -> Result<(), String> {
     ))
 }
 
-/// Describes the first certificate of a chain whose signature the other side will refuse because it uses SHA-1 or MD5. This is
-/// not an error, as in etcd: the other side may trust the certificate itself, or not check it.
+/// Describes the first certificate of a chain whose signature the remote peer will reject because
+/// it uses SHA-1 or MD5. This is not an error, as in etcd: the remote peer may trust the
+/// certificate itself, or not check it.
 pub(crate) fn weak_signature(cert: &Path, chain: &[CertificateDer<'_>]) -> Option<String> {
     let algorithm = |der: &CertificateDer<'_>| {
         // The signature of a self-signed certificate is never checked.

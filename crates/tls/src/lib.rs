@@ -1,16 +1,17 @@
-//! TLS as etcd uses it, for clients and servers, with files that can be replaced while the program runs.
+//! TLS and mTLS as etcd uses them, for clients and servers, with certificate rotation at runtime.
 //!
-//! A client makes a [`Connector`] from [`Options`], a server an [`Acceptor`]; both return a [`Stream`]. Clones share
-//! the contents of the files and can be used from any thread. Keys are never logged. The tests make their own
-//! certificates.
+//! A client creates a [`Connector`] from [`Options`], a server an [`Acceptor`]; both return a
+//! [`Stream`]. Clones share the contents of the files and can be used from any thread. Keys are
+//! never logged. The tests make their own certificates.
 //!
-//! Each handshake checks whether the files with the certificate, the key, the CA bundle or the revocation list have
-//! changed, and reads them again if so. An invalid new file is reported, and the previous contents stay in use. A pipe
-//! is read once: [`Options`] and their clones keep its contents. Certificates and keys can also come from memory:
-//! see [`Options::with_cert_pem`].
+//! Each handshake checks whether the files with the certificate, the key, the CA bundle or the CRL
+//! have changed, and reloads them if so. An invalid new file is reported, and the previous contents
+//! stay in use. A pipe is read once: [`Options`] and their clones keep its contents. Certificates
+//! and keys can also come from memory: see [`Options::with_cert_pem`].
 //!
-//! rustls implements the protocol. The crate `x509` verifies certificates by Go's rules (`verifier`), and errors have Go's texts
-//! (`go_errors`), because that is what users of etcd search for.
+//! rustls implements the protocol. The crate `x509` verifies certificates by Go's rules
+//! (`verifier`), and errors have Go's messages (`go_errors`), because that is what users of etcd
+//! search for.
 //!
 //! Without the feature `server`, the crate has only what clients need.
 

@@ -1,4 +1,4 @@
-//! Certificates and keys that a program passes as bytes instead of files.
+//! Certificates and keys that an application passes as bytes instead of files.
 //!
 //! Each gets a name in place of a path. So it is checked as a file is, and errors can say which one is wrong.
 
@@ -41,8 +41,8 @@ impl Options {
         self
     }
 
-    /// Takes the CAs for the other side's certificate from memory, in PEM. This sets [`Options::trusted_ca`] to a name
-    /// that stands for them.
+    /// Takes the CAs for the remote peer's certificate from memory, in PEM. This sets
+    /// [`Options::trusted_ca`] to a name that stands for them.
     #[must_use]
     pub fn with_trusted_ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.trusted_ca = Some(self.memory.add("<CA bundle in memory>", pem.into()));

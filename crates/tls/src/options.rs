@@ -22,25 +22,26 @@ pub struct Options {
     pub client_cert: Option<PathBuf>,
     /// The key of `client_cert`.
     pub client_key: Option<PathBuf>,
-    /// The CAs for the other side's certificate. Without it, a client trusts the system's CAs; with it, a server asks
-    /// every client for a certificate.
+    /// The CAs for the remote peer's certificate. Without it, a client trusts the system's CAs;
+    /// with it, a server asks every client for a certificate.
     pub trusted_ca: Option<PathBuf>,
-    /// For servers: refuse clients without a verified certificate.
+    /// For servers: require a verified client certificate (mTLS).
     pub client_cert_auth: bool,
-    /// A revocation list in DER or PEM; certificates with a serial number in it are refused.
+    /// A CRL in DER or PEM; certificates with a serial number in it are rejected.
     pub crl: Option<PathBuf>,
-    /// The common names that the other side may have; if empty, any. A client without `cert` ignores this.
+    /// The common names that the remote peer may have; if empty, any. A client without `cert`
+    /// ignores this.
     pub allowed_common_names: Vec<String>,
-    /// The other side's certificate must be valid for one of these names or addresses; if empty, for any. A client without
-    /// `cert` ignores this.
+    /// The remote peer's certificate must be valid for one of these names or addresses; if empty,
+    /// for any. A client without `cert` ignores this.
     pub allowed_host_names: Vec<String>,
     /// For servers: do not check that clients connect from an address for which their certificate is valid.
     pub skip_client_san_verification: bool,
     /// The TLS 1.2 suites to use; if empty, all secure ones. As in Go, those of TLS 1.3 cannot be chosen.
     pub cipher_suites: Vec<CipherSuite>,
-    /// The oldest version to use; 1.2 if `None`.
+    /// The minimum TLS version; 1.2 if `None`.
     pub min_version: Option<Version>,
-    /// The newest version to use; 1.3 if `None`.
+    /// The maximum TLS version; 1.3 if `None`.
     pub max_version: Option<Version>,
     /// For clients: the name that the server's certificate must have, whatever host is connected to.
     pub server_name: Option<String>,
@@ -62,7 +63,7 @@ pub enum Version {
 }
 
 impl Version {
-    /// Parses a flag's value; an empty one means the program's default.
+    /// Parses a flag's value; an empty one means the default.
     ///
     /// # Errors
     /// etcd's error, if there is no such version.
@@ -78,12 +79,12 @@ impl Version {
     }
 }
 
-/// A cipher suite that this program supports.
+/// A cipher suite that this crate supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CipherSuite(Id);
 
-/// Suites that Go supports if they are asked for, and this program does not: they are broken, or have no forward
-/// secrecy.
+/// Suites that Go supports if they are asked for, and this crate does not: they are broken, or have
+/// no forward secrecy.
 const WEAK: &[&str] = &[
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
@@ -104,7 +105,7 @@ const WEAK: &[&str] = &[
 ];
 
 impl CipherSuite {
-    /// Whether Go has a suite of this name, even if this program does not support it.
+    /// Whether Go has a suite of this name, even if this crate does not support it.
     #[must_use]
     pub fn is_known(name: &str) -> bool {
         WEAK.contains(&name) || Self::parse(name).is_ok()
@@ -137,7 +138,7 @@ impl CipherSuite {
     /// Returns the suite with this name in Go.
     ///
     /// # Errors
-    /// If Go knows no such suite (the text is etcd's), or if this program does not support it.
+    /// If Go knows no such suite (the message is etcd's), or if this crate does not support it.
     // DIFF(etcd): suites with CBC, RC4 or 3DES, and those without an ephemeral key exchange, are never used.
     pub fn parse(name: &str) -> Result<Self, Error> {
         let id = match name {

@@ -1,4 +1,4 @@
-//! Files that are read again when they have changed.
+//! Hot reloading of files that change.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -45,7 +45,7 @@ struct State<T> {
     /// Whether equal stamps mean equal contents.
     is_settled: bool,
     contents: u64,
-    /// How many damaged PEM blocks each file had when it gave the value.
+    /// How many malformed PEM blocks each file had when it gave the value.
     damaged: Vec<usize>,
 }
 
@@ -150,8 +150,8 @@ impl Sources {
         Ok(Self { files: paths.iter().map(file).collect::<Result<_, Error>>()?, bytes_max })
     }
 
-    /// Checks that no file has more damaged PEM blocks than `before`. Go skips such blocks, so a file that has always had
-    /// one must work. A new one means that the file is half written.
+    /// Checks that no file has more malformed PEM blocks than `before`. Go skips such blocks, so a
+    /// file that has always had one must work. A new one means that the file is half written.
     fn check_damage(&self, now: &[usize], before: &[usize]) -> Result<(), Error> {
         match (0..now.len()).find(|at| now[*at] > before.get(*at).copied().unwrap_or(0)) {
             Some(at) => {

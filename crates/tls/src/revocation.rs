@@ -1,4 +1,4 @@
-//! The file with the revocation lists.
+//! The certificate revocation list (CRL) file.
 
 use std::path::Path;
 
@@ -10,8 +10,8 @@ use crate::files::{CRL_BYTES_MAX, read_regular, wrong_encoding};
 use crate::reloaded::{Reloaded, Sources};
 use crate::{Error, Options};
 
-/// Revocation lists, which are read again when the file has changed. It may be missing when the server starts. Until it
-/// is valid, every client with a certificate is refused with the text of the error.
+/// CRLs, which are reloaded when the file has changed. It may be missing when the server starts.
+/// Until it is valid, every client with a certificate is rejected with that error message.
 #[derive(Debug)]
 pub(crate) struct Revocations(Reloaded<Result<Revoked, String>>);
 
@@ -59,11 +59,12 @@ impl Revocations {
 }
 
 impl Options {
-    /// Checks that the revocation list is valid now, if there is one. [`Acceptor::new`](crate::Acceptor::new) also accepts
-    /// one that is missing or invalid, and then refuses every client with a certificate.
+    /// Checks that the CRL is valid now, if there is one. [`Acceptor::new`](crate::Acceptor::new)
+    /// also accepts one that is missing or invalid, and then rejects every client with a
+    /// certificate.
     ///
     /// # Errors
-    /// If the file cannot be read, or is not a revocation list.
+    /// If the file cannot be read, or is not a CRL.
     pub fn check_crl(&self) -> Result<(), Error> {
         let Some(path) = &self.crl else { return Ok(()) };
         let piped = self.pipes.read(path, CRL_BYTES_MAX);

@@ -19,12 +19,13 @@ use crate::files::{PEM_BYTES_MAX, read_regular};
 use crate::{Error, Options, expiry, key_pair};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// Longest validity in years; the dates stay in the range that every program can read.
+/// Longest validity in years; the dates stay in the range that every TLS implementation can read.
 const YEARS_MAX: u32 = 5000;
 
 impl Options {
-    /// Uses the self-signed certificate in `folder`. If the folder has none, makes one for `hosts`, with a validity of
-    /// `years`. Since no CA signs such certificates, this side accepts any server, as etcd does.
+    /// Uses the self-signed certificate in `folder`. If the directory has none, creates one for
+    /// `hosts`, with a validity of `years`. Since no CA signs such certificates, this side accepts
+    /// any server, as etcd does.
     ///
     /// A certificate that expires within 30 days is renewed, here and by [`InUse::check`](crate::InUse::check). If that
     /// fails, it is logged, and the old certificate stays in use.
@@ -69,8 +70,9 @@ impl Options {
     }
 }
 
-/// Makes a key and a certificate. The certificate is removed first and written last, so after a crash either both files
-/// belong together, or one is missing and the next start makes both again.
+/// Creates a key and a certificate. The certificate is removed first and written last, so after a
+/// crash either both files belong together, or one is missing and the next startup creates both
+/// again.
 fn make(
     folder: &Path,
     cert: &Path,
@@ -101,7 +103,7 @@ fn renew_if_due(cert: &Path, key: &Path, mut names: Vec<SanType>, years: u32) ->
     let current = key_pair::parse((cert, &cert_pem), (key, &key_pem))?;
     let Some(leaf) = current.cert.first() else { return Ok(()) };
     let old = Certificate::parse(leaf).map_err(|error| Error::content(cert, error.to_string()))?;
-    // An operator may have put a certificate of a CA here.
+    // An operator may have put a CA-issued certificate here.
     if !old.is_self_issued() || !expiry::is_soon(old.validity().not_after) {
         return Ok(());
     }
@@ -123,7 +125,7 @@ fn renew_if_due(cert: &Path, key: &Path, mut names: Vec<SanType>, years: u32) ->
     Ok(())
 }
 
-/// Makes a certificate in PEM.
+/// Creates a certificate in PEM.
 fn sign(pair: &KeyPair, names: Vec<SanType>, years: u32) -> Result<String, Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let end = now + YEAR * years;
@@ -146,7 +148,8 @@ fn sign(pair: &KeyPair, names: Vec<SanType>, years: u32) -> Result<String, Error
     ];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.subject_alt_names = names;
-    // By default the number is derived from the key, but a renewed certificate must have another one.
+    // By default the serial number is derived from the key, but a renewed certificate must have
+    // another one.
     params.serial_number = Some(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX).into());
     Ok(params.self_signed(pair).map_err(failed)?.pem())
 }
@@ -155,7 +158,8 @@ fn failed(error: rcgen::Error) -> Error {
     Error::Options(format!("cannot generate certificate: {error}"))
 }
 
-/// Replaces a file durably and in one step, so that neither a handshake nor the next start finds half of it.
+/// Replaces a file atomically and durably, so that neither a handshake nor the next startup finds a
+/// partial file.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
     let temporary = path.with_extension("tmp");
     let replace = || -> io::Result<()> {

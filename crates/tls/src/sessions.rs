@@ -1,14 +1,15 @@
 //! Decides how long the sessions of a configuration may be resumed.
 //!
-//! A resumed handshake verifies no certificate, so a session must not outlive any certificate of its path. rustls keeps
-//! no dates with a session. Instead, a configuration is replaced, with all its sessions, when the first path that it has
-//! verified expires. The other side then makes a full handshake, in which it can present a renewed certificate.
+//! A resumed handshake verifies no certificate, so a session must not outlive any certificate in
+//! its chain. rustls keeps no dates with a session. Instead, a configuration is replaced, with all
+//! its sessions, when the first chain that it has verified expires. The remote peer then performs a
+//! full handshake, in which it can present a renewed certificate.
 
 use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
 use x509::Validity;
 
-/// The time in which all paths that one configuration has verified are valid.
+/// The period in which all chains that one configuration has verified are valid.
 #[derive(Debug)]
 pub(crate) struct Sessions(Mutex<Validity>);
 
@@ -19,7 +20,7 @@ impl Default for Sessions {
 }
 
 impl Sessions {
-    /// Notes a path that a full handshake has verified.
+    /// Records a chain that a full handshake has verified.
     pub(crate) fn add(&self, path: Validity) {
         let mut all = self.0.lock();
         *all = all.intersect(path);

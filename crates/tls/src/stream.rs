@@ -9,8 +9,8 @@ use tokio_rustls::TlsStream;
 
 use crate::go_errors::translate;
 
-/// A TLS connection over `IO`. Its errors have Go's texts, also after the handshake: in TLS 1.3, a client learns only
-/// from its first read that the server has refused its certificate.
+/// A TLS connection over `IO`. Its errors have Go's messages, also after the handshake: in TLS 1.3,
+/// a client learns only from its first read that the server has rejected its certificate.
 #[derive(Debug)]
 pub struct Stream<IO> {
     inner: TlsStream<IO>,

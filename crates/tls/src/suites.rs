@@ -9,8 +9,9 @@ use rustls::{SupportedCipherSuite, Tls12CipherSuite};
 pub(crate) static ALL: LazyLock<Vec<SupportedCipherSuite>> =
     LazyLock::new(|| aws_lc_rs::DEFAULT_CIPHER_SUITES.iter().map(long_lived).collect());
 
-/// Gives this crate's cipher suites to libraries that set up rustls themselves, such as an S3 client, so that their TLS 1.2
-/// connections do not end with age either. It applies to the whole process, unless that has a default provider already.
+/// Gives this crate's cipher suites to libraries that set up rustls themselves, such as an S3
+/// client, so that their TLS 1.2 connections are not closed at rustls's record limit either. It
+/// applies to the whole process, unless that has a default provider already.
 pub fn install_default_suites() {
     let provider = CryptoProvider { cipher_suites: ALL.clone(), ..aws_lc_rs::default_provider() };
     let _ = provider.install_default();

@@ -18,7 +18,7 @@ const FILES: &[&str] = &[
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
-/// Folders with certificates, for systems without a bundle.
+/// Directories with certificates, for systems without a bundle.
 const DIRECTORIES: &[&str] = &["/etc/ssl/certs", "/etc/pki/tls/certs"];
 
 /// Reads the CAs that the system trusts, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Invalid certificates are

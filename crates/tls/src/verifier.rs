@@ -1,4 +1,4 @@
-//! Verifies the other side's certificate, in the form that rustls needs.
+//! Verifies the remote peer's certificate, in the form that rustls needs.
 
 use std::sync::Arc;
 
@@ -27,10 +27,10 @@ const SCHEMES: [(SignatureScheme, Algorithm, Option<Curve>); 10] = [
     (SignatureScheme::RSA_PKCS1_SHA256, Algorithm::RsaPkcs1(Hash::Sha256), None),
 ];
 
-/// etcd's error for a certificate that is on no list of allowed names.
+/// etcd's error for a certificate that is not on an allowlist.
 const NOT_ALLOWED: &str = "client certificate authentication failed";
 
-/// The lists of names that the other side may have.
+/// The allowlists of common names and host names for the remote peer.
 #[derive(Debug)]
 pub(crate) struct AllowedNames {
     common_names: Vec<String>,
@@ -165,7 +165,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-/// Verifies that the other side has the certificate's key.
+/// Verifies that the remote peer has the certificate's key.
 fn verify_signature(
     message: &[u8],
     leaf: &CertificateDer<'_>,

@@ -1,4 +1,5 @@
-//! One member sends a raft message to another over TCP: `cargo run -p transport --example heartbeat`.
+//! One member sends a Raft message to another over TCP:
+//! `cargo run -p transport --example heartbeat`.
 
 #![expect(clippy::print_stdout, reason = "an example")]
 
@@ -16,7 +17,7 @@ use transport::{
 };
 use wal::snap::Snapshotter;
 
-/// Passes the transport's events to the thread that would run raft.
+/// Passes the transport's events to the thread that would run Raft.
 struct Inbox(Sender<Event>);
 
 impl Owner for Inbox {
@@ -69,7 +70,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     one.transport.add_peer(2, &two.urls)?;
     two.transport.add_peer(1, &one.urls)?;
 
-    // The transport may drop a message, so the sender repeats it, as raft does.
+    // The transport may drop a message, so the sender retries, as Raft does.
     let heartbeat =
         Message { msg_type: MessageType::Heartbeat, from: 1, to: 2, term: 1, ..Message::default() };
     loop {

@@ -1,4 +1,4 @@
-//! Bodies that this side sends, in requests and in answers.
+//! Outgoing HTTP request and response bodies.
 
 use std::io;
 use std::pin::Pin;
@@ -13,11 +13,11 @@ use crate::renewals::RenewalsBody;
 /// A body that is sent.
 #[derive(Debug)]
 pub(crate) enum OutBody {
-    /// A body that is known as a whole. Its length is announced.
+    /// A body that is fully in memory, sent with a `Content-Length`.
     Full(Option<Bytes>),
-    /// Parts that are read from elsewhere as they are sent. An error breaks the connection.
+    /// A body that is streamed in chunks. An error aborts the connection.
     Parts(mpsc::Receiver<io::Result<Bytes>>),
-    /// The first results of renewals, and those that are still to come.
+    /// The first keep-alive results, and those that are still pending.
     Renewals(Option<Bytes>, RenewalsBody),
 }
 

@@ -20,7 +20,7 @@ use crate::io::Timed;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
-/// The name that Go's HTTP client sends.
+/// The `User-Agent` of Go's HTTP client.
 pub(crate) const AGENT: HeaderValue = HeaderValue::from_static("Go-http-client/1.1");
 
 /// A connection from this member to a peer. It is closed when this is dropped.
@@ -57,12 +57,12 @@ impl ClientConnection {
         Ok(Self { sender, driver: driver.abort_handle(), host })
     }
 
-    /// Like [`ClientConnection::open`], for raft's messages.
+    /// Like [`ClientConnection::open`], for Raft messages.
     pub(crate) async fn open_for_raft(url: &PeerUrl, config: &Config) -> io::Result<Self> {
         Self::open(url, config.tls.as_ref(), config.dial_timeout, config.write_timeout).await
     }
 
-    /// Sends a request and waits for the head of the answer.
+    /// Sends a request and waits for the response headers.
     pub(crate) async fn send(
         &mut self,
         request: Request<OutBody>,
@@ -100,7 +100,7 @@ pub(crate) fn host(url: &PeerUrl) -> io::Result<HeaderValue> {
     HeaderValue::from_str(host).map_err(io::Error::other)
 }
 
-/// Why a request has no answer.
+/// Why a request has no response.
 #[derive(Debug)]
 pub(crate) enum SendError {
     /// The connection ended before any byte of the request was written.
@@ -124,7 +124,7 @@ pub(crate) fn to_io(err: hyper::Error) -> io::Error {
     io::Error::other(err.to_string())
 }
 
-/// Fails with etcd's text when `future` takes longer than `timeout`.
+/// Fails with etcd's error message when `future` takes longer than `timeout`.
 pub(crate) async fn within<T>(
     timeout: Duration,
     future: impl Future<Output = io::Result<T>>,
@@ -132,12 +132,12 @@ pub(crate) async fn within<T>(
     tokio::time::timeout(timeout, future).await.unwrap_or_else(|_| Err(timed_out()))
 }
 
-/// A timeout, with etcd's text.
+/// A timeout, with etcd's error message.
 pub(crate) fn timed_out() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")
 }
 
-/// A request outside raft's protocol to another member.
+/// A request outside the Raft protocol to another member.
 #[derive(Clone, Debug)]
 pub struct Call {
     /// `GET` or `POST`.
@@ -146,20 +146,20 @@ pub struct Call {
     pub url: PeerUrl,
     /// TLS, in case the URL needs it.
     pub tls: Option<Tls>,
-    /// The page, like `/members`.
+    /// The URL path, such as `/members`.
     pub path: String,
     /// Headers in addition to those that every request has.
     pub headers: Vec<(HeaderName, HeaderValue)>,
     /// The content type and the content, if there is any.
     pub content: Option<(&'static str, Bytes)>,
-    /// The longest answer that is accepted, in bytes.
+    /// The largest response that is accepted, in bytes.
     pub answer_bytes_max: usize,
-    /// The time limit from the connection attempt to the last byte of the answer.
+    /// The timeout from the connection attempt to the last byte of the response.
     pub timeout: Duration,
 }
 
 impl Call {
-    /// A `GET` request whose answer has at most 1 MiB.
+    /// A `GET` request whose response is limited to 1 MiB.
     #[must_use]
     pub fn get(url: PeerUrl, path: &str, timeout: Duration) -> Self {
         Self {
@@ -181,7 +181,7 @@ impl Call {
     }
 }
 
-/// The answer of another member.
+/// The response of another member.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// The status code. A redirection is not followed.
@@ -196,7 +196,7 @@ impl Call {
     /// Sends the request over a connection of its own. Must be awaited within a runtime of tokio.
     ///
     /// # Errors
-    /// If the member can't be reached, or the answer is too long or takes too long.
+    /// If the member is unreachable, or the response is too long or takes too long.
     pub async fn send(self) -> io::Result<Answer> {
         let timeout = self.timeout;
         within(timeout, self.exchange()).await

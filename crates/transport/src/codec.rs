@@ -15,11 +15,12 @@ use raft::{DecodeError, Message, MessageType};
 /// Longest message on a stream or in a pipeline, as in etcd.
 pub const MESSAGE_BYTES_MAX: u64 = 512 << 20;
 
-/// Longest message in front of a database, as in etcd. The database itself has no limit.
+/// The maximum size of the message that precedes a snapshot's database, as in etcd. The database
+/// itself has no limit.
 pub const SNAPSHOT_MESSAGE_BYTES_MAX: u64 = 64 << 20;
 
-/// The most entries in one message. An honest leader sends about 1 MiB of entries, and an entry has at least four
-/// bytes.
+/// The maximum number of entries in one message. An honest leader sends about 1 MiB of entries, and
+/// an entry has at least four bytes.
 pub const ENTRIES_MAX: u64 = 1 << 20;
 
 /// Why the bytes of a stream can't be decoded.
@@ -39,7 +40,8 @@ pub enum CodecError {
     IndexOverflow,
 }
 
-/// The message that keeps a stream alive: a heartbeat without sender and receiver. It is never passed to raft.
+/// The message that keeps a stream alive: a heartbeat without sender and receiver. It is never
+/// passed to Raft.
 #[must_use]
 pub fn link_heartbeat() -> Message {
     Message { msg_type: MessageType::Heartbeat, ..Message::default() }

@@ -12,14 +12,14 @@ use crate::url::PeerUrl;
 
 /// How long a connection may be idle before the kernel probes the other side, and the time between probes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-/// The least time for the handshake of TLS, which comes on top of the time for connecting, as in etcd.
+/// The minimum TLS handshake timeout, which is in addition to the dial timeout, as in etcd.
 const HANDSHAKE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// Opens a connection to `url`.
 ///
 /// # Errors
-/// The system's, with Go's text: `dial tcp 127.0.0.1:2380: connect: connection refused`. The error kind is kept,
-/// because a refused connection tells more than a timeout.
+/// The OS error, in Go's format: `dial tcp 127.0.0.1:2380: connect: connection refused`. The error
+/// kind is kept, because a refused connection tells more than a timeout.
 pub(crate) async fn connect(
     url: &PeerUrl,
     tls: Option<&Tls>,
@@ -75,8 +75,8 @@ async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -
     result.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")))
 }
 
-/// Sets the options of every connection between members: small messages are sent at once, and keep-alive probes detect
-/// a machine that is gone.
+/// Configures a peer connection: `TCP_NODELAY` sends small messages at once, and TCP keep-alive
+/// detects a dead host.
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;

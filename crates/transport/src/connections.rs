@@ -1,4 +1,4 @@
-//! Connections that are kept for further requests outside raft's protocol.
+//! A connection pool for peer requests outside the Raft protocol.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,11 +17,13 @@ use crate::config::DEFAULT_IO_TIMEOUT;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
-/// The most requests that are under way to one URL, unless the owner limits them. Further ones wait.
+/// The maximum number of requests that are in flight to one URL, unless the owner limits them.
+/// Further ones wait.
 const REQUESTS_MAX: usize = 32;
-/// The most connections to one URL that are open in addition, because a kept one is silent.
+/// The maximum number of extra connections to one URL for hedged requests, which are sent when a
+/// pooled connection is unresponsive.
 const SPARES_MAX: usize = 4;
-/// The longest round trip, unless the owner allows more: etcd's default election timeout.
+/// The maximum RTT, unless the owner allows more: etcd's default election timeout.
 const ROUND_TRIP: Duration = Duration::from_secs(1);
 /// How often the connections are replaced. Both sides check certificates and revocation lists only in the handshake, and a name
 /// is resolved only for a new connection. DIFF(etcd): etcd uses a connection for as long as it works.
@@ -29,10 +31,11 @@ const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(10);
 
 type Pools = Mutex<BTreeMap<PeerUrl, Arc<Pool>>>;
 
-/// Sends requests to other members, and keeps the connections for the next requests. Clones share them.
+/// Sends requests to other members over pooled connections. Clones share the pool.
 ///
-/// The connections are replaced every ten seconds, so new certificates and revocation lists take effect. Those to a URL that is
-/// not asked any more are closed then, and all are closed when the last clone is dropped.
+/// The connections are replaced every ten seconds, so new certificates and revocation lists take
+/// effect. Those to a URL that is no longer used are closed then, and all are closed when the last
+/// clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Connections {
     options: Options,
@@ -64,7 +67,7 @@ struct PoolState {
     idle: Vec<Kept>,
     /// Connections that were opened before this time are not kept.
     replaced_at: Instant,
-    /// When a connection was last given back.
+    /// When a connection was last returned to the pool.
     used_at: Instant,
 }
 
@@ -85,10 +88,10 @@ impl Drop for Counted {
     }
 }
 
-/// A connection, and the head of the answer that arrives on it.
+/// A connection, and the response headers that arrives on it.
 type Asked = (Kept, Response<Incoming>);
 
-/// A connection on which an answer is being read. It is closed unless [`InUse::keep`] is called.
+/// A connection on which a response is being read. It is closed unless [`InUse::keep`] is called.
 #[derive(Debug)]
 pub(crate) struct InUse {
     kept: Kept,
@@ -97,7 +100,7 @@ pub(crate) struct InUse {
 }
 
 impl Connections {
-    /// Has no connections yet. `tls` is for the URLs that need it.
+    /// Creates an empty pool. `tls` is for the URLs that need it.
     #[must_use]
     pub fn new(tls: Option<&Tls>) -> Self {
         let options = Options {
@@ -109,29 +112,31 @@ impl Connections {
         Self { options, pools: Arc::default() }
     }
 
-    /// Returns other connections, for a network in which a round trip may take this long if that is more than a second. A kept
-    /// connection counts as silent after one and a half round trips.
+    /// Returns a new pool for a network with this maximum RTT, if that is more than a second. A
+    /// pooled connection counts as unresponsive after 1.5 RTTs.
     #[must_use]
     pub fn with_round_trip(self, round_trip: Duration) -> Self {
         let options = Options { round_trip: round_trip.max(ROUND_TRIP), ..self.options };
         Self { options, pools: Arc::default() }
     }
 
-    /// Returns other connections, whose number is added to `open`. No request waits for a free one: the caller limits the requests
-    /// that are under way, by the descriptors that it can spare.
+    /// Returns a new pool whose connections are counted in `open`. Requests never wait for a free
+    /// connection: the caller limits the requests in flight according to its file descriptor
+    /// budget.
     #[must_use]
     pub fn counted_in(self, open: Arc<AtomicUsize>) -> Self {
         let options = Options { requests_max: Semaphore::MAX_PERMITS, open, ..self.options };
         Self { options, pools: Arc::default() }
     }
 
-    /// Like [`Call::send`], but over a kept connection if there is one, and with the TLS of these connections.
+    /// Like [`Call::send`], but over a pooled connection if there is one, and with the TLS of these
+    /// connections.
     ///
-    /// The request must be idempotent: if a kept connection is closed or stays silent, it is sent again over a new one. Use
-    /// [`Call::send`] for all others.
+    /// The request must be idempotent: if a pooled connection is closed or unresponsive, it is
+    /// retried on a new one. Use [`Call::send`] for all others.
     ///
     /// # Errors
-    /// Those of [`Call::send`]. The wait for a free connection counts towards the time limit.
+    /// Those of [`Call::send`]. The wait for a free connection counts towards the timeout.
     pub async fn send(&self, call: Call) -> io::Result<Answer> {
         within(call.timeout, async {
             let (in_use, response) = self.begin(&call).await?;
@@ -142,7 +147,7 @@ impl Connections {
         .await
     }
 
-    /// Sends a request and waits for the head of the answer, without a time limit.
+    /// Sends a request and waits for the response headers, without a timeout.
     pub(crate) async fn begin(&self, call: &Call) -> io::Result<(InUse, Response<Incoming>)> {
         let pool = self.pool(&call.url);
         let permit = Arc::clone(&pool.requests).acquire_owned().await.map_err(io::Error::other)?;
@@ -208,7 +213,8 @@ impl Pool {
         self.open(call.timeout).await?.ask(call).await
     }
 
-    /// Asks over a kept connection. The peer may have closed it just now, so a failure is no reason to give up.
+    /// Sends the request on a pooled connection. The peer may have just closed it, so a failure is
+    /// retried.
     async fn ask_kept(&self, kept: Kept, call: &Call) -> io::Result<Asked> {
         match kept.ask(call).await {
             Ok(asked) => Ok(asked),
@@ -216,9 +222,10 @@ impl Pool {
         }
     }
 
-    /// Asks over a new connection if the one from `opened_at` stays silent. A connection that a firewall has forgotten looks like a
-    /// slow peer, so the first request stays open, and the earlier answer counts. Returns `None` if the silent connection has been
-    /// retired, so that a new one can take its place without being a spare.
+    /// Sends a hedged request on a new connection if the one from `opened_at` is unresponsive. A
+    /// connection that a firewall has dropped looks like a slow peer, so the first request stays
+    /// open, and the first response wins. Returns `None` if the unresponsive connection has been
+    /// retired, so that a new one can replace it without counting as a spare.
     async fn ask_after_silence(
         &self,
         opened_at: Instant,
@@ -250,7 +257,7 @@ impl Pool {
         std::iter::from_fn(|| state.idle.pop()).find(|kept| kept.connection.is_usable())
     }
 
-    /// Looks at intervals whether a connection has become free, in case the opening of a new one hangs.
+    /// Polls for an idle connection, in case dialling a new one hangs.
     async fn wait_for_idle(&self) -> Kept {
         loop {
             sleep(self.options.round_trip / 2).await;
@@ -260,14 +267,14 @@ impl Pool {
         }
     }
 
-    /// Whether nothing was asked for as long as a peer keeps an idle connection.
+    /// Whether the pool has been unused for the length of a peer's idle timeout.
     fn is_unused(&self) -> bool {
         self.requests.available_permits() == self.options.requests_max
             && self.state.lock().used_at.elapsed() >= DEFAULT_IO_TIMEOUT
     }
 
-    /// Opens a connection, and then gives up the older ones. If it can't be opened, they stay, so that a failing name server
-    /// does not end leases; unless TLS has refused it.
+    /// Opens a connection, and then retires the older ones. If dialling fails, they are kept, so
+    /// that a DNS outage does not make leases expire. They are not kept after a TLS rejection.
     async fn replace_connections(&self) {
         let begun = Instant::now();
         match self.open(DEFAULT_IO_TIMEOUT.max(self.options.round_trip * 2)).await {
@@ -293,7 +300,7 @@ impl Kept {
 }
 
 impl InUse {
-    /// Keeps the connection for another request. The answer must have been read to its end.
+    /// Returns the connection to the pool. The response must have been read to its end.
     pub(crate) fn keep(self) {
         let mut state = self.pool.state.lock();
         state.used_at = Instant::now();

@@ -1,6 +1,7 @@
-//! The pages from which a damaged member fetches rows or a whole database, and the requests for them.
+//! The peer endpoints from which a corrupted member fetches key-value pairs or a whole database,
+//! and their client side.
 //!
-//! DIFF(etcd): etcd has no such pages.
+//! DIFF(etcd): etcd has no such endpoints.
 
 use std::io;
 use std::sync::Arc;
@@ -25,27 +26,29 @@ use crate::{Call, DEFAULT_IO_TIMEOUT, MinThroughput, PeerUrl, SnapshotDb, hex};
 const BINARY: &str = "application/octet-stream";
 const REVISION: HeaderName = HeaderName::from_static("x-quorate-revision");
 const BYTES: HeaderName = HeaderName::from_static("x-quorate-bytes");
-/// A question has two keys of a database.
+/// A request contains two database keys.
 const QUESTION_BYTES_MAX: usize = 128 << 10;
-/// How long a database may stall. Its sender verifies the pages on the way.
+/// How long a database download may stall. The sender verifies the database pages as it sends them.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
-/// The data that a member gives to damaged ones. The methods are called on a thread that may block.
+/// The data that a member serves to repair corrupted members. The methods are called on a thread
+/// that may block.
 pub trait Donor: Send + Sync + 'static {
-    /// The id of its cluster.
+    /// The ID of its cluster.
     fn cluster_id(&self) -> u64;
 
-    /// Answers a question of [`Call::rows`].
+    /// Serves a [`Call::rows`] request.
     fn rows(&self, question: &[u8]) -> Bytes;
 
-    /// Its database, and the revision at which other members can compare that. `None` if it gives none.
+    /// Its database, and the revision at which other members can verify it. `None` if it offers no
+    /// database.
     fn database(&self) -> Option<(Box<dyn SnapshotDb>, i64)> {
         None
     }
 }
 
 impl Call {
-    /// A request for the rows of a damaged page.
+    /// A request for the key-value pairs of a corrupted database page.
     #[must_use]
     pub fn rows(url: PeerUrl, cluster_id: u64, question: Bytes, timeout: Duration) -> Self {
         Self {
@@ -62,7 +65,7 @@ impl Call {
     }
 }
 
-/// The database of another member, as it arrives.
+/// A streaming download of another member's database.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Download {
@@ -95,10 +98,10 @@ impl Download {
         }
     }
 
-    /// Passes each part to `write`, with its offset.
+    /// Passes each chunk to `write`, with its offset.
     ///
     /// # Errors
-    /// If `write` or the connection fails, or the database has not the announced size.
+    /// If `write` or the connection fails, or the database does not have the announced size.
     pub async fn finish(
         mut self,
         mut write: impl FnMut(&[u8], u64) -> io::Result<()>,

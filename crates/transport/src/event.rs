@@ -9,16 +9,16 @@ use tokio::sync::oneshot;
 
 use crate::Donor;
 
-/// Something that consensus has to know.
+/// A notification for the consensus layer.
 #[derive(Debug)]
 pub enum Event {
     /// A message from another member to this one. It is not of a local type, and its sender was not removed.
     Message(Message),
     /// A message to this member may have been lost, and the next ones may be lost too.
     Unreachable(u64),
-    /// A member that was connected is gone: its machine refuses connections, and it has closed the streams that it had
-    /// requested. So its process has ended, and nothing that it had begun continues. Reported once, until the member is
-    /// connected again.
+    /// A member that was connected is gone: its machine refuses connections, and it has closed the
+    /// streams that it had requested. So its process has exited, and none of its work is still in
+    /// progress. Reported once, until the member is connected again.
     Gone(u64),
     /// How sending a snapshot ended.
     Snapshot {
@@ -27,18 +27,18 @@ pub enum Event {
         /// Whether the receiver has the snapshot.
         status: SnapshotStatus,
     },
-    /// Another member answered that this one was removed from the cluster, so it must stop.
+    /// Another member responded that this one was removed from the cluster, so it must stop.
     Removed,
 }
 
-/// Takes the events and requests of the transport. The methods must not block.
+/// Receives the events and requests of the transport. The methods must not block.
 pub trait Owner: Send + Sync + 'static {
-    /// Takes an event, or gives it back if there is no room for it. A message that is given back is dropped, which raft
-    /// tolerates; any other event is offered again.
+    /// Accepts an event, or returns it if the owner's queue is full. A returned message is dropped,
+    /// which Raft tolerates; any other event is retried.
     fn event(&self, event: Event) -> Option<Event>;
 
-    /// Takes a request of another member that only the server can answer. If its `reply` is dropped, the other member
-    /// gets an error.
+    /// Accepts a peer request that only the server can serve. If its `reply` is dropped, the other
+    /// member gets an error.
     fn request(&self, request: Request);
 
     /// Like [`Owner::request`], for a request that changes the cluster. An owner that records who has asked for changes
@@ -47,22 +47,23 @@ pub trait Owner: Send + Sync + 'static {
         self.request(request);
     }
 
-    /// The channel on which the JSON of `/members/history` arrives, with which self-healing members compare their pasts. With
-    /// `None` the page does not exist.
+    /// The channel on which the JSON of `/members/history` arrives, with which self-healing members
+    /// compare their histories. With `None` the endpoint does not exist.
     fn history(&self) -> Option<oneshot::Receiver<String>> {
         None
     }
 
-    /// What other members must know about this one before they take its next messages. It travels ahead of them on each
-    /// connection, whenever it has changed, in a form that etcd ignores. It should be short.
+    /// Metadata that peers must have before they accept this member's next messages. Whenever it
+    /// changes, it is sent ahead of those messages on each connection, in a form that etcd ignores.
+    /// It should be short.
     ///
     /// [`Transport::send`](crate::Transport::send) calls this on the thread of its caller.
     fn introduction(&self) -> Bytes {
         Bytes::new()
     }
 
-    /// Whether a message of the member `from` may pass, given that member's [`Owner::introduction`]. This is not asked about
-    /// members whose introduction is empty.
+    /// Whether a message of the member `from` is accepted, given that member's
+    /// [`Owner::introduction`]. This is not called for members whose introduction is empty.
     fn admits(&self, _from: u64, _introduction: &[u8]) -> bool {
         true
     }
@@ -70,16 +71,18 @@ pub trait Owner: Send + Sync + 'static {
     /// Takes the [`Owner::introduction`] of a member whose snapshot begins to arrive. It is empty if the member has none.
     fn expect_snapshot(&self, _introduction: &[u8]) {}
 
-    /// Learns that the disk has had no room for a snapshot. The leader sends it again.
+    /// Called when there was not enough disk space for an incoming snapshot. The leader sends it
+    /// again.
     fn snapshot_found_no_room(&self) {}
 
-    /// The data behind `/members/rows` and `/members/database`. With `None` these pages do not exist.
+    /// The data behind `/members/rows` and `/members/database`. With `None` these endpoints do not
+    /// exist.
     fn donor(&self) -> Option<Arc<dyn Donor>> {
         None
     }
 
-    /// The text of `/members/defrag`, with which members agree on slots for automatic defragmentation. With `None` the page does not
-    /// exist.
+    /// The body of `/members/defrag`, with which members agree on slots for automatic
+    /// defragmentation. With `None` the endpoint does not exist.
     fn defrag_turn(&self) -> Option<String> {
         None
     }
@@ -95,18 +98,21 @@ pub trait Owner: Send + Sync + 'static {
         false
     }
 
-    /// What a member with `--standby` says about itself in the header [`STANDBY_HEADER`] of `/version`.
+    /// The status that a member with `--standby` reports in the header [`STANDBY_HEADER`] of
+    /// `/version`.
     fn standby(&self) -> Option<String> {
         None
     }
 
-    /// The id of a cluster that has taken over from this member's, for the header [`SUCCESSOR_HEADER`] of `/members`.
+    /// The ID of the cluster that replaced this member's in a failover, for the header
+    /// [`SUCCESSOR_HEADER`] of `/members`.
     fn successor(&self) -> Option<u64> {
         None
     }
 }
 
-/// The header of `/version` that has [`Owner::max_learners`]. It also tells a member of quorate from one of etcd.
+/// The header of `/version` that has [`Owner::max_learners`]. It also distinguishes a quorate
+/// member from an etcd member.
 pub const MAX_LEARNERS_HEADER: &str = "x-quorate-max-learners";
 /// The header that `/version` has while [`Owner::awaits_redundancy`] holds.
 pub const AWAITS_REDUNDANCY_HEADER: &str = "x-quorate-awaits-redundancy";
@@ -129,14 +135,14 @@ impl Caller {
         self.address
     }
 
-    /// The common name in its verified certificate, if it has shown one.
+    /// The common name in its verified certificate, if it presented one.
     #[must_use]
     pub fn common_name(&self) -> Option<&str> {
         self.common_name.as_deref()
     }
 }
 
-/// A request of another member, with the channel for the answer.
+/// A request of another member, with the channel for the response.
 #[derive(Debug)]
 pub enum Request {
     /// `/members`: all members as a JSON array.
@@ -151,7 +157,7 @@ pub enum Request {
     },
     /// `/members/promote/<id>`: makes a learner a voter.
     Promote {
-        /// The learner's id.
+        /// The learner's ID.
         id: u64,
         /// The token of the client that asked, if it had one.
         token: Option<String>,
@@ -162,24 +168,25 @@ pub enum Request {
     HashKv {
         /// The revision; 0 is the current one.
         revision: i64,
-        /// The hash, or etcd's error text.
+        /// The hash, or etcd's error message.
         reply: oneshot::Sender<Result<HashKv, String>>,
     },
     /// `/downgrade/enabled`: whether a downgrade is enabled, by a linearizable read.
     DowngradeEnabled {
-        /// The answer, or etcd's text for why the read failed.
+        /// The response, or etcd's error message for why the read failed.
         reply: oneshot::Sender<Result<bool, String>>,
     },
     /// `/leases`: renews a lease, once all entries that were committed when the request came are applied.
     LeaseRenew {
-        /// The lease's id.
+        /// The lease's ID.
         id: i64,
-        /// Its new time to live, in seconds.
+        /// Its new TTL, in seconds.
         reply: oneshot::Sender<Result<i64, LeaseRefusal>>,
     },
-    /// `/leases/internal`: the remaining time of a lease, after the same wait as for [`Request::LeaseRenew`].
+    /// `/leases/internal`: the remaining TTL of a lease, after the same wait as for
+    /// [`Request::LeaseRenew`].
     LeaseTimeToLive {
-        /// The lease's id.
+        /// The lease's ID.
         id: i64,
         /// Whether the lease's keys are wanted.
         keys: bool,
@@ -188,7 +195,8 @@ pub enum Request {
     },
 }
 
-/// The answer to [`Request::Version`]. The server's own version is not in it, because the transport knows it.
+/// The response to [`Request::Version`]. The server's own version is not in it, because the
+/// transport knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
     /// The cluster version; `None` if it is not decided yet.
@@ -202,11 +210,11 @@ pub struct Versions {
 pub struct Refusal {
     /// The status code, like 400, 404, 412 or 500.
     pub status: u16,
-    /// etcd's error text.
+    /// etcd's error message.
     pub text: String,
 }
 
-/// The answer to [`Request::HashKv`].
+/// The response to [`Request::HashKv`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HashKv {
     /// The member's revision.
@@ -219,24 +227,24 @@ pub struct HashKv {
     pub hash_revision: i64,
 }
 
-/// The answer to [`Request::LeaseTimeToLive`].
+/// The response to [`Request::LeaseTimeToLive`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTtl {
-    /// The remaining time to live, in seconds.
+    /// The remaining TTL, in seconds.
     pub ttl: i64,
-    /// The time to live that was granted, in seconds.
+    /// The TTL that was granted, in seconds.
     pub granted_ttl: i64,
     /// Its keys, if they were asked for.
     pub keys: Vec<Vec<u8>>,
 }
 
-/// Why a request about a lease is refused.
+/// Why a request about a lease is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseRefusal {
     /// There is no such lease.
     #[error("lease not found")]
     NotFound,
-    /// Only the leader knows the remaining time of leases.
+    /// Only the leader knows the remaining TTL of leases.
     #[error("not a primary lessor")]
     NotPrimary,
     /// Entries that were committed when the request came were not applied in time.

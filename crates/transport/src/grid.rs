@@ -1,4 +1,5 @@
-//! Common times for the periodic work of all streams and probes, so that one wake-up of the thread serves them all.
+//! Timer coalescing: aligns the periodic work of all streams and probes, so that one wake-up of the
+//! thread serves them all.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ const SLOT_MILLIS: u128 = 64;
 /// The shortest period whose points are moved to the beginning of a slot.
 const SLOTTED_MILLIS_MIN: u128 = 16 * SLOT_MILLIS;
 
-/// Points in time at regular distances.
+/// Evenly spaced points in time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grid {
     origin: Instant,

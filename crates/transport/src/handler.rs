@@ -1,4 +1,5 @@
-//! The peer port: serves connections of other members, and finds the page for each request.
+//! The peer HTTP server: serves connections from other members, and routes each request to its
+//! handler.
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
@@ -26,14 +27,16 @@ use crate::shared::Shared;
 use crate::stream_writer::Requested;
 use crate::{donation, pages, probe, raft_pages, renewals, snapshot, times_to_live};
 
-/// How long a connection may be idle, or take to send a request's head, unless the time for reading or for dialling is longer.
-/// Members probe each other a second before the read timeout, over connections that they keep.
+/// The idle timeout and request header timeout, unless the read or dial timeout is longer. Members
+/// probe each other over persistent connections, one second before the read timeout.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves one connection until it ends or the transport stops. While it carries a database, it is served on the thread
-/// `snapshots`. It returns with the next other request, because etcd uses the same connection for raft's messages.
+/// Serves one connection until it ends or the transport stops. While it carries a database, it is
+/// served on the thread `snapshots`. It returns with the next other request, because etcd uses the
+/// same connection for Raft messages.
 ///
-/// A request for a stream takes the connection out of hyper for good. Unless `is_kept` is set, the connection ends after one request.
+/// A request for a stream takes the connection out of hyper permanently. Unless `is_kept` is set,
+/// the connection ends after one request.
 pub(crate) async fn serve(
     shared: Arc<Shared>,
     connection: Box<dyn Connection>,
@@ -128,7 +131,7 @@ async fn serve_requests(
 }
 
 async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
-    // An error means that the sender is gone, which happens only after the stop.
+    // An error means that the sender is gone, which happens only after shutdown.
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 

@@ -28,7 +28,7 @@ const STREAMS_SINCE: Version = Version::new(2, 1, 0);
 pub(crate) const INCOMPATIBLE_VERSION: &str = "incompatible version";
 pub(crate) const CLUSTER_ID_MISMATCH: &str = "cluster ID mismatch";
 
-/// Why a request is refused before it is read.
+/// Why a request is rejected before it is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Incompatible {
     Version,
@@ -44,7 +44,7 @@ impl fmt::Display for Incompatible {
     }
 }
 
-/// Why another member refuses a request of this one, with etcd's texts.
+/// Why another member rejects a request from this one, with etcd's error messages.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RefusedByPeer {
     #[error("the member has been permanently removed from the cluster")]
@@ -58,7 +58,7 @@ pub(crate) enum RefusedByPeer {
 }
 
 impl RefusedByPeer {
-    /// Reads the body of an answer with the status "precondition failed".
+    /// Reads the body of a response with the status "precondition failed".
     pub(crate) fn from_precondition(body: &[u8]) -> Self {
         let text = String::from_utf8_lossy(body);
         match text.trim_end_matches('\n') {
@@ -74,7 +74,7 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// Encodes the head of a request or a response.
+/// Encodes the start line and headers of a request or response.
 pub(crate) fn head(first_line: &str, headers: &HeaderMap) -> Vec<u8> {
     let mut head = format!("{first_line}\r\n").into_bytes();
     for (name, value) in headers {
@@ -84,19 +84,19 @@ pub(crate) fn head(first_line: &str, headers: &HeaderMap) -> Vec<u8> {
     head
 }
 
-/// The items of all headers `name`, which are lists with commas.
+/// The items of all comma-separated headers called `name`.
 pub(crate) fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
     let values = headers.get_all(name).into_iter();
     values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
-/// Reads an id as etcd writes it: hexadecimal.
+/// Reads an ID as etcd writes it: hexadecimal.
 pub(crate) fn parse_id(text: &str) -> Option<u64> {
     // Rust's parser would accept a sign.
     text.bytes().all(|b| b.is_ascii_hexdigit()).then(|| u64::from_str_radix(text, 16).ok())?
 }
 
-/// Sets the headers that every request to raft's pages has.
+/// Sets the headers that every request to a Raft endpoint carries.
 pub(crate) fn identify(config: &Config, headers: &mut HeaderMap) {
     let mut set = |name: HeaderName, text: &str| {
         if let Ok(value) = HeaderValue::from_str(text) {

@@ -1,4 +1,4 @@
-//! Reads the bodies that other members send, with time limits.
+//! Reads the bodies that other members send, with timeouts.
 
 use std::io;
 use std::time::Duration;
@@ -10,30 +10,31 @@ use tokio::time::Instant;
 use crate::Config;
 use crate::client::{to_io, within};
 
-/// The longest answer to raft's requests that is read.
+/// The largest response to Raft requests that is read.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// The least amount of data that a body must bring in each window of time spent waiting for it. DIFF(etcd): in etcd, a
-/// peer that sends a byte now and then can keep a request open forever.
+/// The minimum throughput of a body: the bytes that must arrive in each window of time spent
+/// waiting for it. DIFF(etcd): in etcd, a peer that sends a byte now and then can keep a request
+/// open forever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MinThroughput {
-    /// The least number of bytes in a window.
+    /// The minimum number of bytes in a window.
     pub bytes: usize,
     /// The length of a window.
     pub window: Duration,
 }
 
 impl Default for MinThroughput {
-    /// 64 KiB per minute, which is possible on any link that can carry raft's heartbeats.
+    /// 64 KiB per minute, which is possible on any link that can carry Raft heartbeats.
     fn default() -> Self {
         Self { bytes: 64 << 10, window: Duration::from_secs(60) }
     }
 }
 
-/// The time limits for a body.
+/// The timeouts for a body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadTimeouts {
-    /// How long no byte may arrive.
+    /// The idle timeout.
     pub(crate) silence: Duration,
     pub(crate) min_throughput: MinThroughput,
 }
@@ -51,7 +52,7 @@ impl<'a> InBody<'a> {
         Self { body, silence: timeouts.silence, meter: Meter::new(timeouts.min_throughput) }
     }
 
-    /// The next part, `None` at the end.
+    /// The next chunk, `None` at the end.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let begun = Instant::now();
         let part = within(self.silence, next_part(self.body)).await?;
@@ -62,7 +63,8 @@ impl<'a> InBody<'a> {
     }
 }
 
-/// Checks that a body arrives fast enough. Only time spent waiting for the peer counts, not the time to process a part.
+/// Checks that a body arrives fast enough. Only time spent waiting for the peer counts, not the
+/// time to process a chunk.
 #[derive(Debug)]
 pub(crate) struct Meter {
     min: MinThroughput,
@@ -89,7 +91,7 @@ impl Meter {
     }
 }
 
-/// The next part of a body, however long it takes; `None` at its end.
+/// The next chunk of a body, however long it takes; `None` at its end.
 pub(crate) async fn next_part<B>(body: &mut B) -> io::Result<Option<Bytes>>
 where
     B: Body<Data = Bytes, Error = hyper::Error> + Unpin,
@@ -134,7 +136,7 @@ pub(crate) async fn read_body(
     Ok(whole.freeze())
 }
 
-/// Reads the body of an answer to raft's requests, which is empty or a line of text.
+/// Reads the body of a response to Raft requests, which is empty or a line of text.
 pub(crate) async fn read_answer(body: &mut Incoming, config: &Config) -> io::Result<Bytes> {
     read_body(body, ANSWER_BYTES_MAX, config.read_timeouts()).await.map_err(io::Error::other)
 }

@@ -19,7 +19,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// A connection on which a write fails if the other side does not read for `write_timeout`.
 ///
-/// Reads have no deadline here: only the reader knows whether silence is bad.
+/// Reads have no deadline here: only the reader knows whether an idle connection is an error.
 pub(crate) struct Timed {
     connection: Box<dyn Connection>,
     write_timeout: Duration,

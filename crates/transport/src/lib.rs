@@ -1,10 +1,10 @@
-//! The network between members, compatible with etcd's rafthttp: streams, pipeline, snapshots, probes and the peer
-//! port.
+//! The peer transport, compatible with etcd's rafthttp: streams, pipeline, snapshots, probing and
+//! the peer HTTP server.
 //!
-//! A [`Transport`] is made from a [`Config`] and runs on the thread `peers`. [`Transport::send`] writes to the
-//! streams on the calling thread, and never waits. An [`Owner`] takes each [`Event`] and [`Request`] that arrives. The
-//! transport routes messages without interpreting them, and peers cannot decide how much memory it uses.
-//! `cargo xtask peers` runs it against etcd.
+//! A [`Transport`] is made from a [`Config`] and runs on the thread `peers`. [`Transport::send`]
+//! writes to the streams on the calling thread, and never blocks. An [`Owner`] receives each
+//! [`Event`] and [`Request`] that arrives. The transport routes messages without interpreting them,
+//! and its memory use is bounded whatever peers send. `cargo xtask peers` runs it against etcd.
 //!
 //! ```text
 //! consensus --send--> Peer -+- msgapp stream (the peer has asked for it) --> MsgApp
@@ -19,7 +19,8 @@
 //! two members. A member that accepts no connections can still receive on the streams that it opens, and send through
 //! the pipeline.
 //!
-//! Other requests to members are [`Call`]s. [`Connections`] keeps connections for them, and asks about leases in batches.
+//! Other requests to members are [`Call`]s. [`Connections`] pools connections for them, and batches
+//! lease requests.
 //!
 //! Snapshots travel on a second thread, `snapshots`. [`codec`] does no I/O.
 

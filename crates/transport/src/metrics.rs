@@ -13,8 +13,9 @@ pub(crate) const FORMER_MEMBERS_MAX: usize = 8;
 
 /// The collectors; cheap to clone. A field has the metric's name without `etcd_`, and without `network_`.
 ///
-/// Labels are the ids of members in hexadecimal. An id that is not a known member's is counted as `unknown`, so that
-/// requests cannot exhaust memory with new labels. DIFF(etcd): etcd takes any id or address as a label.
+/// Labels are the IDs of members in hexadecimal. An ID that is not a known member's is counted as
+/// `unknown`, so that requests cannot exhaust memory with new labels. DIFF(etcd): etcd takes any ID
+/// or address as a label.
 #[derive(Clone, Debug)]
 pub struct Metrics(Arc<Collectors>);
 
@@ -52,7 +53,7 @@ macro_rules! collectors {
                 vec![$($(Box::new(self.$field.clone()),)+)+]
             }
 
-            /// Removes the series of the peers with the selected ids.
+            /// Removes the series of the peers with the selected IDs.
             pub(crate) fn remove_peers(&self, selects: &dyn Fn(u64) -> bool) {
                 $($(collectors!(@remove $kind, &self.$field, selects);)+)+
             }

@@ -1,6 +1,6 @@
-//! Reports members that belong to another cluster: seldom, and with the likely cause.
+//! Logs cluster ID mismatches, rate-limited and with the likely cause.
 //!
-//! DIFF(etcd): etcd logs each refused request, dozens a second, and names no cause.
+//! DIFF(etcd): etcd logs each rejected request, dozens a second, and names no cause.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,17 +14,18 @@ use crate::url::PeerUrl;
 
 /// The time before the same mismatch is logged again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// The most mismatches that are logged in that time. Their ids come from the network.
+/// The maximum number of mismatches that are logged in that time. Their IDs come from the network.
 const LOGGED_MAX: usize = 32;
 
-/// How a mismatch has shown. Each kind has its own line in etcd's log. An id that cannot be read is `None`.
+/// How a mismatch was detected. Each kind has its own line in etcd's log. An ID that cannot be read
+/// is `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mismatch {
-    /// This cluster has refused a stream.
+    /// This cluster has rejected a stream.
     Stream { cluster: Option<u64> },
-    /// This cluster has refused a message or a snapshot.
+    /// This cluster has rejected a message or a snapshot.
     Post { cluster: Option<u64> },
-    /// This member has sent a request that was refused here.
+    /// This member has sent a request that was rejected here.
     Request { sender: Option<u64> },
 }
 

@@ -1,4 +1,5 @@
-//! The peer protocol for a process that has no member id yet, and therefore no [`Transport`](crate::Transport).
+//! The peer protocol for a process that has no member ID yet, and therefore no
+//! [`Transport`](crate::Transport).
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
@@ -17,7 +18,8 @@ use crate::io::Timed;
 use crate::{Call, DEFAULT_IO_TIMEOUT, Donor, PeerUrl, Socket, Tls, donation, hex, response};
 
 impl Call {
-    /// A request that delivers one message of raft. The receiver answers with the status 204 if it takes the message.
+    /// A request that delivers one Raft message. The receiver responds with status 204 if it
+    /// accepts the message.
     #[must_use]
     pub fn raft(url: PeerUrl, cluster_id: u64, message: &raft::Message, timeout: Duration) -> Self {
         let headers = [
@@ -42,7 +44,7 @@ impl Call {
 pub struct Declined {
     /// The peer URLs of the sender, if it names any.
     pub peer_urls: Option<Vec<String>>,
-    /// The id of the sender, and that of the member to which it wanted to open a stream.
+    /// The ID of the sender, and that of the member to which it wanted to open a stream.
     pub ids: Option<(u64, u64)>,
 }
 
@@ -57,7 +59,8 @@ pub async fn decline_request(socket: Socket, tls: Option<&Tls>, text: &'static s
     decline_or_donate(socket, tls, text, None).await
 }
 
-/// Like [`decline_request`], but answers a request for rows, so that damaged members can mend each other.
+/// Like [`decline_request`], but serves requests for key-value pairs, so that corrupted members can
+/// repair each other.
 pub async fn decline_or_donate(
     socket: Socket,
     tls: Option<&Tls>,
@@ -88,7 +91,7 @@ pub async fn decline_or_donate(
         let io = TokioIo::new(Timed::new(connection, DEFAULT_IO_TIMEOUT));
         http1::Builder::new().keep_alive(false).serve_connection(io, service_fn(page)).await.ok()
     };
-    // If this fails, the other side asks again.
+    // If this fails, the other side retries.
     let _ = tokio::time::timeout(DEFAULT_IO_TIMEOUT, answer).await;
     declined.into_inner().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! The pages of the peer port that only the server can answer. Its answers are formatted as etcd's.
+//! The peer endpoints whose requests are passed to the server. Responses have etcd's format.
 
 use std::sync::Arc;
 
@@ -32,7 +32,8 @@ use crate::times_to_live::{self, Questions};
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 
-/// Asks the server, and waits for its answer. `make` gets the channel for the answer.
+/// Sends a request to the server, and waits for its response. `make` gets the channel for the
+/// response.
 async fn ask<T>(
     shared: &Shared,
     make: impl FnOnce(oneshot::Sender<T>) -> Request,
@@ -46,7 +47,7 @@ async fn answer_of<T>(reply: oneshot::Receiver<T>) -> Result<T, Early> {
     reply.await.map_err(|_| early(StatusCode::INTERNAL_SERVER_ERROR, "etcdserver: server stopped"))
 }
 
-/// The page of a result, whether it is a success or an error.
+/// Converts a result to a response, whether it is a success or an error.
 fn either(result: Result<Page, Early>) -> Page {
     result.unwrap_or_else(|page| *page)
 }
@@ -149,10 +150,10 @@ struct HashKvHeader {
 }
 
 impl HashKv {
-    /// Reads the answer of another member to `/members/hashkv`.
+    /// Reads the response of another member to `/members/hashkv`.
     ///
     /// # Errors
-    /// If `bytes` are not such an answer.
+    /// If `bytes` are not such a response.
     pub fn from_json(bytes: &[u8]) -> Result<Self, impl std::error::Error + use<>> {
         serde_json::from_slice(bytes).map(|answer: HashKvResponse| Self {
             revision: answer.header.revision,
@@ -198,7 +199,7 @@ pub(crate) async fn hash_kv(
     either(hash_kv_at(shared, headers, body).await)
 }
 
-/// Checks the cluster id in the headers, if there is one.
+/// Checks the cluster ID in the headers, if there is one.
 fn check_cluster_if_given(shared: &Shared, headers: &HeaderMap) -> Result<(), Early> {
     let id = headers::text(headers, &headers::CLUSTER_ID);
     if id.is_empty() || id == hex(shared.config.cluster_id) {
@@ -230,7 +231,7 @@ async fn hash_kv_at(
     }
 }
 
-// DIFF(etcd): etcd has no such page.
+// DIFF(etcd): etcd has no such endpoint.
 pub(crate) async fn history(shared: &Shared, method: &Method) -> Page {
     match shared.owner.history() {
         None => error(StatusCode::NOT_FOUND, "404 page not found"),
@@ -239,7 +240,7 @@ pub(crate) async fn history(shared: &Shared, method: &Method) -> Page {
     }
 }
 
-// DIFF(etcd): etcd has no such page.
+// DIFF(etcd): etcd has no such endpoint.
 pub(crate) fn defrag_turn(shared: &Shared, method: &Method) -> Page {
     match shared.owner.defrag_turn() {
         None => error(StatusCode::NOT_FOUND, "404 page not found"),
@@ -341,7 +342,7 @@ pub(crate) async fn lease_time_to_live(
     }
 }
 
-/// etcd's answer about the time to live of a lease that exists.
+/// etcd's response about the TTL of a lease that exists.
 pub(crate) fn time_to_live_response(id: i64, found: LeaseTtl) -> Bytes {
     let answer = LeaseInternalResponse {
         lease_time_to_live_response: Some(LeaseTimeToLiveResponse {

@@ -39,7 +39,7 @@ pub(crate) struct Peer {
     port: Mutex<Port>,
 }
 
-/// What this member has found at the peer's port since [`Event::Gone`] was last reported.
+/// The observed state of the peer's port since [`Event::Gone`] was last reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Port {
     Unknown,
@@ -226,7 +226,7 @@ impl Peer {
         self.status.deactivate(failure, reason);
     }
 
-    /// Notes that a stream from the peer was opened.
+    /// Records that a stream from the peer was opened.
     pub(crate) fn on_stream_opened(&self) {
         *self.port.lock() = Port::Open;
     }
@@ -242,8 +242,9 @@ impl Peer {
         self.report_if_gone();
     }
 
-    /// Reports a peer whose process has ended. A closed port alone may be that of a proxy, so the peer must also have left the
-    /// streams that it has requested from this member. Either can be noticed first.
+    /// Reports a peer whose process has exited. A closed port alone may be that of a proxy, so the
+    /// peer must also have closed the streams that it has requested from this member. Either can be
+    /// noticed first.
     pub(crate) fn report_if_gone(&self) {
         if self.appends.has_reader() || self.messages.has_reader() {
             return;
@@ -257,8 +258,8 @@ impl Peer {
     }
 }
 
-/// A member that has contacted this one, but is not in the log of this one yet. It is only answered, through a
-/// pipeline.
+/// A member that has contacted this one, but is not in the local Raft log yet. It is only sent
+/// responses, through a pipeline.
 #[derive(Debug)]
 pub(crate) struct Remote {
     id: u64,

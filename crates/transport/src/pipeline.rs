@@ -23,12 +23,12 @@ use crate::shared::Shared;
 use crate::status::{Failure, Status};
 use crate::url::{PeerUrl, Picker};
 
-/// How many requests to one peer can be under way at a time.
+/// How many requests to one peer can be in flight at a time.
 const CONNECTIONS: usize = 4;
-/// The most messages that wait for a pipeline.
+/// The maximum number of messages that wait for a pipeline.
 pub const PIPELINE_MESSAGES_MAX: usize = 64;
-/// The time limit from sending a message to the beginning of the answer. DIFF(etcd): etcd waits forever; here the
-/// message then counts as lost.
+/// The timeout from sending a message to the beginning of the response. DIFF(etcd): etcd waits
+/// forever; here the message then counts as lost.
 const POST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a message could not be posted.
@@ -117,8 +117,8 @@ impl Pipeline {
         let url = self.picker.pick();
         let mut result = self.try_post(connection, &url, body.clone()).await;
         if matches!(result, Err(PostError::Unsent(_))) {
-            // The peer closes idle connections, and may have done so just now. Only a request that was never sent is
-            // tried again, because a proposal that arrives twice is applied twice.
+            // The peer closes idle connections, and may have done so just now. Only a request that
+            // was never sent is retried, because a proposal that arrives twice is applied twice.
             *connection = None;
             result = self.try_post(connection, &url, body).await;
         }
@@ -172,7 +172,7 @@ pub(crate) fn post_request(
     Ok(request)
 }
 
-/// Checks the answer to a [`post_request`].
+/// Checks the response to a [`post_request`].
 pub(crate) fn check_answer(
     shared: &Shared,
     to: u64,

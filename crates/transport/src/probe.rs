@@ -1,4 +1,4 @@
-//! Probes a peer regularly, to measure the round-trip time and the difference of the clocks.
+//! Probes a peer periodically, to measure RTT and clock drift.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::hex;
 use crate::shared::Shared;
 use crate::url::PeerUrl;
 
-/// The page that returns the time.
+/// The endpoint that returns the time.
 pub(crate) const PATH: &str = api::page::PeerPage::Probe.path();
 /// How often the results of the probes are checked: when the peer is healthy, and when it is not.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(30);
@@ -105,7 +105,7 @@ async fn ask(connections: &Connections, url: &PeerUrl, timeout: Duration) -> io:
     page.now.parse().map_err(|_| io::Error::other("not a time"))
 }
 
-/// The content of the page.
+/// The body of a probe response.
 #[derive(Debug, serde::Deserialize)]
 struct Page {
     #[serde(rename = "OK")]
@@ -114,7 +114,7 @@ struct Page {
     now: String,
 }
 
-/// The content of the page as this member writes it.
+/// Builds the body of this member's probe response.
 pub(crate) fn page(now: Timestamp) -> String {
     format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n")
 }

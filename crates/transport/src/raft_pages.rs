@@ -1,4 +1,5 @@
-//! The pages of the peer port that carry raft's messages, with etcd's checks, status codes and texts, in etcd's order.
+//! The peer endpoints for Raft messages, with etcd's checks, status codes and error messages, in
+//! etcd's order.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -78,8 +79,8 @@ pub(crate) async fn message(
     }
 }
 
-/// etcd means to answer 403 if the sender was removed or the message is for another member, but it answers 500 then
-/// too.
+/// etcd intends to return 403 if the sender was removed or the message is for another member, but
+/// it returns 500 then too.
 fn not_processed(shared: &Shared, why: &str) -> Page {
     warn!("local-member-id" = hex(shared.config.id), error = why, "failed to process Raft message");
     error(StatusCode::INTERNAL_SERVER_ERROR, "error processing raft message")
@@ -124,7 +125,7 @@ pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> Page
     }
 }
 
-/// `/raft/stream/`: a peer requests a stream. The error is the response that refuses it.
+/// `/raft/stream/`: a peer requests a stream. The error is the response that rejects it.
 pub(crate) fn stream(
     shared: &Arc<Shared>,
     request: &Parts,

@@ -1,8 +1,10 @@
-//! Renews many leases with one request to `/leases`. DIFF(etcd): etcd sends a request for each lease.
+//! Batches lease keep-alives into one request to `/leases`. DIFF(etcd): etcd sends a request for
+//! each lease.
 //!
-//! The body is etcd's `LeaseKeepAliveRequest` once for each lease, and the header [`MANY`] says so. In protobuf the last value
-//! of a field counts, so a member that does not know the header renews the last lease, and answers as usual. A member that
-//! knows it repeats it, and sends a record for each lease as soon as it has the result, so a slow renewal delays no other.
+//! The body is etcd's `LeaseKeepAliveRequest` once for each lease, and the header [`MANY`] says so.
+//! In protobuf the last value of a field wins, so a member that does not know the header renews the
+//! last lease, and responds as usual. A member that knows it echoes it, and sends a record for each
+//! lease as soon as it has the result, so a slow keep-alive delays no other.
 
 use std::io;
 use std::pin::Pin;
@@ -26,18 +28,19 @@ use crate::incoming::next_part;
 use crate::response::Page;
 use crate::url::PeerUrl;
 
-/// The most leases in one request.
+/// The maximum number of leases in one request.
 pub const RENEWALS_PER_REQUEST_MAX: usize = 1024;
 
-/// The header of a request for many leases, and of its answer.
+/// The header that marks a batched request and its response.
 pub(crate) const MANY: HeaderName = HeaderName::from_static("x-quorate-renewals");
 pub(crate) const MANY_VALUE: HeaderValue = HeaderValue::from_static("1");
 
-/// A record has the position of the lease in the request in two bytes, and the new time to live in eight, both big-endian.
+/// A record has the position of the lease in the request in two bytes, and the new TTL in eight,
+/// both big-endian.
 const RECORD_BYTES: usize = 10;
-/// In place of a time to live: the lease does not exist.
+/// In place of a TTL: the lease does not exist.
 const NOT_FOUND: i64 = -1;
-/// In place of a time to live: the member can't renew the lease now.
+/// In place of a TTL: the member can't renew the lease now.
 const REFUSED: i64 = -2;
 
 /// The body of a request.
@@ -47,13 +50,13 @@ pub(crate) struct LeaseIds {
     pub(crate) ids: Vec<i64>,
 }
 
-/// The leader's conclusive answer to a renewal.
+/// The leader's definitive response to a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Renewed {
     /// The position of the lease in the request.
     pub position: usize,
-    /// The new time to live in seconds; `None` if the lease does not exist.
+    /// The new TTL in seconds; `None` if the lease does not exist.
     pub ttl: Option<i64>,
 }
 
@@ -67,11 +70,13 @@ pub enum LeasesPerRequest {
 }
 
 impl Connections {
-    /// Has the leader at `url` renew up to [`RENEWALS_PER_REQUEST_MAX`] leases. `on_answers` gets the answers as they arrive.
-    /// A lease that has none in the end may or may not be renewed.
+    /// Asks the leader at `url` to renew up to [`RENEWALS_PER_REQUEST_MAX`] leases. `on_answers`
+    /// gets the responses as they arrive. A lease that has none in the end may or may not be
+    /// renewed.
     ///
     /// # Errors
-    /// If the member can't be reached, refuses the request as a whole, or has not finished within `timeout`.
+    /// If the member is unreachable, rejects the request as a whole, or has not finished within
+    /// `timeout`.
     pub async fn renew(
         &self,
         url: PeerUrl,
@@ -102,7 +107,7 @@ impl Connections {
     }
 }
 
-/// Reads etcd's answer, which is about the last of `ids`.
+/// Reads etcd's response, which is about the last of `ids`.
 fn read_single(answer: &Answer, ids: &[i64]) -> io::Result<Renewed> {
     let position = ids.len().saturating_sub(1);
     match answer.status {
@@ -118,7 +123,7 @@ fn read_single(answer: &Answer, ids: &[i64]) -> io::Result<Renewed> {
     }
 }
 
-/// Reads the records of an answer about `count` leases.
+/// Reads the records of a response about `count` leases.
 async fn read_records(
     mut body: Incoming,
     count: usize,
@@ -149,19 +154,21 @@ async fn read_records(
     Ok(())
 }
 
-/// The renewals of a request that the owner has not answered yet, with their positions.
+/// The pending keep-alives of a request, with their positions.
 #[derive(Debug)]
 pub(crate) struct RenewalsBody(Vec<(u16, oneshot::Receiver<Result<i64, LeaseRefusal>>)>);
 
 impl RenewalsBody {
-    /// The records of all renewals that have ended since the last call; `None` after the last.
+    /// The records of all keep-alives that have completed since the last call; `None` after the
+    /// last.
     pub(crate) fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if self.0.is_empty() {
             return Poll::Ready(None);
         }
         let mut records = BytesMut::new();
         self.0.retain_mut(|(position, reply)| {
-            // Polling uses up the task's budget, which would cut the answer into many small parts.
+            // Polling uses up the task's budget, which would cut the response into many small
+            // chunks.
             let result = match reply.try_recv() {
                 Err(TryRecvError::Empty) => match Pin::new(reply).poll(cx) {
                     Poll::Ready(result) => result.ok(),
@@ -181,7 +188,7 @@ impl RenewalsBody {
     }
 }
 
-/// Has the owner renew the leases, and returns the answer as soon as it has a record.
+/// Passes the keep-alives to the owner, and returns the response as soon as it has a record.
 pub(crate) async fn serve(owner: &dyn Owner, ids: Vec<i64>) -> Page {
     let begin = |(id, position)| {
         let (reply, receiver) = oneshot::channel();

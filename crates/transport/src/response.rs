@@ -1,4 +1,4 @@
-//! Builds the answers of the peer port, with etcd's texts and headers.
+//! Builds the responses of the peer port, with etcd's error messages and headers.
 
 use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
@@ -46,7 +46,7 @@ pub(crate) fn redirect(method: &Method, location: &str) -> Page {
     page
 }
 
-/// The answer 405, with an `Allow` header where etcd sends one.
+/// A 405 response, with an `Allow` header where etcd sends one.
 pub(crate) fn wrong_method(allowed: Option<&'static str>) -> Page {
     let mut page = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
     if let Some(allowed) = allowed {
@@ -65,7 +65,7 @@ pub(crate) fn json(body: String) -> Page {
     content(JSON, body)
 }
 
-/// Adds the header `X-Etcd-Cluster-ID`, which most answers have.
+/// Adds the header `X-Etcd-Cluster-ID`, which most responses have.
 pub(crate) fn with_cluster_id(shared: &Shared, mut page: Page) -> Page {
     if let Ok(id) = HeaderValue::from_str(&hex(shared.config.cluster_id)) {
         page.headers_mut().insert(headers::CLUSTER_ID, id);

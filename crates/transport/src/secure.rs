@@ -11,18 +11,19 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::io::Connection;
 
-/// The files with a member's certificate and with the authorities that it trusts.
+/// The files with a member's certificate and with the CAs that it trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
     /// The member's certificate with its chain, in PEM. It is used for both directions.
     pub cert: PathBuf,
     /// The private key of the certificate.
     pub key: PathBuf,
-    /// The authorities that must have issued the certificates of other members. Clients must show a certificate.
+    /// The CAs that must have issued the certificates of other members. Clients must present a
+    /// certificate.
     pub trusted_ca: PathBuf,
-    /// The oldest version of TLS to speak.
+    /// The minimum TLS version.
     pub min: TlsVersion,
-    /// The newest version of TLS to speak.
+    /// The maximum TLS version.
     pub max: TlsVersion,
 }
 
@@ -51,7 +52,7 @@ pub enum TlsError {
     /// A file can't be read, or does not contain the expected PEM.
     #[error("{path}: {what}", path = .0.display(), what = .1)]
     File(PathBuf, String),
-    /// The files or options do not fit together.
+    /// The files or options are inconsistent.
     #[error("tls: {0}")]
     Setup(String),
 }
@@ -99,7 +100,7 @@ impl Tls {
     /// Reads the files that the options name. Without a certificate, this side can only connect.
     ///
     /// # Errors
-    /// If a file can't be used, or the options do not fit together.
+    /// If a file can't be used, or the options are inconsistent.
     pub fn new(options: &Options) -> Result<Self, tls::Error> {
         let acceptor = options.has_cert().then(|| Acceptor::new(options, &["http/1.1"]));
         let acceptor = acceptor.transpose()?.map(Acceptor::checking_origin);

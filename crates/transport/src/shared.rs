@@ -21,9 +21,10 @@ use crate::snapshot::Store;
 use crate::snapshot::resume::Latest;
 use crate::url::PeerUrl;
 
-/// The pause before an event for which the owner had no room is offered again.
+/// The delay before an event is retried when the owner's queue was full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
-/// The most members that are known only from their own requests, because such requests must not exhaust memory.
+/// The maximum number of members that are known only from their own requests, because such requests
+/// must not exhaust memory.
 /// DIFF(etcd): etcd has no such limit.
 const REMOTES_MAX: usize = 64;
 
@@ -43,7 +44,7 @@ pub(crate) struct Shared {
     pub(crate) latest_transfer: Latest,
     pub(crate) members: RwLock<Members>,
     pub(crate) mismatches: Mismatches,
-    /// Becomes true at the stop.
+    /// Becomes true at shutdown.
     pub(crate) stopped: watch::Sender<bool>,
 }
 
@@ -57,16 +58,18 @@ impl std::fmt::Debug for Shared {
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     pub(crate) peers: BTreeMap<u64, Arc<Peer>>,
-    /// Members that are not in this member's log yet. They are known only so that they can be answered.
+    /// Members that are not in this member's Raft log yet. They are known only so that they can be
+    /// answered.
     pub(crate) remotes: BTreeMap<u64, Remote>,
-    /// The ids of removed members. Their messages are refused.
+    /// The IDs of removed members. Their messages are rejected.
     pub(crate) removed: BTreeSet<u64>,
-    /// The peers that have left last, oldest first. They keep their series in the metrics.
+    /// The most recently removed peers, oldest first. They keep their series in the
+    /// metrics.
     former: VecDeque<u64>,
     pub(crate) is_stopped: bool,
 }
 
-/// Why a message is not passed to raft.
+/// Why a message is not passed to Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refused {
     #[error("cannot process message from removed member")]
@@ -84,7 +87,7 @@ pub(crate) enum MessageOutcome {
 }
 
 impl Shared {
-    /// Passes a message to raft, unless its sender was removed or it is for another member.
+    /// Passes a message to Raft, unless its sender was removed or it is for another member.
     pub(crate) fn deliver(&self, message: Message) -> MessageOutcome {
         if self.is_removed(message.from) {
             warn!(
@@ -112,12 +115,12 @@ impl Shared {
         }
     }
 
-    /// Whether the owner takes messages of a member that has introduced itself in this way.
+    /// Whether the owner accepts messages from a member with this introduction.
     pub(crate) fn admits(&self, from: u64, introduction: &[u8]) -> bool {
         introduction.is_empty() || self.owner.admits(from, introduction)
     }
 
-    /// Reports an event that must not be lost: it is offered until the owner takes it.
+    /// Reports an event that must not be lost: it is retried until the owner accepts it.
     pub(crate) fn report(self: &Arc<Self>, event: Event) {
         let Some(mut event) = self.owner.event(event) else { return };
         let shared = Arc::clone(self);

@@ -1,5 +1,5 @@
-//! Snapshots with their databases. The body of one request has the message and then the database file, which the
-//! receiver saves beside its own.
+//! Snapshot transfer. The request body contains the Raft message followed by the database file,
+//! which the receiver saves beside its own.
 
 mod progress;
 pub(crate) mod receive;
@@ -18,14 +18,15 @@ use wal::snap::{DbFile, Snapshotter};
 pub use self::send::{OutSnapshot, SnapshotDb};
 
 pub(crate) const PATH: &str = api::page::PeerPage::Snapshot.path();
-/// How many parts of a database may wait for the socket or the disk.
+/// How many chunks of a database may wait for the socket or the disk.
 pub(crate) const PARTS_MAX: usize = 4;
-/// The size of the parts in which a database is read.
+/// The size of the chunks in which a database is read.
 pub(crate) const PART_BYTES: usize = 256 << 10;
 
 /// Stores the databases that are received.
 pub(crate) trait Store: Send + Sync {
-    /// Creates the file for the snapshot at `index`, unless there is no room for `bytes`.
+    /// Creates the file for the snapshot at `index`, unless there is not enough disk space for
+    /// `bytes`.
     fn create(&self, index: u64, bytes: u64) -> Result<Box<dyn Incomplete>, wal::Error>;
 }
 
@@ -36,7 +37,7 @@ pub(crate) trait Incomplete: Send {
     fn abort(self: Box<Self>);
 }
 
-/// The member's folder of snapshots.
+/// The member's snapshot directory.
 #[derive(Debug)]
 pub(crate) struct SnapshotDir<D: platform::Disk> {
     snapshotter: Snapshotter<D>,

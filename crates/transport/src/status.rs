@@ -1,4 +1,4 @@
-//! Whether a peer can be reached, and since when.
+//! Whether a peer is reachable, and since when.
 
 use std::time::Instant;
 
@@ -8,7 +8,7 @@ use tracing::{debug, info, warn};
 use crate::hex;
 use crate::metrics::Metrics;
 
-/// The attempt that showed that a peer can't be reached.
+/// The attempt that showed that a peer is unreachable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failure {
     /// The stream, the pipeline or the sender of snapshots.

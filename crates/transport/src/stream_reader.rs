@@ -27,7 +27,7 @@ use crate::status::Failure;
 use crate::stream_writer::StreamType;
 use crate::url::PeerUrl;
 
-/// The least time between the beginnings of two attempts.
+/// The minimum interval between dial attempts.
 const DIAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a stream can't be opened.
@@ -55,7 +55,8 @@ enum ReadError {
 }
 
 impl ReadError {
-    /// Whether the peer has ended the stream in an orderly way, which does not mean that the peer is unhealthy.
+    /// Whether the peer has closed the stream gracefully, which does not mean that the peer is
+    /// unhealthy.
     fn is_end(&self) -> bool {
         matches!(self, Self::Io(err) if err.kind() == io::ErrorKind::UnexpectedEof)
     }

@@ -6,8 +6,9 @@
 //! A thread that writes takes the [`Wire`] out of the stream's state, and gives it back afterwards. So no lock of the stream is
 //! held during a write or a call of the owner, and a thread that finds the wire gone just leaves its messages in the queue.
 //!
-//! A proxy may close its sending half after the request, and go on reading. Only a write tells that from a peer that has closed the
-//! whole connection, so the task then sends link heartbeats at once, and with pauses that double.
+//! A proxy may half-close the connection after the request, and keep reading. Only a write
+//! distinguishes that from a fully closed connection, so the task then sends link heartbeats, at
+//! once and then with exponential backoff.
 
 mod wire;
 
@@ -36,13 +37,14 @@ use crate::peer::Peer;
 use crate::shared::Shared;
 use crate::status::Failure;
 
-/// The most messages that wait for a stream.
+/// The maximum number of messages that wait for a stream.
 pub const STREAM_MESSAGES_MAX: usize = 4096;
 
-/// The size from which on no more messages are added to a part. A larger message is left to the stream's task.
+/// The size at which no more messages are added to a chunk. A larger message is left to the
+/// stream's task.
 const PART_BYTES: usize = 64 << 10;
 
-/// An empty queue keeps room for this many messages.
+/// An empty queue keeps capacity for this many messages.
 const KEPT_MESSAGES_MAX: usize = 256;
 
 /// A half-closed stream that has taken writes for this long is being read.
@@ -81,7 +83,7 @@ impl StreamType {
 pub(crate) struct Requested {
     pub(crate) peer: Arc<Peer>,
     pub(crate) stream: StreamType,
-    /// The head of the response.
+    /// The response headers.
     pub(crate) head: Vec<u8>,
     /// False for HTTP/1.0, in which a body ends with its connection.
     pub(crate) is_chunked: bool,
@@ -133,7 +135,8 @@ impl Writer {
         Sent::Yes
     }
 
-    /// Writes one part of the queued messages without waiting, and leaves the rest to the stream's task.
+    /// Writes one chunk of the queued messages without waiting, and leaves the rest to the stream's
+    /// task.
     pub(crate) fn flush(&self, shared: &Shared) {
         if !self.is_touched.swap(false, Ordering::AcqRel) {
             return;
@@ -148,7 +151,7 @@ impl Writer {
         self.slot.lock().attached.is_some()
     }
 
-    /// Whether the peer has the stream open, and has given no reason to doubt that.
+    /// Whether the peer has the stream open, and is not suspected of having closed it.
     pub(crate) fn has_reader(&self) -> bool {
         let slot = self.slot.lock();
         slot.attached.as_ref().is_some_and(|stream| stream.0.lock().doubted_for().is_none())
@@ -200,7 +203,7 @@ struct State {
     task: Waker,
     /// Whether the task has found the wire in use, and waits for it.
     is_wire_wanted: bool,
-    /// When the peer closed its sending half.
+    /// When the peer half-closed the connection.
     half_closed_at: Option<Instant>,
 }
 
@@ -227,7 +230,7 @@ impl Stream {
         self.fill(&mut wire, shared, count, |message| message.encoded_len() <= PART_BYTES);
         // A connection that is full starts the timer of the write timeout, which needs the runtime.
         let _runtime = shared.handle.enter();
-        // If the caller is a task, tokio must not refuse the write because that task has done much else.
+        // If the caller is a task, tokio's cooperative scheduling budget must not defer the write.
         let write = unconstrained(poll_fn(|cx| {
             wire.write(cx);
             Poll::Ready(())
@@ -237,7 +240,8 @@ impl Stream {
         self.give_back(wire, is_unfinished);
     }
 
-    /// Builds a part from the first `count` messages, or as many of them as fit. It ends before a message that `takes` refuses.
+    /// Builds a chunk from the first `count` messages, or as many of them as fit. It ends before a
+    /// message that `takes` refuses.
     ///
     /// The messages were counted before the introduction is read, so none travels with an introduction older than itself.
     fn fill(&self, wire: &mut Wire, shared: &Shared, count: usize, takes: fn(&Message) -> bool) {
@@ -317,7 +321,7 @@ impl Task {
         Self { peer, kind, stream }
     }
 
-    /// Writes at most one part, so that the other tasks of the thread get their turns.
+    /// Writes at most one chunk, so that the other tasks of the thread are not starved.
     fn poll(&self, cx: &mut Context<'_>, mut heartbeat: Pin<&mut Sleep>) -> Poll<io::Result<()>> {
         let mut state = self.stream.0.lock();
         state.task.clone_from(cx.waker());
@@ -357,8 +361,9 @@ impl Task {
         end
     }
 
-    /// Whether a link heartbeat is due. It is left out if the stream is then silent for at most half of the peer's read timeout,
-    /// which may be shorter than this member's, but is never below the default in etcd.
+    /// Whether a link heartbeat is due. It is skipped if the stream is then idle for at most half
+    /// of the peer's read timeout, which may be shorter than this member's, but is never below the
+    /// default in etcd.
     // DIFF(etcd): etcd sends each one.
     fn poll_heartbeat(
         &self,

@@ -1,8 +1,10 @@
-//! Asks for many times to live with one request to `/leases/internal`. DIFF(etcd): etcd sends a request for each lease.
+//! Batches `LeaseTimeToLive` queries into one request to `/leases/internal`. DIFF(etcd): etcd sends
+//! a request for each lease.
 //!
-//! The body is etcd's `LeaseInternalRequest` once for each lease, and the header [`MANY`] says so. Protobuf merges them into the
-//! last one, so a member that does not know the header answers that as usual. A member that knows it repeats it, and sends a record
-//! for each lease as soon as it has a conclusive answer.
+//! The body is etcd's `LeaseInternalRequest` once for each lease, and the header [`MANY`] says so.
+//! Protobuf merges them into the last one, so a member that does not know the header answers that
+//! as usual. A member that knows it echoes it, and sends a record for each lease as soon as it has
+//! a definitive response.
 
 use std::io;
 use std::sync::Arc;
@@ -27,15 +29,16 @@ use crate::renewals::{LeasesPerRequest, MANY_VALUE};
 use crate::response::Page;
 use crate::url::PeerUrl;
 
-/// The header of a request for many leases, and of its answer.
+/// The header that marks a batched request and its response.
 pub(crate) const MANY: HeaderName = HeaderName::from_static("x-quorate-times-to-live");
 
 /// A record begins with the position of the lease in the request in two bytes, and a length in four, both big-endian. Then etcd's
 /// `LeaseInternalResponse` follows, or nothing if the lease does not exist.
 const RECORD_HEAD_BYTES: usize = 6;
-/// The longest answer about one lease, which may have all its keys.
+/// The largest response about one lease, which may have all its keys.
 const ANSWER_BYTES_MAX: usize = 512 << 20;
-/// The most lists of keys of one request that are being read. As many again may wait for the connection.
+/// The maximum number of lists of keys of one request that are being read. As many again may wait
+/// for the connection.
 const KEY_LISTS_MAX: usize = 32;
 
 /// The body of a request.
@@ -45,7 +48,8 @@ pub(crate) struct Questions {
     pub(crate) all: Vec<Question>,
 }
 
-/// etcd's `LeaseTimeToLiveRequest`. Zeros are sent too, so that they replace the values of the questions before.
+/// etcd's `LeaseTimeToLiveRequest`. Zeros are sent too, so that they replace the values of the
+/// preceding queries.
 #[derive(Clone, Copy, prost::Message)]
 pub(crate) struct Question {
     #[prost(int64, required, tag = "1")]
@@ -55,12 +59,14 @@ pub(crate) struct Question {
 }
 
 impl Connections {
-    /// Asks the leader at `url` for the times to live of up to [`RENEWALS_PER_REQUEST_MAX`](crate::RENEWALS_PER_REQUEST_MAX)
-    /// leases, each with whether its keys are wanted. `on_answer` gets the position and the answer of each lease as that arrives;
-    /// `None` if the lease does not exist. A lease may have no answer in the end.
+    /// Asks the leader at `url` for the TTLs of up to
+    /// [`RENEWALS_PER_REQUEST_MAX`](crate::RENEWALS_PER_REQUEST_MAX) leases, each with whether its
+    /// keys are wanted. `on_answer` gets the position and the response of each lease as that
+    /// arrives; `None` if the lease does not exist. A lease may have no response in the end.
     ///
     /// # Errors
-    /// If the member can't be reached, refuses the request as a whole, or has not finished within `timeout`.
+    /// If the member is unreachable, rejects the request as a whole, or has not finished within
+    /// `timeout`.
     pub async fn times_to_live(
         &self,
         url: PeerUrl,
@@ -98,7 +104,7 @@ impl Connections {
     }
 }
 
-/// Reads etcd's answer to a question.
+/// Reads etcd's response to a query.
 fn read_lease(answer: Bytes, question: Option<&(i64, bool)>) -> io::Result<LeaseTtl> {
     let lease = LeaseInternalResponse::decode(answer)?.lease_time_to_live_response;
     let Some(LeaseTimeToLiveResponse { ttl, granted_ttl, keys, .. }) =
@@ -109,7 +115,7 @@ fn read_lease(answer: Bytes, question: Option<&(i64, bool)>) -> io::Result<Lease
     Ok(LeaseTtl { ttl, granted_ttl, keys: keys.iter().map(|key| key.to_vec()).collect() })
 }
 
-/// Reads the records of an answer.
+/// Reads the records of a response.
 async fn read_records(
     mut body: Incoming,
     leases: &[(i64, bool)],
@@ -138,7 +144,7 @@ async fn read_records(
     Ok(())
 }
 
-/// What the tasks of one request share. The answer ends when the last of them has dropped it.
+/// What the tasks of one request share. The response ends when the last of them has dropped it.
 struct Answering {
     owner: Arc<dyn Owner>,
     records: mpsc::Sender<io::Result<Bytes>>,
@@ -149,7 +155,8 @@ struct Answering {
 
 impl Answering {
     async fn answer(self: Arc<Self>, position: u16, Question { id, keys }: Question) -> Option<()> {
-        // A question about a missing lease waits for a quorum. It is found out without keys first, so that it holds no permit.
+        // A query for a missing lease waits for a quorum. Query without keys first, so that it
+        // holds no permit while it waits.
         let asks_first = !keys || self.is_crowded;
         let mut lease = if asks_first { self.ask(id, false).await? } else { None };
         let reads_keys = keys && (lease.is_some() || !asks_first);
@@ -168,7 +175,8 @@ impl Answering {
         self.records.send(Ok(record.freeze())).await.ok()
     }
 
-    /// `Some(None)` if the lease does not exist, and `None` if the owner has no conclusive answer.
+    /// `Some(None)` if the lease does not exist, and `None` if the owner has no definitive
+    /// response.
     async fn ask(&self, id: i64, keys: bool) -> Option<Option<LeaseTtl>> {
         let (reply, answer) = oneshot::channel();
         self.owner.request(Request::LeaseTimeToLive { id, keys, reply });
@@ -180,7 +188,7 @@ impl Answering {
     }
 }
 
-/// Asks the owner about the leases, and returns the answer, whose records follow.
+/// Asks the owner about the leases, and returns the response, whose records follow.
 pub(crate) fn serve(owner: &Arc<dyn Owner>, questions: Vec<Question>) -> Page {
     let (records, body) = mpsc::channel(KEY_LISTS_MAX);
     let answering = Arc::new(Answering {

@@ -34,20 +34,20 @@ use crate::url::PeerUrl;
 
 /// How long connections have to send what is queued when the transport stops.
 const STOP_TIMEOUT: Duration = Duration::from_millis(200);
-/// The most threads for work that blocks, like looking up host names.
+/// The maximum number of threads for work that blocks, like looking up host names.
 const BLOCKING_THREADS: usize = 64;
 
 /// Exchanges messages and snapshots with the other members, on a thread of its own. Stops when it is dropped.
 #[derive(Debug)]
 pub struct Transport {
     shared: Arc<Shared>,
-    /// Every connection that is served holds a clone, so that the stop can wait for them.
+    /// Every connection that is served holds a clone, so that shutdown can wait for them.
     served: Option<mpsc::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Transport {
-    /// Starts the thread. Databases that are received go into the folder of `snapshotter`.
+    /// Starts the thread. Databases that are received go into the directory of `snapshotter`.
     ///
     /// # Errors
     /// If the runtime or its thread can't be started.
@@ -94,8 +94,8 @@ impl Transport {
         Ok(Self { shared, served: Some(served), thread: Some(thread) })
     }
 
-    /// Sends messages, each to its receiver. Never waits: a message that does not fit into its queue is dropped, and
-    /// the peer is reported as unreachable.
+    /// Sends messages, each to its receiver. Never blocks: a message that does not fit into its
+    /// queue is dropped, and the peer is reported as unreachable.
     ///
     /// Any thread may call this. It writes the messages for each stream with one system call, and leaves large amounts to the
     /// thread `peers`. It may call [`Owner::introduction`] and [`Owner::event`], so the caller must hold no lock that they take.
@@ -141,8 +141,8 @@ impl Transport {
         peer.own(task.abort_handle());
         let shared = Arc::clone(&self.shared);
         self.shared.handle.spawn(async move {
-            // The task is aborted if the peer is removed. The owner needs a result then too, because it keeps its log
-            // while a snapshot is on its way.
+            // The task is aborted if the peer is removed. The owner needs a result then too,
+            // because it retains its Raft log while a snapshot is in flight.
             let status = task.await.unwrap_or(SnapshotStatus::Failure);
             shared.report(Event::Snapshot { to, status });
         });
@@ -158,8 +158,9 @@ impl Transport {
         self.open_and_serve(socket, true, true, guard);
     }
 
-    /// Like [`Transport::serve`], or with `is_secure` like [`Transport::serve_secure`], but closes the connection after one
-    /// request or stream. It is for a port that is short of descriptors, because other members keep their idle connections open.
+    /// Like [`Transport::serve`], or with `is_secure` like [`Transport::serve_secure`], but closes
+    /// the connection after one request or stream. It is for a port that is short of file
+    /// descriptors, because other members keep their idle connections open.
     pub fn serve_once(&self, socket: Socket, is_secure: bool, guard: impl Send + 'static) {
         self.open_and_serve(socket, is_secure, false, guard);
     }
@@ -214,12 +215,12 @@ impl Transport {
         Ok(())
     }
 
-    /// Adds a member that must be answered, although this one does not know it from the log yet.
+    /// Adds a member that needs responses, although it is not in the local Raft log yet.
     pub fn add_remote(&self, id: u64, urls: &[String]) {
         self.shared.add_remote(id, urls);
     }
 
-    /// Removes a member for good: from now on, its messages are refused.
+    /// Removes a member permanently: from now on, its messages are rejected.
     pub fn remove_peer(&self, id: u64) {
         let mut members = self.shared.members.write();
         members.removed.insert(id);
@@ -236,7 +237,7 @@ impl Transport {
                     "removed remote peer"
                 );
             }
-            // Replaying the log at the start can cause this.
+            // Replaying the WAL at startup can cause this.
             None => warn!(
                 "local-member-id" = local,
                 "removed-remote-peer-id" = hex(id),
@@ -294,13 +295,13 @@ impl Transport {
         Ok(())
     }
 
-    /// Since when a member can be reached; `None` if it can't.
+    /// Since when a member has been reachable; `None` if it is unreachable.
     #[must_use]
     pub fn active_since(&self, id: u64) -> Option<Instant> {
         self.shared.peer(id)?.status.active_since()
     }
 
-    /// How many members can be reached.
+    /// The number of reachable peers.
     #[must_use]
     pub fn active_peers(&self) -> usize {
         let members = self.shared.members.read();
@@ -313,7 +314,7 @@ impl Transport {
         self.shared.peer(id).map_or(0, |peer| peer.open_streams())
     }
 
-    /// Sends a request outside raft's protocol to another member.
+    /// Sends a request outside the Raft protocol to another member.
     #[must_use]
     pub fn call(&self, call: Call) -> oneshot::Receiver<io::Result<Answer>> {
         let (sender, receiver) = oneshot::channel();
@@ -330,7 +331,8 @@ impl Transport {
         &self.shared.handle
     }
 
-    /// Closes all connections and ends the thread. Messages that were sent before have 200 ms to leave.
+    /// Closes all connections and ends the thread. Messages that were sent before have 200 ms to be
+    /// flushed.
     pub fn stop(&mut self) {
         let mut members = self.shared.members.write();
         members.is_stopped = true;

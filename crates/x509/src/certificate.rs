@@ -17,7 +17,7 @@ pub struct Certificate {
     signed: std::ops::Range<usize>,
     signed_with: SignedWith,
     signature: Vec<u8>,
-    /// Versions 1 and 2 have no extensions, and so cannot say whether they are authorities.
+    /// Versions 1 and 2 have no extensions, and so cannot say whether they are CAs.
     is_version_3: bool,
     pub(crate) serial: Vec<u8>,
     pub(crate) issuer: Vec<u8>,
@@ -122,7 +122,7 @@ impl Certificate {
         self.extensions.names.as_ref().map_or(&[], |names| &names.addresses)
     }
 
-    /// When it is valid.
+    /// The validity period.
     #[must_use]
     pub fn validity(&self) -> Validity {
         self.validity
@@ -190,7 +190,7 @@ struct Name {
 }
 
 impl Name {
-    /// Reads a name, all of whose attributes must be valid texts.
+    /// Reads a name, all of whose attributes must be valid strings.
     fn parse(name: &schema::Name<'_>) -> Result<Self, Error> {
         let mut parsed = Self::default();
         for attribute in name.iter().flat_map(|set| &set.0) {
@@ -214,7 +214,7 @@ fn text(value: Value<'_>) -> Option<String> {
     };
     match value.tag() {
         Tag::Utf8String => String::from_utf8(bytes.to_vec()).ok(),
-        // The standard lacks `*` and `&`, which authorities use nevertheless.
+        // The standard lacks `*` and `&`, which CAs use nevertheless.
         Tag::PrintableString => {
             each(|byte| byte.is_ascii_alphanumeric() || b" &'()*+,-./:=?".contains(&byte))
         }

@@ -1,20 +1,21 @@
-//! Searches for a path from a presented certificate to a trusted one.
+//! Path building: a depth-first search from a presented certificate to a trust anchor.
 //!
 //! Issuers are tried in Go's order and against Go's limit, so that both give up on the same chains.
 
 use crate::key::RSA_BITS_MAX;
 use crate::{Certificate, Error, Roots, Validity, constraints, policies};
 
-/// The most certificates that the other side may send.
+/// The maximum number of certificates that the remote peer may send.
 // DIFF(etcd): Go takes as many as fit into 256 KiB.
 pub const CERTIFICATES_MAX: usize = 32;
-/// The most issuers that one search tries, as in Go.
+/// The maximum number of issuers that one search tries, as in Go.
 const CANDIDATES_MAX: usize = 100;
-/// The most of these that the other side may have sent. It chooses their keys, and so the cost of each try.
+/// The maximum number of those issuers that come from the remote peer. It chooses their keys, and
+/// so the cost of each signature check.
 // DIFF(etcd): Go has only the limit of all candidates.
 const SENT_CANDIDATES_MAX: usize = 16;
 
-/// What the other side's certificate must be good for.
+/// The purpose for which the remote peer's certificate must be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role<'a> {
     /// For a client.
@@ -27,8 +28,9 @@ pub enum Role<'a> {
 }
 
 impl Roots {
-    /// Verifies what the other side has sent in a handshake: its own certificate, and others in any order. `now` is in
-    /// seconds since 1970. Returns the certificate, and the time in which its whole path is valid.
+    /// Verifies what the remote peer has sent in a handshake: its own certificate, and others in
+    /// any order. `now` is in seconds since the Unix epoch. Returns the certificate, and the time
+    /// in which its whole path is valid.
     ///
     /// # Errors
     /// If there is no valid path to a trusted certificate.
@@ -82,7 +84,7 @@ fn parse_sent(der: &[u8]) -> Result<Certificate, Error> {
     Ok(certificate)
 }
 
-/// What holds for every certificate of a path.
+/// The checks that apply to every certificate of a path.
 fn check_usable(certificate: &Certificate, now: i64) -> Result<(), Error> {
     if certificate.extensions.has_unhandled {
         return Err(Error::invalid("unhandled critical extension"));
@@ -185,7 +187,7 @@ impl<'a> Search<'a> {
                 .map(|it| it.validity())
                 .fold(Validity::ALWAYS, Validity::intersect));
         }
-        // The error is replaced by what `refusals` has noted.
+        // The error is replaced by what `refusals` has recorded.
         Err(Miss::DeadEnd(Error::UnknownAuthority))
     }
 
@@ -221,7 +223,8 @@ fn candidates<'a>(pool: &'a Roots, child: &Certificate) -> Vec<&'a Certificate> 
     named
 }
 
-/// Whether two certificates have the same subject, key and names. A path with both would go in a circle.
+/// Whether two certificates have the same subject, key and names. A path with both would contain a
+/// cycle.
 fn is_same_holder<'a>(one: &'a Certificate, other: &'a Certificate) -> bool {
     let names = |it: &'a Certificate| it.extensions.names.as_ref().map(|names| &names.encoded);
     one.subject() == other.subject()
@@ -236,7 +239,7 @@ fn refused_authority(issuer: &Certificate, cause: Error) -> Error {
     }
 }
 
-/// Why the paths that reached a trusted certificate were refused.
+/// Why the paths that reached a trusted certificate were rejected.
 #[derive(Default)]
 struct Refusals {
     /// The error of the first path that broke a name constraint.
@@ -246,7 +249,7 @@ struct Refusals {
 }
 
 impl Refusals {
-    /// The error of a search that has failed. A refused path says more than a dead end or a limit.
+    /// The error of a search that has failed. A rejected path says more than a dead end or a limit.
     fn explain(&self, miss: Miss) -> Error {
         let Self { names, usages, policies } = self;
         let usage_text = format!("{usages} candidate chains with incompatible key usage, ");

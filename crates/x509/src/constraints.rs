@@ -1,6 +1,6 @@
-//! Name constraints: the names for which an authority may sign.
+//! Name constraints: the names for which a CA may sign.
 //!
-//! As in Go, they apply to the alternative names of all certificates below the authority, and not to subjects. Each
+//! As in Go, they apply to the SANs of all certificates below the CA, and not to subjects. Each
 //! name costs one binary search, so thousands of names and of constraints are cheap.
 
 mod domains;
@@ -15,7 +15,7 @@ use crate::{Certificate, Error};
 use domains::{Domains, Wildcards};
 use networks::{Network, Networks};
 
-/// The constraints of one authority.
+/// The constraints of one CA.
 #[derive(Clone, Debug)]
 pub(crate) struct Constraints {
     permitted: Subtrees,
@@ -53,7 +53,7 @@ impl Constraints {
         Ok(Self { permitted, excluded, is_complete })
     }
 
-    /// Checks the names of one certificate. The error is Go's text.
+    /// Checks the names of one certificate. The error is Go's message.
     fn check(&self, names: &Names) -> Result<(), String> {
         let Self { permitted, excluded, .. } = self;
         let domains = names.uris.iter().map(|uri| Ok((uri, uri.domain()?)));

@@ -1,8 +1,8 @@
-//! Why a certificate is refused.
+//! Why a certificate is rejected.
 
 use crate::Validity;
 
-/// Why a certificate is refused. Where Go refuses it, too, the text is Go's or begins like it.
+/// Why a certificate is rejected. Where Go rejects it, too, the message is Go's or begins like it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// It cannot be parsed, or has an invalid field.
@@ -33,7 +33,7 @@ pub enum Error {
     /// It, or a certificate of its chain, is not valid at this time.
     #[error("x509: certificate has expired or is not yet valid: {}", .validity.describe_miss(*.now))]
     Expired {
-        /// The time of the check, in seconds since 1970.
+        /// The time of the check, in seconds since the Unix epoch.
         now: i64,
         /// When that certificate is valid.
         validity: Validity,

@@ -22,11 +22,11 @@ const KEY_CERT_SIGN: usize = 5;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Extensions {
     pub(crate) is_authority: bool,
-    /// The most intermediates below it.
+    /// The maximum number of intermediates below it.
     pub(crate) path_length: Option<u64>,
     /// Whether it lists key usages, and signing certificates is not among them.
     pub(crate) forbids_signing: bool,
-    /// The extended key usages as texts. An empty list allows all.
+    /// The extended key usages as dotted OIDs. An empty list allows all.
     usages: Vec<String>,
     pub(crate) names: Option<Names>,
     pub(crate) constraints: Option<Constraints>,

@@ -1,4 +1,4 @@
-//! Checks whether a certificate is valid for a name or address, by Go's rules.
+//! Host name verification, by Go's rules.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ impl Certificate {
     /// Checks that the certificate is valid for `host`, which is a name, or an address with or without brackets.
     ///
     /// # Errors
-    /// Go's text, which says for what it is valid.
+    /// Go's message, which says for what it is valid.
     pub fn verify_host(&self, host: &str) -> Result<(), Error> {
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if let Ok(address) = bare.parse::<IpAddr>() {

@@ -1,4 +1,4 @@
-//! Public keys, and the check of signatures with them.
+//! Public keys and signature verification.
 
 use aws_lc_rs::signature::{
     self as lc, ParsedPublicKey, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey,
@@ -12,11 +12,11 @@ use crate::schema::{
 use crate::signature::unimplemented;
 use crate::{Algorithm, Error, Hash};
 
-/// The smallest RSA key whose signatures count.
+/// The minimum accepted RSA key size.
 // DIFF(etcd): Go accepts keys of 1,024 bits.
 pub const RSA_BITS_MIN: usize = 2048;
 /// The largest RSA key, since the cost of a check grows with the size.
-// DIFF(etcd): Go has this limit only for the certificates that the other side sends.
+// DIFF(etcd): Go has this limit only for the certificates that the remote peer sends.
 pub const RSA_BITS_MAX: usize = 8192;
 /// The bytes of an Ed25519 or X25519 key.
 const CURVE_25519_BYTES: usize = 32;
@@ -86,7 +86,8 @@ impl PublicKey {
         if let Kind::Ecdsa { curve, .. } = self.0 { Some(curve) } else { None }
     }
 
-    /// Whether its algorithm is known. If not, Go passes over the certificate in the search for an issuer.
+    /// Whether its algorithm is known. If not, Go skips the certificate in the search for an
+    /// issuer.
     pub(crate) fn is_known(&self) -> bool {
         self.0 != Kind::Other
     }
@@ -126,7 +127,7 @@ impl PublicKey {
             (Kind::Ecdsa { curve, point }, Algorithm::Ecdsa(hash)) => {
                 check(ecdsa(*curve, hash), point, "x509: ECDSA verification failure")
             }
-            // DIFF(etcd): aws-lc refuses keys that are not in their canonical form.
+            // DIFF(etcd): aws-lc rejects keys that are not in their canonical form.
             (Kind::Ed25519(key), Algorithm::Ed25519) => {
                 check(&lc::ED25519, key, "x509: Ed25519 verification failure")
             }
@@ -159,7 +160,7 @@ fn parse_ecdsa(parameters: Option<Value<'_>>, point: Vec<u8>) -> Result<Kind, Er
         "1.2.840.10045.3.1.7" => Curve::P256,
         "1.3.132.0.34" => Curve::P384,
         "1.3.132.0.35" => Curve::P521,
-        // DIFF(etcd): Go accepts authorities with such keys, although not servers and clients.
+        // DIFF(etcd): Go accepts CAs with such keys, although not servers and clients.
         "1.3.132.0.33" => return Err(Error::malformed("unsupported elliptic curve P-224")),
         _ => return Err(Error::malformed("unsupported elliptic curve")),
     };

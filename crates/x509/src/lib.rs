@@ -1,10 +1,11 @@
-//! Verifies certificates and their chains by the rules of Go's `crypto/x509`, so that a member lets in the same
-//! clients, servers and peers as etcd.
+//! Verifies certificates and their chains by the rules of Go's `crypto/x509`, so that a member
+//! accepts the same clients, servers and peers as etcd.
 //!
-//! [`Roots::verify`] is the one way to trust a chain. It reads no file and no clock, and its errors have Go's texts.
-//! The crate `der` parses the types in `schema`, and `aws-lc-rs` checks keys and signatures. The rules are here:
+//! [`Roots::verify`] is the one way to trust a chain. It reads no file and no clock, and its errors
+//! have Go's messages. The crate `der` parses the types in `schema`, and `aws-lc-rs` checks keys
+//! and signatures. The rules are here:
 //!
-//! - `certificate` and `extensions` refuse certificates with invalid fields;
+//! - `certificate` and `extensions` reject certificates with invalid fields;
 //! - `chain` searches for a path from the presented certificate to a trusted one;
 //! - `constraints` and `policies` check such a path as a whole;
 //! - `host` compares a certificate with the name of a server.

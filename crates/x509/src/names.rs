@@ -1,4 +1,4 @@
-//! The alternative names of a certificate's subject.
+//! Subject alternative names (SANs).
 
 mod mailbox;
 mod uri;
@@ -89,7 +89,7 @@ pub(crate) fn is_domain(name: &str) -> bool {
     name.is_empty() || name.split('.').all(is_label)
 }
 
-/// A text in quotes, as Go's errors have it.
+/// Quotes a string as Go's errors do.
 pub(crate) fn quoted(text: &str) -> String {
     gotext::quote(text.as_bytes())
 }

@@ -1,7 +1,8 @@
 //! Certificate policies, by RFC 5280, section 6.1.
 //!
-//! etcd asks for no particular policy. So policies matter only where an authority requires that a path has one, and of
-//! the standard's tree of policies only the lowest level is needed: the path has a policy if that level is not empty.
+//! etcd asks for no particular policy. So policies matter only where a CA requires that a path has
+//! one, and of the standard's tree of policies only the lowest level is needed: the path has a
+//! policy if that level is not empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 

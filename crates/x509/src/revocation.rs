@@ -1,4 +1,4 @@
-//! Revocation lists.
+//! Certificate revocation lists (CRLs).
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,8 @@ const MALFORMED: &str = "malformed crl";
 /// The first byte of a list in DER.
 const SEQUENCE: u8 = 0x30;
 
-/// The serial numbers in some revocation lists. As in etcd, the issuer, dates and signature of a list are not checked.
+/// The serial numbers in some CRLs. As in etcd, the issuer, dates and signature of a list are not
+/// checked.
 #[derive(Clone, Debug, Default)]
 pub struct Revoked(BTreeSet<Box<[u8]>>);
 
@@ -20,7 +21,8 @@ impl Revoked {
     /// Parses a file with one or more lists, in DER or in PEM.
     ///
     /// # Errors
-    /// If there is no list, or any list is damaged: to skip that one would let its certificates in.
+    /// If there is no CRL, or any CRL is malformed: skipping it would accept the certificates that
+    /// it revokes.
     // DIFF(etcd): etcd reads one list of version 2, in DER.
     pub fn parse(file: &[u8]) -> Result<Self, Error> {
         let mut revoked = Self::default();

@@ -1,15 +1,15 @@
-//! The certificates that are trusted.
+//! The trust store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Certificate;
 
-/// Trusted certificates. Each is accepted itself, and those that are authorities may sign others.
+/// Trusted certificates. Each is accepted itself, and those that are CAs may sign others.
 #[derive(Clone, Debug, Default)]
 pub struct Roots {
     /// In the order in which they were added.
     all: Vec<Certificate>,
-    /// Places in `all`.
+    /// Indexes into `all`.
     by_subject: BTreeMap<Vec<u8>, Vec<usize>>,
     /// The bytes of each. Many may have one subject, so `by_subject` is too slow to find a certain one.
     encoded: BTreeSet<Vec<u8>>,

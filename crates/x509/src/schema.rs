@@ -1,8 +1,9 @@
 //! The ASN.1 types of RFC 5280, declared for the parser of the crate `der`.
 //!
-//! Each is as strict as Go's parser, and no stricter. That is why ready-made types do not fit: they refuse certificates
-//! that are in use, such as those without a start date, or skip constraints that they cannot read. Go ignores what
-//! follows the last field that it needs, which [`Rest`] stands for.
+//! Each is as strict as Go's parser, and no stricter. That is why ready-made types do not fit: they
+//! reject certificates that are in use, such as those without a start date, or skip constraints
+//! that they cannot read. Go ignores what follows the last field that it needs, which [`Rest`]
+//! stands for.
 
 use std::fmt::Write as _;
 
@@ -13,7 +14,7 @@ use der::{
 
 use crate::Error;
 
-/// Parses the value at the start of `bytes`. `what` describes a failure, in Go's words.
+/// Parses the value at the start of `bytes`. `what` describes a failure, as Go reports it.
 pub(crate) fn parse<'a, T>(bytes: &'a [u8], what: &str) -> Result<T, Error>
 where
     T: Decode<'a, Error = der::Error>,
@@ -267,7 +268,7 @@ fn is_oid(bytes: &[u8]) -> bool {
 }
 
 impl Oid<'_> {
-    /// The usual text, such as `2.5.29.17`.
+    /// The dotted notation, such as `2.5.29.17`.
     pub(crate) fn dotted(&self) -> String {
         let value =
             |number: &[u8]| number.iter().fold(0, |sum, byte| sum << 7 | u32::from(byte & 0x7f));
@@ -314,7 +315,7 @@ impl Bits<'_> {
 }
 
 /// A value of any type whose tag is one byte.
-// DIFF(etcd): `der` refuses the universal types that it does not know, where Go skips them.
+// DIFF(etcd): `der` rejects the universal types that it does not know, where Go skips them.
 #[derive(Clone, Copy)]
 pub(crate) struct Value<'a>(pub(crate) AnyRef<'a>);
 

@@ -1,4 +1,4 @@
-//! When certificates are valid.
+//! Certificate validity periods.
 
 use der::{Tag, Tagged as _};
 use jiff::SignedDuration;
@@ -11,7 +11,7 @@ const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 /// When a certificate, or a whole chain, is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// The first second, since 1970.
+    /// The first second, since the Unix epoch.
     pub not_before: i64,
     /// The last second.
     pub not_after: i64,
@@ -48,7 +48,7 @@ impl Validity {
         if self.contains(now) { Ok(()) } else { Err(Error::Expired { now, validity: self }) }
     }
 
-    /// Says why `now` is not part of it, in Go's words.
+    /// Says why `now` is not part of it, as Go reports it.
     pub(crate) fn describe_miss(self, now: i64) -> String {
         let (relation, limit) = if now < self.not_before {
             ("before", self.not_before)

@@ -138,13 +138,14 @@ struct Driver {
     options: ConnectionOptions,
 }
 
-/// The state of the pings that check whether the server is alive.
+/// The state of the HTTP/2 keep-alive pings.
 #[derive(Debug)]
 struct Pings {
     settings: KeepAlive,
     /// When the server was heard from or did not have to be, or when the current step of waiting for it began.
     since: Instant,
-    /// The steps that the wait for the answer to a ping has begun, as in [`dial::timeout_awake`]; 0 without a ping.
+    /// How many steps of the wait for a ping acknowledgement have begun, as in
+    /// [`dial::timeout_awake`]; 0 if no ping is outstanding.
     steps: u32,
     timer: Pin<Box<Sleep>>,
 }
@@ -171,7 +172,7 @@ impl Pings {
             if self.steps == dial::TIMEOUT_STEPS {
                 return Poll::Ready(());
             }
-            // This process may have stood still since the timer was due.
+            // This process may have been suspended since the timer was due.
             self.since = Instant::now();
             if self.steps > 0 || ping() {
                 self.steps += 1;
@@ -250,7 +251,7 @@ impl Driver {
                 match self.take_output(context) {
                     Poll::Ready(Ok(())) => {}
                     Poll::Ready(Err(reason)) => return Poll::Ready(reason),
-                    // The end of the last write may still be in the buffer of TLS.
+                    // The end of the last write may still be in the TLS buffer.
                     Poll::Pending => {
                         return match ready!(Pin::new(&mut self.socket).poll_flush(context)) {
                             Ok(()) => Poll::Pending,

@@ -1,4 +1,4 @@
-//! Attempts of sessions to get something, such as a lock or the leadership, and the keys that stand for them.
+//! A session's attempts to acquire a lock or leadership, and the keys that represent them.
 //!
 //! All `Mutex` or `Election` values with the same session and name share one key, both while they wait and afterwards.
 //! So an attempt that fails deletes the key only if no other value uses it, and an attempt that begins during the
@@ -107,7 +107,7 @@ pub(super) struct Attempt {
     key: Bytes,
     /// The key with the prefix of the namespace.
     name: Bytes,
-    /// How long the lease lives without renewal.
+    /// The TTL of the lease.
     ttl: Duration,
     runtime: Handle,
 }
@@ -195,7 +195,7 @@ impl Attempt {
         self.keys.change(&self.name, |uses| uses.held = created);
     }
 
-    /// Ends the attempt, but leaves the key, since it belongs to another program.
+    /// Ends the attempt, but leaves the key, since it belongs to another application.
     pub(super) fn leave_to_others(self) {
         self.keys.change(&self.name, |uses| uses.is_stored = false);
     }
@@ -287,8 +287,9 @@ pub(super) async fn remove(
     let removed = async {
         let mut created = created;
         if created == 0 {
-            // The condition never holds. But since the transaction contains a deletion, it goes through the log, and so
-            // comes after the creation of the key if that is still being processed.
+            // The condition never holds. But since the transaction contains a deletion, it goes
+            // through the Raft log, and so comes after the creation of the key if that is still
+            // being processed.
             let never = Compare::version(key.clone(), Comparison::Equal, -1);
             let look = Txn::new().when(never).then(Delete::new(key.clone()));
             let look = look.otherwise(Get::new(key.clone()));

@@ -30,7 +30,7 @@ impl Barrier {
     /// If the future is dropped, the barrier may or may not be held.
     ///
     /// # Errors
-    /// [`Error::KeyExists`] if the barrier is already held; another error if the call fails.
+    /// [`Error::KeyExists`] if the barrier is already held; another error if the request fails.
     pub async fn hold(&self) -> Result<()> {
         let is_new = Compare::version(self.key.clone(), Comparison::Equal, 0);
         let put = Put::new(self.key.clone(), "");
@@ -43,7 +43,7 @@ impl Barrier {
     /// If the future is dropped, the barrier may or may not be released.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn release(&self) -> Result<()> {
         self.client.delete(self.key.clone()).await?;
         Ok(())
@@ -54,7 +54,7 @@ impl Barrier {
     /// The future can be dropped, and the method called again.
     ///
     /// # Errors
-    /// If a call fails.
+    /// If a request fails.
     pub async fn wait(&self) -> Result<()> {
         loop {
             let answer = self.client.get(self.key.clone()).await?;
@@ -159,7 +159,7 @@ impl DoubleBarrier {
     /// The future can be dropped, and the method called again.
     ///
     /// # Errors
-    /// If a call fails.
+    /// If a request fails.
     pub async fn leave(&mut self) -> Result<()> {
         loop {
             let inside = self.inside().await?;

@@ -1,4 +1,4 @@
-//! Elections of a leader.
+//! Leader election.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -107,7 +107,8 @@ impl Election {
     /// If the future is dropped, the leader has the old value or the new one.
     ///
     /// # Errors
-    /// [`Error::ElectionNotLeader`] if this candidate does not lead; another error if the call fails.
+    /// [`Error::ElectionNotLeader`] if this candidate does not lead; another error if the request
+    /// fails.
     pub async fn proclaim(&mut self, value: impl Into<Vec<u8>>) -> Result<()> {
         let Some((key, created)) = &self.lead else { return Err(Error::ElectionNotLeader) };
         let answer = self.put(key, *created, &value.into()).await?;
@@ -125,7 +126,7 @@ impl Election {
     /// waits for that.
     ///
     /// # Errors
-    /// If the call fails. The client then keeps trying as long as the lease can live.
+    /// If the request fails. The client then keeps trying as long as the lease can live.
     pub async fn resign(&mut self) -> Result<()> {
         let Some((key, created)) = self.lead.take() else { return Ok(()) };
         let answer = self.session.attempt(key).release(created).await?;
@@ -138,7 +139,7 @@ impl Election {
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// [`Error::ElectionNoLeader`] if there is no leader; another error if the call fails.
+    /// [`Error::ElectionNoLeader`] if there is no leader; another error if the request fails.
     pub async fn leader(&self) -> Result<KeyValue> {
         let first = self.session.client().get(self.prefix.as_str()).first_by(SortTarget::Create);
         first.await?.kvs.into_iter().next().ok_or(Error::ElectionNoLeader)
@@ -180,7 +181,8 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Follows the election of this name, for a program that is no candidate and so needs no session.
+    /// Follows the election of this name, for an application that is no candidate and so needs no
+    /// session.
     #[must_use]
     pub fn new(client: &Client, prefix: &str) -> Self {
         Self::with_prefix(client, format!("{prefix}/"))
@@ -197,14 +199,14 @@ impl Observer {
         }
     }
 
-    /// Returns the next leader, or the next value that a leader proclaims. Leaders that led only for a short time may
-    /// be left out, but never the last one. This continues when connections break, members restart or the history is
-    /// compacted.
+    /// Returns the next leader, or the next value that a leader proclaims. Leaders that led only
+    /// for a short time may be skipped, but never the last one. This continues when connections
+    /// break, members restart or the history is compacted.
     ///
     /// If the future is dropped, nothing is lost: the next call continues where it stopped.
     ///
     /// # Errors
-    /// If a call fails. The next call begins anew.
+    /// If a request fails. The next call starts over.
     pub async fn next(&mut self) -> Result<KeyValue> {
         self.search.cancel();
         poll_fn(|context| self.poll_leader(context)).await
@@ -235,7 +237,7 @@ impl Observer {
 
     fn follow(&mut self, kv: KeyValue, watcher: Watcher) {
         self.leader = Some(watcher);
-        // The leader may have been returned already, before the watch had to begin anew.
+        // The leader may have been returned already, before the watch had to restart.
         let found = (kv.key.clone(), kv.mod_revision);
         if self.last != found {
             self.last = found;
@@ -258,7 +260,7 @@ impl Observer {
     }
 }
 
-/// The stream never ends: after an error, it begins anew.
+/// The stream never ends: after an error, it starts over.
 impl Stream for Observer {
     type Item = Result<KeyValue>;
 

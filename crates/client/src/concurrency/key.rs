@@ -13,15 +13,15 @@ use crate::error::{Error, Result};
 use crate::watch::{Event, Watch, Watcher};
 use crate::{GetResponse, SortTarget};
 
-/// The wait before a call is repeated that failed for a temporary reason.
+/// The backoff before a request is retried after a transient failure.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The revision in the header of an answer.
+/// The revision in a response header.
 pub(super) fn revision(header: Option<&crate::ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-/// The name of a lease in keys: its id in hexadecimal, as Go prints it.
+/// The name of a lease in keys: its ID in hexadecimal, as Go prints it.
 pub(super) fn lease_name(id: i64) -> String {
     if id < 0 { format!("-{:x}", id.unsigned_abs()) } else { format!("{id:x}") }
 }
@@ -34,8 +34,8 @@ fn is_temporary(client: &Client, error: &Error) -> bool {
     (error.is_transient() || is_late) && !is_asked_for
 }
 
-/// Repeats a call until it succeeds or fails for a lasting reason. Temporary failures of connections and members don't
-/// end it, so the caller must do so when its session has ended.
+/// Retries a call until it succeeds or fails permanently. Transient failures of connections and
+/// members don't end it, so the caller must do so when its session has ended.
 pub(super) async fn retry_transient<T, F>(client: &Client, ask: impl Fn() -> F) -> Result<T>
 where
     F: IntoFuture<Output = Result<T>>,
@@ -78,8 +78,9 @@ pub(super) async fn wait_delete(client: &Client, key: Bytes, revision: i64) -> R
     }
 }
 
-/// Waits until all keys with this prefix that were created up to a revision are deleted. It always waits for the
-/// youngest of them, so that a deletion wakes only one of many waiting clients.
+/// Waits until all keys with this prefix that were created up to a revision are deleted. It always
+/// waits for the newest of them, so that a deletion wakes only one of many waiters, which avoids a
+/// thundering herd.
 async fn wait_deletes(client: &Client, prefix: &str, create_revision: i64) -> Result<()> {
     loop {
         let youngest =

@@ -1,4 +1,4 @@
-//! Locks for which the server waits in the queue, instead of the client.
+//! The client of the server-side Lock service (v3lock).
 
 use std::time::Duration;
 
@@ -19,15 +19,16 @@ const UNLOCK: Method = Method::once("/v3lockpb.Lock/Unlock");
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Client {
-    /// Takes a lock with a single call, and waits until it is free. The response has the key that represents the lock.
-    /// The lock is held until [`Client::unlock`] is called with that key, or until the lease ends. [`super::Mutex`]
-    /// uses the same keys, so both exclude each other. The namespace of the handle does not apply.
+    /// Takes a lock with a single call, and waits until it is free. The response has the key that
+    /// represents the lock. The lock is held until [`Client::unlock`] is called with that key, or
+    /// until the lease expires or is revoked. [`super::Mutex`] uses the same keys, so both exclude
+    /// each other. The namespace of the handle does not apply.
     ///
     /// If the future is dropped, the place in the queue is given up before the next call of this client with the same
     /// name and lease begins. Do not use a lease for several calls with the same name at a time.
     ///
     /// # Errors
-    /// If the lease ends, or the call fails.
+    /// If the lease expires or is revoked, or the request fails.
     pub async fn lock(&self, name: impl Into<Bytes>, lease: i64) -> Result<LockResponse> {
         let name = name.into();
         let key = Bytes::from([&name[..], b"/", lease_name(lease).as_bytes()].concat());
@@ -48,7 +49,7 @@ impl Client {
     /// If the future is dropped, the request may or may not take effect.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn unlock(&self, key: impl Into<Bytes>) -> Result<UnlockResponse> {
         self.unary(UNLOCK, UnlockRequest { key: key.into() }).await
     }
@@ -72,7 +73,7 @@ impl Drop for Waiting {
         let key = self.key.clone();
         let mark = client.pending_changes().mark(key.clone());
         self.runtime.spawn(async move {
-            // If this fails, the key is deleted when the lease ends.
+            // If this fails, the key is deleted when the lease expires or is revoked.
             let _ = remove(&client, &key, 0, REMOVAL_TIMEOUT, &Progress::default()).await;
             drop(mark);
         });

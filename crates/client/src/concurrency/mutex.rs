@@ -9,14 +9,14 @@ use crate::ResponseHeader;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison};
 
-/// A lock. Sessions get it in the order in which they asked for it.
+/// A distributed mutex. Sessions acquire it in FIFO order.
 ///
 /// The holder of the lock is the session. Its key is `<prefix>/<lease in hexadecimal>`. So several values of this type
 /// with the same session and name have the lock together, and [`Mutex::unlock`] of one of them releases it for all.
 /// Tasks that must exclude each other need a session each.
 ///
-/// When a session ends, it loses the lock at once, before the program can notice. A transaction that needs the lock
-/// should therefore have the condition [`Mutex::is_owner`].
+/// When a session ends, it loses the lock at once, before the application can notice. A transaction
+/// that needs the lock should therefore have the condition [`Mutex::is_owner`].
 ///
 /// ```
 /// # async fn example(client: client::Client) -> client::Result<()> {
@@ -49,8 +49,8 @@ impl Mutex {
         Self { session: session.clone(), prefix, key, revision: 0, header }
     }
 
-    /// Takes the lock. Waits for it as long as the session lives: the place in the queue is kept when connections
-    /// break, members restart or the history is compacted.
+    /// Acquires the lock. Waits for it as long as the session lives: the place in the queue is kept
+    /// when connections break, members restart or the history is compacted.
     ///
     /// If the future is dropped, the place in the queue is given up before the next attempt of this client begins. A
     /// lock that this value already holds stays.
@@ -71,12 +71,12 @@ impl Mutex {
         Ok(())
     }
 
-    /// Takes the lock if no other session has it.
+    /// Acquires the lock if no other session has it.
     ///
     /// The future can be dropped, as that of [`Mutex::lock`].
     ///
     /// # Errors
-    /// [`Error::Locked`] if another session has the lock; another error if a call fails.
+    /// [`Error::Locked`] if another session has the lock; another error if a request fails.
     pub async fn try_lock(&mut self) -> Result<()> {
         let attempt = self.session.attempt(self.key.clone());
         let Entered { header, created, is_first, .. } = self.enter(&attempt).await?;
@@ -106,8 +106,8 @@ impl Mutex {
     /// waits for that.
     ///
     /// # Errors
-    /// [`Error::LockReleased`] if this value does not have the lock; another error if the call fails. The client then
-    /// keeps trying as long as the lease can live.
+    /// [`Error::LockReleased`] if this value does not have the lock; another error if the request
+    /// fails. The client then keeps trying as long as the lease can live.
     pub async fn unlock(&mut self) -> Result<()> {
         if self.revision == 0 {
             return Err(Error::LockReleased);

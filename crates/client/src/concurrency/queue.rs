@@ -16,7 +16,7 @@ use crate::op::{Compare, Comparison, Delete, Get, Put, Txn};
 use crate::watch::KeyValue;
 use crate::{GetResponse, SortTarget};
 
-/// A queue whose oldest item comes first.
+/// A distributed FIFO queue.
 #[derive(Clone, Debug)]
 pub struct Queue {
     client: Client,
@@ -36,7 +36,8 @@ impl Queue {
     /// If the future is dropped, the item may or may not be in the queue.
     ///
     /// # Errors
-    /// If the call fails. [`Error::may_have_taken_effect`] tells whether the item may be in the queue nevertheless.
+    /// If the request fails. [`Error::may_have_taken_effect`] tells whether the item may be in the
+    /// queue nevertheless.
     pub async fn enqueue(&self, value: impl Into<Vec<u8>>) -> Result<()> {
         let value = value.into();
         loop {
@@ -55,14 +56,16 @@ impl Queue {
     /// the next call, or back to the end of the queue.
     ///
     /// # Errors
-    /// If a call fails. [`Error::may_have_taken_effect`] tells whether an item may have been taken out nevertheless.
+    /// If a request fails. [`Error::may_have_taken_effect`] tells whether an item may have been
+    /// taken out nevertheless.
     pub async fn dequeue(&self) -> Result<Bytes> {
         let first = || self.client.get(self.prefix.as_str()).first_by(SortTarget::Mod);
         dequeue(&self.client, &self.prefix, &self.returned, first).await
     }
 }
 
-/// A queue whose item with the lowest number comes first; of items with the same number, the oldest.
+/// A distributed priority queue. The lowest number comes first, and equal priorities are in FIFO
+/// order.
 #[derive(Clone, Debug)]
 pub struct PriorityQueue {
     client: Client,
@@ -83,7 +86,8 @@ impl PriorityQueue {
     /// If the future is dropped, the item may or may not be in the queue.
     ///
     /// # Errors
-    /// If the call fails. [`Error::may_have_taken_effect`] tells whether the item may be in the queue nevertheless.
+    /// If the request fails. [`Error::may_have_taken_effect`] tells whether the item may be in the
+    /// queue nevertheless.
     pub async fn enqueue(&self, value: impl Into<Vec<u8>>, priority: u16) -> Result<()> {
         let prefix = format!("{}{priority:05}", self.prefix);
         put_in_sequence(&self.client, &prefix, value.into()).await
@@ -95,7 +99,8 @@ impl PriorityQueue {
     /// the next call, or back to its place in the queue.
     ///
     /// # Errors
-    /// If a call fails. [`Error::may_have_taken_effect`] tells whether an item may have been taken out nevertheless.
+    /// If a request fails. [`Error::may_have_taken_effect`] tells whether an item may have been
+    /// taken out nevertheless.
     pub async fn dequeue(&self) -> Result<Bytes> {
         let first = || self.client.get(self.prefix.as_str()).first_by(SortTarget::Key);
         dequeue(&self.client, &self.prefix, &self.returned, first).await

@@ -1,4 +1,4 @@
-//! A lock for many readers or one writer.
+//! A distributed readers-writer lock.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use super::key::{retry_transient, wait_delete};
 use crate::SortTarget;
 use crate::error::{Error, Result};
 
-/// A lock that many can hold for reading, or one for writing. It is given in the order of the requests.
+/// A lock that many can hold for reading, or one for writing. It is granted in FIFO order.
 ///
 /// Each value holds the lock by itself, even if several have the same session.
 #[derive(Debug)]
@@ -33,8 +33,8 @@ impl RwMutex {
         Self { session: session.clone(), prefix: format!("{prefix}/"), held: None }
     }
 
-    /// Takes the lock for reading, after all writers that asked for it earlier. Waits as long as the session lives,
-    /// like [`Mutex::lock`](super::Mutex::lock).
+    /// Acquires the lock for reading, after all writers that asked for it earlier. Waits as long as
+    /// the session lives, like [`Mutex::lock`](super::Mutex::lock).
     ///
     /// If the future is dropped, the place in the queue is given up before the next attempt of this client begins.
     ///
@@ -44,8 +44,9 @@ impl RwMutex {
         self.acquire(false).await
     }
 
-    /// Takes the lock for writing, after all others that asked for it earlier. If this value holds the lock for
-    /// reading, that is given up first. Waits as long as the session lives, like [`Mutex::lock`](super::Mutex::lock).
+    /// Acquires the lock for writing, after all others that asked for it earlier. If this value
+    /// holds the lock for reading, that is given up first. Waits as long as the session lives, like
+    /// [`Mutex::lock`](super::Mutex::lock).
     ///
     /// If the future is dropped, the place in the queue is given up before the next attempt of this client begins.
     ///
@@ -94,8 +95,8 @@ impl RwMutex {
     /// waits for that.
     ///
     /// # Errors
-    /// [`Error::LockReleased`] if the lock isn't held; another error if the call fails. The client then keeps trying as
-    /// long as the lease can live.
+    /// [`Error::LockReleased`] if the lock isn't held; another error if the request fails. The
+    /// client then keeps trying as long as the lease can live.
     pub async fn unlock(&mut self) -> Result<()> {
         let Held { key, created, .. } = self.held.as_ref().ok_or(Error::LockReleased)?;
         self.session.attempt(key.clone()).release(*created).await?;

@@ -1,4 +1,4 @@
-//! Sessions: leases that are kept alive as long as their program runs.
+//! Sessions: leases that are kept alive as long as their application runs.
 
 use std::future::IntoFuture;
 use std::pin::Pin;
@@ -32,7 +32,7 @@ const DEFAULT_TTL_S: i64 = 60;
 pub struct Session {
     client: Client,
     lease: i64,
-    /// How long the lease lives without renewal.
+    /// The TTL of the lease.
     ttl: Duration,
     keeper: Arc<Keeper>,
     keys: Arc<SessionKeys>,
@@ -44,7 +44,7 @@ struct Keeper {
     task: AbortHandle,
     done: watch::Receiver<bool>,
     deadline: Deadline,
-    /// The deadline after the last renewal. Before the first, `deadline` is only an assumption.
+    /// The deadline after the last keep-alive. Before the first, `deadline` is only an assumption.
     confirmed: watch::Receiver<Option<Duration>>,
 }
 
@@ -54,7 +54,7 @@ impl Drop for Keeper {
     }
 }
 
-/// Begins a [`Session`].
+/// A builder for a [`Session`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing happens until it is awaited"]
 pub struct SessionBuilder {
@@ -64,7 +64,7 @@ pub struct SessionBuilder {
 }
 
 impl SessionBuilder {
-    /// Sets how long the lease lives without renewal, in seconds; 60 by default.
+    /// Sets the TTL of the lease, in seconds; 60 by default.
     pub fn ttl(mut self, seconds: i64) -> Self {
         self.ttl_s = seconds;
         self
@@ -115,7 +115,8 @@ impl IntoFuture for SessionBuilder {
 impl Client {
     /// Begins a session.
     ///
-    /// If the future is dropped, there may be a lease that no program knows; it expires by itself.
+    /// If the future is dropped, there may be a lease that no application knows; it expires by
+    /// itself.
     pub fn session(&self) -> SessionBuilder {
         SessionBuilder { client: self.clone(), ttl_s: DEFAULT_TTL_S, lease: None }
     }
@@ -128,7 +129,7 @@ impl Session {
         &self.client
     }
 
-    /// The id of the session's lease.
+    /// The ID of the session's lease.
     #[must_use]
     pub fn lease(&self) -> i64 {
         self.lease
@@ -140,8 +141,9 @@ impl Session {
         self.ttl
     }
 
-    /// Waits until a renewal has extended the lease beyond `time`, and returns when the lease expires without another.
-    /// Both times are those of [`platform::uptime`]. Returns `None` if the session is done.
+    /// Waits until a keep-alive has extended the lease beyond `time`, and returns when the lease
+    /// expires without another. Both times are those of [`platform::uptime`]. Returns `None` if the
+    /// session is done.
     ///
     /// The future can be dropped at any time.
     pub async fn renewed_beyond(&self, time: Duration) -> Option<Duration> {
@@ -195,8 +197,8 @@ impl Session {
         let _ = done.wait_for(|is_done| *is_done).await;
     }
 
-    /// Whether the lease is no longer kept alive, or was not renewed in time, for example because the program was
-    /// stopped or the machine was suspended.
+    /// Whether the lease is no longer kept alive, or was not renewed in time, for example because
+    /// the application was stopped or the machine was suspended.
     #[must_use]
     pub fn is_done(&self) -> bool {
         let Keeper { task, done, deadline, .. } = &*self.keeper;
@@ -213,7 +215,7 @@ impl Session {
     /// If the future is dropped, the lease expires by itself.
     ///
     /// # Errors
-    /// If the call fails. The lease then expires by itself.
+    /// If the request fails. The lease then expires by itself.
     pub async fn close(self) -> Result<()> {
         self.orphan();
         // After this time the lease has expired anyway.

@@ -1,5 +1,5 @@
-//! Software transactional memory: transactions that are functions. They run again if the keys that they have read were
-//! changed meanwhile.
+//! Software transactional memory (STM), with optimistic concurrency control. A transaction is a
+//! closure, which is retried if the keys that it read have changed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison, Delete, Get, GetResponse, Op, Put, Txn, TxnResponse};
 
-/// How strictly transactions are separated from each other, beginning with the strictest.
+/// The isolation levels, strictest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
     /// As [`Isolation::Serializable`], and no other client has changed the written keys since the first read.
@@ -26,7 +26,7 @@ pub enum Isolation {
     ReadCommitted,
 }
 
-/// Runs transactions that are functions.
+/// Runs closures as STM transactions.
 ///
 /// ```
 /// # async fn example(client: client::Client) -> client::Result<()> {
@@ -59,7 +59,7 @@ impl Stm {
         Self { client: client.clone(), isolation: Isolation::default(), prefetch: Vec::new() }
     }
 
-    /// Sets how strictly the transactions are separated from others.
+    /// Sets the isolation level.
     #[must_use]
     pub fn isolation(mut self, isolation: Isolation) -> Self {
         self.isolation = isolation;
@@ -79,7 +79,7 @@ impl Stm {
     /// If the future is dropped, the transaction is committed completely or not at all.
     ///
     /// # Errors
-    /// The errors of `program`, after which nothing is written; another error if a call fails.
+    /// The errors of `program`, after which nothing is written; another error if a request fails.
     pub async fn run<F>(self, mut program: impl FnMut(StmTxn) -> F) -> Result<TxnResponse>
     where
         F: Future<Output = Result<()>>,
@@ -108,7 +108,8 @@ pub struct StmTxn(Arc<Shared>);
 struct Shared {
     client: Client,
     isolation: Isolation,
-    /// Behind a lock, since a program may read several keys at the same time; it is held only briefly.
+    /// Behind a lock, since an application may read several keys at the same time; it is held only
+    /// briefly.
     state: Mutex<State>,
 }
 
@@ -133,7 +134,7 @@ impl StmTxn {
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<Option<Bytes>> {
         let key = Bytes::from(key.into());
         match self.state().writes.get(&key) {
@@ -152,7 +153,7 @@ impl StmTxn {
     /// The future can be dropped at any time.
     ///
     /// # Errors
-    /// If the call fails.
+    /// If the request fails.
     pub async fn revision(&self, key: impl Into<Vec<u8>>) -> Result<i64> {
         let key = Bytes::from(key.into());
         self.fetch(std::slice::from_ref(&key)).await?;

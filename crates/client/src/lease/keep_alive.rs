@@ -27,8 +27,8 @@ const FIRST_TTL: Duration = Duration::from_secs(5);
 /// The longest sleep. Timers stop while the machine is suspended, but leases expire.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// The shortest time between two passes over all leases. With a pass for each response, the cost would be the square of
-/// their number.
+/// The shortest time between two passes over all leases. With a pass for each response, the cost
+/// would be quadratic in their number.
 const PASS_PAUSE: Duration = Duration::from_millis(10);
 
 /// The shortest pause before a broken stream is opened again.
@@ -40,7 +40,8 @@ pub(super) fn assumed_ttl(dial_timeout: Option<Duration>) -> Duration {
     FIRST_TTL.max(dial_timeout.unwrap_or_default().saturating_add(Duration::from_secs(1)))
 }
 
-/// When a lease expires, as far as the client knows. The task updates it, and the program reads it.
+/// When a lease expires, as far as the client knows. The task updates it, and the application reads
+/// it.
 #[derive(Clone, Debug)]
 pub(crate) struct Deadline(Arc<AtomicU64>);
 
@@ -105,7 +106,7 @@ struct Lease {
     next_keep_alive: Duration,
     /// The TTL of the last response, or the assumed one.
     ttl: Duration,
-    /// When the requests were sent that are not answered yet.
+    /// The send times of the requests in flight.
     unanswered: VecDeque<Duration>,
 }
 
@@ -178,20 +179,21 @@ impl Leases {
             return;
         };
         let ttl = Duration::from_secs(ttl.min(u64::from(u32::MAX)));
-        // The response may be old, since the program or the machine may have stood still. It is only certain that the
-        // lease was renewed after the request was sent, so its TTL counts from there.
+        // The response may be stale, since the application or the machine may have been suspended.
+        // It is only certain that the lease was renewed after the request was sent, so its TTL
+        // counts from there.
         let Some(asked) = lease.unanswered.pop_front() else { return };
         lease.deadline = lease.deadline.clamp(asked + ttl, now.max(asked) + ttl);
         lease.is_confirmed = true;
         lease.ttl = ttl;
-        // The wait counts from the last request, so that a long round trip is not added to it. It is shorter if the
-        // deadline is near.
+        // The wait counts from the last request, so that a high RTT is not added to it. It is
+        // shorter if the deadline is near.
         let last_asked = lease.unanswered.back().copied().unwrap_or(asked);
         let left = lease.deadline.saturating_sub(now);
         lease.next_keep_alive = (last_asked + ttl / 3).min(now + left / 3);
         for listener in &lease.listeners {
             listener.deadline.set(lease.deadline);
-            // A listener that has too many unread renewals does not get this one.
+            // A listener that has too many unread keep-alives does not get this one.
             let _ = listener.responses.try_send(response);
         }
     }
@@ -230,7 +232,7 @@ impl Lease {
         self.listeners.retain(|listener| {
             let ends = is_meant(listener);
             if ends {
-                // This fails if the program has dropped the receiver.
+                // This fails if the application has dropped the receiver.
                 let _ = listener.end.send(error.clone());
             }
             !ends
@@ -271,7 +273,7 @@ async fn pause(leases: &mut Leases) {
     }
 }
 
-/// A second stream, whose server has answered.
+/// A second stream for hedged keep-alives, whose server has responded.
 struct Spare {
     requests: mpsc::UnboundedSender<LeaseKeepAliveRequest>,
     responses: ResponseStream<LeaseKeepAliveResponse>,

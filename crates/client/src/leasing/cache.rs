@@ -16,7 +16,7 @@ use crate::op::{GetResponse, is_within};
 /// How long the client takes no lease on a key after another client wanted to write it (as in clientv3).
 const REVOKE_WAIT: Duration = Duration::from_secs(2);
 
-/// The wait before a call about leases is repeated.
+/// The wait before a call about leases is retried.
 pub(super) const RETRY_WAIT: Duration = Duration::from_millis(100);
 
 /// The cached keys. Behind a lock, since any task may read and write them; it is held only briefly.
@@ -57,7 +57,8 @@ impl Cache {
         self.state().entries.clear();
     }
 
-    /// ResponseStream a read if the client has a lease on the key. If the value is not cached, `ask` reads it.
+    /// Serves a read if the client has a lease on the key. If the value is not cached, `ask` reads
+    /// it.
     pub(super) async fn get<F>(
         &self,
         request: &RangeRequest,

@@ -14,7 +14,8 @@ pub struct Delete<C = ()> {
 }
 
 impl Delete {
-    /// Makes an operation for a transaction. To delete directly, use [`Client::delete`](crate::Client::delete).
+    /// Creates an operation for a transaction. To delete directly, use
+    /// [`Client::delete`](crate::Client::delete).
     pub fn new(key: impl Into<Vec<u8>>) -> Self {
         Self::with_client(key, ())
     }
@@ -26,7 +27,7 @@ impl<C> Delete<C> {
         Self { request: DeleteRangeRequest { key, ..DeleteRangeRequest::default() }, client }
     }
 
-    /// Deletes all keys that begin with this one.
+    /// Deletes all keys with this prefix.
     pub fn prefix(mut self) -> Self {
         to_prefix(&mut self.request.key, &mut self.request.range_end);
         self
@@ -38,7 +39,7 @@ impl<C> Delete<C> {
         self
     }
 
-    /// Deletes the keys from this one up to `end`, which is excluded.
+    /// Deletes the keys from this one up to `end` (exclusive).
     pub fn range(mut self, end: impl Into<Vec<u8>>) -> Self {
         self.request.range_end = end.into().into();
         self

@@ -26,7 +26,8 @@ pub struct Get<C = ()> {
 }
 
 impl Get {
-    /// Makes an operation for a transaction. To read directly, use [`Client::get`](crate::Client::get).
+    /// Creates an operation for a transaction. To read directly, use
+    /// [`Client::get`](crate::Client::get).
     pub fn new(key: impl Into<Vec<u8>>) -> Self {
         Self::with_client(key, ())
     }
@@ -37,7 +38,7 @@ impl<C> Get<C> {
         Self { request: RangeRequest { key: key.into().into(), ..RangeRequest::default() }, client }
     }
 
-    /// Reads all keys that begin with this one.
+    /// Reads all keys with this prefix.
     pub fn prefix(mut self) -> Self {
         to_prefix(&mut self.request.key, &mut self.request.range_end);
         self
@@ -49,7 +50,7 @@ impl<C> Get<C> {
         self
     }
 
-    /// Reads the keys from this one up to `end`, which is excluded.
+    /// Reads the keys from this one up to `end` (exclusive).
     pub fn range(mut self, end: impl Into<Vec<u8>>) -> Self {
         self.request.range_end = end.into().into();
         self
@@ -78,7 +79,8 @@ impl<C> Get<C> {
         self
     }
 
-    /// Reads the data of a single member, without involving the others: this is fast, but the data may be old.
+    /// Makes the read serializable: one member serves it without contacting a quorum. This is fast,
+    /// but the data may be stale.
     pub fn serializable(mut self) -> Self {
         self.request.serializable = true;
         self

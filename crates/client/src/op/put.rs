@@ -12,7 +12,8 @@ pub struct Put<C = ()> {
 }
 
 impl Put {
-    /// Makes an operation for a transaction. To write directly, use [`Client::put`](crate::Client::put).
+    /// Creates an operation for a transaction. To write directly, use
+    /// [`Client::put`](crate::Client::put).
     pub fn new(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Self {
         Self::with_client(key, value, ())
     }
@@ -29,7 +30,7 @@ impl<C> Put<C> {
         Self { request: PutRequest { key, value, ..PutRequest::default() }, client }
     }
 
-    /// Attaches the key to this lease: it is deleted when the lease ends.
+    /// Attaches the key to this lease: it is deleted when the lease expires or is revoked.
     pub fn lease(mut self, id: i64) -> Self {
         self.request.lease = id;
         self

@@ -1,4 +1,4 @@
-//! Ranges of keys: a start, and an end that is excluded.
+//! Half-open key ranges.
 
 use bytes::Bytes;
 

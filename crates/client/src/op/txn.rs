@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::Op;
 use super::range::to_prefix;
 
-/// A transaction: operations that take effect together, depending on conditions.
+/// A transaction: operations that take effect atomically, depending on conditions.
 ///
 /// ```
 /// # async fn example(client: client::Client) -> client::Result<()> {
@@ -115,20 +115,20 @@ impl Compare {
         Self::new(key, is, CompareTarget::Mod, TargetUnion::ModRevision(revision))
     }
 
-    /// Compares the id of the lease that the key is attached to.
+    /// Compares the ID of the lease that the key is attached to.
     #[must_use]
     pub fn lease(key: impl Into<Vec<u8>>, is: Comparison, id: i64) -> Self {
         Self::new(key, is, CompareTarget::Lease, TargetUnion::Lease(id))
     }
 
-    /// Applies the condition to all keys that begin with this one.
+    /// Applies the condition to all keys with this prefix.
     #[must_use]
     pub fn prefix(mut self) -> Self {
         to_prefix(&mut self.0.key, &mut self.0.range_end);
         self
     }
 
-    /// Applies the condition to all keys from this one up to `end`, which is excluded.
+    /// Applies the condition to all keys from this one up to `end` (exclusive).
     #[must_use]
     pub fn range(mut self, end: impl Into<Vec<u8>>) -> Self {
         self.0.range_end = end.into().into();

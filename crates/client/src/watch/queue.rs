@@ -34,7 +34,7 @@ struct State {
     responses: VecDeque<(WatchResponse, usize)>,
     bytes: usize,
     is_created: bool,
-    /// The watcher is cancelled on the server until there is room.
+    /// The watcher is cancelled on the server until the queue has capacity.
     is_paused: bool,
     /// The error that ends the watch, until it is taken. Then `is_over` is set.
     end: Option<Error>,
@@ -77,7 +77,8 @@ impl Queue {
         }
     }
 
-    /// Adds a response. Returns whether there is room for more; if not, the watcher is paused.
+    /// Adds a response. Returns whether the queue has capacity for more; if not, the watcher is
+    /// paused.
     pub(crate) fn push(&self, response: WatchResponse) -> bool {
         let mut state = self.state();
         let bytes = cost(&response);
@@ -90,7 +91,7 @@ impl Queue {
         has_capacity
     }
 
-    /// Whether the watcher is cancelled on the server until there is room.
+    /// Whether the watcher is cancelled on the server until the queue has capacity.
     pub(crate) fn is_paused(&self) -> bool {
         self.state().is_paused
     }

@@ -13,18 +13,19 @@ use super::queue::Queue;
 use super::{Command, WatchResponse};
 use crate::error::{Error, Result};
 
-/// The watch id in responses that concern no single watcher: the watcher could not be created, or all watchers are
-/// meant.
+/// The watch ID in responses that concern no single watcher: the watcher could not be created, or
+/// all watchers are meant.
 const NO_ID: i64 = -1;
 
-/// The watch id in a request that lets the server choose.
+/// The watch ID in a request that lets the server choose.
 const AUTO_ID: i64 = 0;
 
-/// What is known of how the server of a stream treats watch ids.
+/// What is known of how the server of a stream treats watch IDs.
 ///
-/// As in clientv3, the server chooses the ids. Only one request can then be in flight, because kine and etcd's proxy
-/// answer in any order. Ids of the client's choice save those round trips, but kine refuses them, and etcd's proxy
-/// ignores them. So the client tries one only when watchers queue up at a server that may be etcd.
+/// As in clientv3, the server chooses the IDs. Only one request can then be in flight, because kine
+/// and etcd's proxy answer in any order. IDs of the client's choice save those round trips, but
+/// kine rejects them, and etcd's proxy ignores them. So the client tries one only when watchers
+/// queue up at a server that may be etcd.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Ids {
     /// No watcher was created yet.
@@ -32,9 +33,9 @@ enum Ids {
     Unknown,
     /// The server counts from 0 on each stream, as etcd does and kine does not.
     Untried,
-    /// The request in flight is the first with an id.
+    /// The request in flight is the first with an ID.
     Trying,
-    /// That request was refused, and is repeated without its id.
+    /// That request was rejected, and is retried without its ID.
     Retrying,
     ClientChooses,
     ServerChooses,
@@ -45,17 +46,18 @@ enum Ids {
 pub(crate) struct Watches {
     /// The watchers, by the keys of their queues.
     entries: BTreeMap<u64, Entry>,
-    /// The keys of the watchers, by the ids that the server has given them.
+    /// The keys of the watchers, by the IDs that the server has given them.
     by_id: BTreeMap<i64, u64>,
     /// The watchers that are to be created, in order.
     waiting: VecDeque<u64>,
     /// The watchers that the server is creating, by the numbers of their requests. They may have been dropped since.
     creating: BTreeMap<i64, u64>,
-    /// The number of the last request, and its id if the client chooses. Numbers begin with 1, so they are always ahead
-    /// of the ids that a server counts from 0.
+    /// The number of the last request, and its ID if the client chooses. Numbers begin with 1, so
+    /// they are always ahead of the IDs that a server counts from 0.
     last_number: i64,
     ids: Ids,
-    /// Why the server has refused some of `creating`. A refusal has no id, so it is not known which.
+    /// Why the server has rejected some of `creating`. A rejection has no ID, so it is not known
+    /// which.
     refusals: Vec<Error>,
     requests: VecDeque<WatchRequest>,
 }
@@ -68,7 +70,7 @@ struct Entry {
     /// Whether the watcher exists on this stream, or was requested there.
     is_requested: bool,
     id: Option<i64>,
-    /// The parts of the current response that have arrived so far.
+    /// The fragments of the current response that have arrived so far.
     parts: Vec<Event>,
 }
 
@@ -106,7 +108,8 @@ impl Watches {
         if let Some(request) = self.requests.pop_front() {
             return Some(request);
         }
-        // After a refusal, the other responses come first, since they show which watcher it concerns.
+        // After a rejection, the other responses come first, since they show which watcher it
+        // concerns.
         while self.creating.is_empty()
             || (self.ids == Ids::ClientChooses && self.refusals.is_empty())
         {
@@ -140,7 +143,7 @@ impl Watches {
             entry.is_requested = false;
             entry.id = None;
             entry.parts.clear();
-            // A paused watcher is created again when its queue has room.
+            // A paused watcher is created again when its queue has capacity.
             if !entry.queue.is_paused() {
                 self.waiting.push_back(key);
             }
@@ -220,7 +223,7 @@ impl Watches {
         } else {
             self.handle_made(response.watch_id, response.header.unwrap_or_default());
         }
-        // Once all responses are in, the watchers that remain are those that were refused.
+        // Once all responses are in, the watchers that remain are those that were rejected.
         if self.refusals.len() >= self.creating.len() {
             let refused = std::mem::take(&mut self.creating).into_values();
             for (key, error) in refused.zip(std::mem::take(&mut self.refusals)) {
@@ -242,13 +245,13 @@ impl Watches {
             return;
         }
         if self.ids == Ids::Retrying {
-            // The id was not the reason.
+            // The ID was not the reason.
             self.ids = Ids::Untried;
         }
         self.refusals.push(error);
     }
 
-    /// Handles the response that the server has created a watcher with this id.
+    /// Handles the response that the server has created a watcher with this ID.
     fn handle_made(&mut self, id: i64, header: pb::ResponseHeader) {
         self.ids = match self.ids {
             Ids::Unknown if id == 0 => Ids::Untried,
@@ -287,7 +290,7 @@ impl Watches {
         self.remove(key);
     }
 
-    /// Removes a watcher. Returns its id if it exists on the server.
+    /// Removes a watcher. Returns its ID if it exists on the server.
     fn remove(&mut self, key: u64) -> Option<i64> {
         let id = self.entries.remove(&key)?.id?;
         self.by_id.remove(&id);
@@ -301,14 +304,16 @@ impl Watches {
 }
 
 impl Entry {
-    /// Delivers the progress up to the revision in the header. Returns whether there is room for more.
+    /// Delivers the progress up to the revision in the header. Returns whether the queue has
+    /// capacity for more.
     fn deliver_progress(&mut self, header: pb::ResponseHeader) -> bool {
         let start = &mut self.request.start_revision;
         *start = (*start).max(header.revision.saturating_add(1));
         self.queue.push(WatchResponse { header, ..WatchResponse::default() })
     }
 
-    /// Delivers events, once all parts of the response have arrived. Returns whether there is room for more.
+    /// Delivers events, once all fragments of the response have arrived. Returns whether the queue
+    /// has capacity for more.
     fn deliver_events(
         &mut self,
         header: pb::ResponseHeader,

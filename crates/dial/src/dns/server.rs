@@ -1,7 +1,8 @@
-//! Connects hickory's resolver to the name servers, and judges each answer as Go does.
+//! Connects hickory's resolver to the name servers, and validates each response as Go does.
 //!
-//! By itself, hickory would end a lookup at a server that is silent, refuses the question or gives a lame referral. Here
-//! these count as failures of the connection, after which it asks the next server.
+//! By itself, hickory would end a lookup at a server that times out, refuses the query or gives a
+//! lame referral. Here these count as failures of the connection, after which it queries the next
+//! server.
 
 use std::future::{Ready, ready};
 use std::io;
@@ -73,7 +74,7 @@ impl ConnectionProvider for Servers {
     }
 }
 
-/// One name server. Each question has a socket of its own.
+/// One name server. Each query has a socket of its own.
 #[derive(Clone)]
 pub(super) struct Server {
     address: SocketAddr,
@@ -103,7 +104,7 @@ impl Server {
         Ok(DnsResponse::from_message(answer.map_err(io::Error::other)?)?)
     }
 
-    /// Asks over UDP, and over TCP if the answer does not fit into a datagram.
+    /// Queries over UDP, and over TCP if the response does not fit into a datagram.
     async fn exchange(&self, mut request: DnsRequest) -> Result<Message, Reason> {
         if !self.lookup.settings.is_tcp_only {
             let mut answer = self.in_time(self.over_udp(request.clone())).await?;
@@ -149,7 +150,8 @@ impl Server {
     }
 }
 
-/// Returns an answer with only the records that were asked for, or the reason to ask another server.
+/// Returns a response with only the records that were requested, or the reason to query another
+/// server.
 fn check_response(mut answer: Message, question: &Query) -> Result<Message, Reason> {
     let is_empty = answer.answers.is_empty() && answer.additionals.is_empty();
     let knows = answer.authoritative || answer.recursion_available || answer.edns.is_some();
@@ -160,7 +162,8 @@ fn check_response(mut answer: Message, question: &Query) -> Result<Message, Reas
         ResponseCode::NXDomain => answer.answers.clear(),
         _ => return Err(Reason::Misbehaving),
     }
-    // The server has followed the aliases, in whatever order it lists them. hickory must not follow them again.
+    // The server has followed the CNAMEs, in whatever order it lists them. hickory must not follow
+    // them again.
     answer.answers.retain(|record| {
         record.record_type() == question.query_type && record.dns_class == question.query_class
     });

@@ -1,4 +1,5 @@
-//! The sockets for hickory. Those for UDP are connected, so that a closed port fails at once, not after the time limit.
+//! The sockets for hickory. Those for UDP are connected, so that a closed port fails at once, not
+//! after the timeout.
 
 use std::io;
 use std::net::SocketAddr;
@@ -51,8 +52,9 @@ impl RuntimeProvider for Sockets {
 
 pub(super) struct Connected {
     socket: UdpSocket,
-    /// The address that was asked. It counts as the sender of each answer, since the socket takes no others. Answers to
-    /// `0.0.0.0` come from a loopback address, and hickory would ignore them.
+    /// The address that was queried. It counts as the sender of each response, since the socket
+    /// takes no others. Answers to `0.0.0.0` come from a loopback address, and hickory would ignore
+    /// them.
     server: SocketAddr,
 }
 
@@ -74,7 +76,7 @@ impl DnsUdpSocket for Connected {
     /// Unlike polling, this also wakes when the socket has an error.
     async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         let len = self.socket.recv(buffer).await?;
-        // hickory ignores what cannot be trimmed, and waits for another answer.
+        // hickory ignores what cannot be trimmed, and waits for another response.
         let Some(trimmed) = trim(&buffer[..len]).filter(|it| it.len() <= buffer.len()) else {
             return Ok((len, self.server));
         };

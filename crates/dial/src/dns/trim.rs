@@ -1,10 +1,12 @@
-//! Reduces a datagram to what Go's resolver reads of it. hickory would drop a whole answer for a fault in any other part.
+//! Reduces a datagram to what Go's resolver reads of it. hickory would drop a whole response for a
+//! fault in any other part.
 
 use hickory_resolver::proto::op::{Edns, Header, Message, Query};
 use hickory_resolver::proto::rr::{Name, Record, RecordType};
 use hickory_resolver::proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
-/// Returns the answer with only its question, and the records of the question's type. `None` if those cannot be read.
+/// Returns the response with only its question, and the records of the question's type. `None` if
+/// those cannot be read.
 pub(super) fn trim(datagram: &[u8]) -> Option<Vec<u8>> {
     let mut decoder = BinDecoder::new(datagram);
     let Header { metadata, counts } = Header::read(&mut decoder).ok()?;
@@ -18,7 +20,7 @@ pub(super) fn trim(datagram: &[u8]) -> Option<Vec<u8>> {
             message.add_answer(Record::read(&mut decoder.clone(start)).ok()?);
         }
     }
-    // With any further record, an answer without addresses is no lame referral.
+    // With any further record, a response without addresses is no lame referral.
     if message.answers.is_empty() && (counts.answers > 0 || counts.additionals > 0) {
         message.edns = Some(Edns::new());
     }

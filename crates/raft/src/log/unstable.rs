@@ -6,7 +6,8 @@ use super::EntryId;
 use crate::logger::{Logger, log_line};
 use crate::pb::{Entry, Snapshot};
 
-/// Entries and a snapshot that wait to be handed out in a `Ready`, or for the acknowledgement of their write.
+/// Entries and a snapshot that wait to be passed to the application in a `Ready`, or for the
+/// acknowledgement of their write.
 ///
 /// `offset` may be at or below the storage's last index. The next write then replaces the storage's entries from there
 /// on.
@@ -18,8 +19,8 @@ pub(crate) struct Unstable {
     /// Invariant: `entries[i].index == offset + i`.
     entries: VecDeque<Entry>,
     pub(crate) offset: u64,
-    /// Entries below this index have been handed out for writing. Invariant: at least `offset`, at most one after the
-    /// last entry.
+    /// Entries below this index have been passed to the application for writing. Invariant: at
+    /// least `offset`, at most one after the last entry.
     offset_in_progress: u64,
 }
 
@@ -74,17 +75,17 @@ impl Unstable {
         self.entries.len() > self.in_progress()
     }
 
-    /// Returns the entries that have not been handed out yet.
+    /// Returns the entries that have not been passed to the application yet.
     pub(crate) fn next_entries(&self) -> impl ExactSizeIterator<Item = &Entry> {
         self.entries.range(self.in_progress()..)
     }
 
-    /// Returns the snapshot if it has not been handed out yet.
+    /// Returns the snapshot if it has not been passed to the application yet.
     pub(crate) const fn next_snapshot(&self) -> Option<&Snapshot> {
         if self.snapshot_in_progress { None } else { self.snapshot.as_ref() }
     }
 
-    /// Marks all entries and the snapshot as handed out.
+    /// Marks all entries and the snapshot as passed to the application.
     pub(crate) fn accept_in_progress(&mut self) {
         self.offset_in_progress = self.offset + self.entries.len() as u64;
         self.snapshot_in_progress = self.snapshot.is_some();
@@ -161,7 +162,8 @@ impl Unstable {
         } else {
             log_line!(logger, Info, "truncate the unstable entries before index {from}");
             self.entries.truncate((from - self.offset) as usize);
-            // the new entries have not been handed out, even if those that they replace were
+            // the new entries have not been passed to the application, even if those that they
+            // replace were
             self.offset_in_progress = self.offset_in_progress.min(from);
         }
         self.entries.extend(entries);

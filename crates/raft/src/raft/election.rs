@@ -263,7 +263,8 @@ impl<S: Storage> Raft<S> {
                 self.broadcast_append();
             }
             VoteResult::Won | VoteResult::Pending => {}
-            // Keep the current term: a response to a pre-vote may contain a later term, in which this member is not.
+            // Keep the current term: a response to a pre-vote may contain a later term, which this
+            // member has not entered.
             VoteResult::Lost => self.become_follower(self.term, NONE),
         }
     }

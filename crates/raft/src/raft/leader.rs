@@ -392,7 +392,7 @@ impl<S: Storage> Raft<S> {
                     Debug,
                     "{id:x} recovered from needing snapshot, resumed sending replication messages to {from:x} [{progress}]"
                 );
-                // as in etcd, the way back to replication leads through the probe state
+                // As in etcd, the transition back to `Replicate` goes through `Probe`.
                 progress.become_probe();
                 progress.become_replicate();
             }
@@ -410,7 +410,7 @@ impl<S: Storage> Raft<S> {
             self.maybe_send_append(from, true);
         }
         if from != id {
-            // The window has room again, perhaps for several messages.
+            // The in-flight window has capacity again, perhaps for several messages.
             while self.maybe_send_append(from, false) {}
         }
         if from == self.leader_state.transferee && match_index == self.log.last_index() {

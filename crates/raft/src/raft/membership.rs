@@ -13,8 +13,8 @@ impl<S: Storage> Raft<S> {
         &mut self,
         change: &ConfChangeV2,
     ) -> Result<ConfState, ConfChangeError> {
-        // While a snapshot waits to be installed, no entries are handed out for applying. So this one was handed out
-        // before, and the snapshot includes its change.
+        // While a snapshot waits to be installed, the application gets no entries to apply. So it
+        // got this one earlier, and the snapshot includes its change.
         //
         // DIFF(etcd): etcd applies the change again, on top of the snapshot's configuration.
         if self.log.has_next_or_in_progress_snapshot() {
@@ -25,7 +25,7 @@ impl<S: Storage> Raft<S> {
         Ok(self.switch_to_config(config, progress))
     }
 
-    /// Switches to a configuration: after a change, after a snapshot, or at start.
+    /// Switches to a configuration: after a change, after a snapshot, or at startup.
     pub(super) fn switch_to_config(&mut self, config: Config, progress: ProgressMap) -> ConfState {
         let id = self.config.id;
         self.trace_new_conf(&config);
@@ -64,7 +64,8 @@ impl<S: Storage> Raft<S> {
         if known_bugs::known_bug!("reads-await-removed-voter") {
             return conf_state;
         }
-        // DIFF(etcd): etcd waits for the next heartbeat response, which a last member never gets.
+        // DIFF(etcd): etcd waits for the next heartbeat response, which never arrives if only one
+        // member remains.
         self.answer_confirmed_reads();
         conf_state
     }

@@ -1,4 +1,4 @@
-//! Linearizable reads, which a leader confirms at an index: thesis §6.4.
+//! Linearizable reads with the `ReadIndex` protocol: thesis §6.4.
 
 use super::Raft;
 use crate::config::{NONE, ReadOnlyOption};
@@ -56,9 +56,10 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether the sender of a request and this leader are a quorum. A request that carries the leader's term proves the same
-    /// as the answer to a heartbeat: its sender was still in that term after the read had begun.
-    // DIFF(etcd): there a request has no term, and each one causes a round of heartbeats.
+    /// Whether the sender of a request and this leader are a quorum. A request that carries the
+    /// leader's term proves the same as a heartbeat response: its sender was still in that term
+    /// after the read had begun.
+    // DIFF(etcd): in etcd a request has no term, and each one causes a round of heartbeats.
     fn is_confirmed_by_sender(&self, m: &Message) -> bool {
         let is_witness = |id| Some(id == self.config.id || id == m.from);
         m.term == self.term && self.trk.config.voters.vote_result(is_witness) == VoteResult::Won

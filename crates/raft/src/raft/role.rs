@@ -32,7 +32,7 @@ impl fmt::Display for StateType {
 /// State that need not survive a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SoftState {
-    /// The leader's id, 0 if unknown.
+    /// The leader's ID, 0 if unknown.
     pub lead: u64,
     /// The role of this member.
     pub raft_state: StateType,

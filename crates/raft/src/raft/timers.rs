@@ -1,4 +1,4 @@
-//! Time, which passes in ticks: when to start an election, send heartbeats or step down.
+//! The logical clock: election and heartbeat timers, measured in ticks.
 
 use super::{Raft, StateType};
 use crate::config::NONE;

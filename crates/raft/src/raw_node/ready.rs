@@ -1,4 +1,4 @@
-//! Hands out work as a [`Ready`], and acknowledges it.
+//! Returns pending work to the application as a [`Ready`], and handles its acknowledgement.
 
 use super::RawNode;
 use crate::log::EntryId;
@@ -10,10 +10,11 @@ use crate::trace::TraceEventType;
 
 /// Work that the application has to do.
 ///
-/// Without `async_storage_writes`, do it in this order: write `snapshot`, `entries` and `hard_state` to stable storage,
-/// and make them readable through the [`Storage`]; send `messages`; apply `snapshot` and then `committed_entries`; call
-/// [`RawNode::advance`]. The write needs a sync before the next step if `must_sync` is set or there is a snapshot. A
-/// leader may send its `messages` while it writes (thesis §10.2.1), a follower must not.
+/// Without `async_storage_writes`, do it in this order: write `snapshot`, `entries` and
+/// `hard_state` to stable storage, and make them readable through the [`Storage`]; send `messages`;
+/// apply `snapshot` and then `committed_entries`; call [`RawNode::advance`]. The write needs an
+/// fsync before the next step if `must_sync` is set or there is a snapshot. A leader may send its
+/// `messages` while it writes (thesis §10.2.1), a follower must not.
 ///
 /// With `async_storage_writes`, `messages` contains all storage work, and the other fields except `read_states` and
 /// `soft_state` are just for information. A snapshot may then be installed while older entries still wait to be
@@ -24,7 +25,7 @@ pub struct Ready {
     pub soft_state: Option<SoftState>,
     /// The term, vote and commit index to persist, if any has changed.
     pub hard_state: Option<HardState>,
-    /// Reads that may be answered once their index is applied.
+    /// Reads that may be served once their index is applied.
     pub read_states: Vec<ReadState>,
     /// Entries to persist. They replace stored entries with the same or a higher index.
     pub entries: Vec<Entry>,
@@ -48,8 +49,8 @@ pub struct Ready {
 pub(super) struct PendingAdvance {
     /// Responses of this member to itself.
     to_self: Vec<Message>,
-    /// The last entry that becomes stable, and the term in which it was handed out. Ignored if the term has changed by
-    /// then.
+    /// The last entry that becomes stable, and the term in which it was passed to the application.
+    /// Ignored if the term has changed by then.
     stable: Option<(u64, EntryId)>,
     snapshot: Option<u64>,
     applied: Option<(u64, EntrySizes)>,
@@ -166,8 +167,9 @@ impl<S: Storage> RawNode<S> {
         }
     }
 
-    /// Whether committed entries may be handed out for applying before they are stable. They may if the same `Ready`
-    /// tells the application to persist them first, which is not so with asynchronous writes.
+    /// Whether committed entries may be passed to the application before they are stable. They may
+    /// if the same `Ready` tells the application to persist them first, which is not so with
+    /// asynchronous writes.
     const fn may_apply_unstable(&self) -> bool {
         !self.async_storage_writes
     }

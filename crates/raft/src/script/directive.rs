@@ -37,7 +37,7 @@ impl Directive {
         Ok(&arg.key)
     }
 
-    /// Parses all single words as member ids.
+    /// Parses all single words as member IDs.
     pub(super) fn ids(&self) -> Result<Vec<u64>, Failure> {
         self.args
             .iter()

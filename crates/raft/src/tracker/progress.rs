@@ -23,8 +23,8 @@ impl fmt::Display for ProgressState {
     }
 }
 
-/// The progress of a follower as known to the leader: `nextIndex` and `matchIndex` of the raft paper, and the state of
-/// flow control.
+/// The progress of a follower as known to the leader: `nextIndex` and `matchIndex` of the Raft
+/// paper, and the state of flow control.
 #[derive(Clone, Debug)]
 pub struct Progress {
     /// The follower's log is known to match the leader's up to this index.
@@ -199,10 +199,10 @@ impl fmt::Display for Progress {
     }
 }
 
-/// The progress of every member, in the order of ids.
+/// The progress of every member, in the order of IDs.
 #[derive(Clone, Debug, Default)]
 pub struct ProgressMap {
-    /// Invariant: ids ascend. A cluster has a handful of members, so a vector beats a tree.
+    /// Invariant: IDs ascend. A cluster has a handful of members, so a vector beats a tree.
     members: Vec<(u64, Progress)>,
 }
 
@@ -246,12 +246,12 @@ impl ProgressMap {
         self.members.is_empty()
     }
 
-    /// Returns the id at position `at`, for loops that modify the progress of members.
+    /// Returns the ID at position `at`, for loops that modify the progress of members.
     pub(crate) fn id_at(&self, at: usize) -> u64 {
         self.members[at].0
     }
 
-    /// Iterates over the members in the order of ids.
+    /// Iterates over the members in the order of IDs.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &Progress)> {
         self.members.iter().map(|(id, progress)| (*id, progress))
     }

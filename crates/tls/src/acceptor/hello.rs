@@ -1,11 +1,12 @@
-//! Reads a client's hello, also one with a server name that rustls refuses.
+//! Reads the `ClientHello`, even if rustls rejects its server name (SNI).
 //!
 //! Go's server accepts any bytes as the server name, and clients send `host:port`, the name of a Unix socket, or a host
 //! name such as `node.1`. rustls ends the handshake unless the name is a DNS name or an address, and has no option for this.
 //!
-//! The server name decides nothing here, so such a hello is given to rustls again, with the type of the name's extension
-//! swapped for one that rustls ignores. [`super::transcript`] swaps it back wherever the hello is hashed, so both sides
-//! still authenticate the bytes that were sent. Other handshakes use none of this.
+//! The server name is not used here, so such a `ClientHello` is given to rustls again, with the
+//! type of the name's extension swapped for one that rustls ignores. [`super::transcript`] swaps it
+//! back wherever the `ClientHello` is hashed, so both sides still authenticate the bytes that were
+//! sent. Other handshakes use none of this.
 
 use std::io;
 use std::ops::Range;
@@ -21,12 +22,12 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 
 use super::{HANDSHAKE, Socket};
 
-/// The type of a hello among the handshake messages.
+/// The type of a `ClientHello` among the handshake messages.
 const CLIENT_HELLO: u8 = 1;
 /// The type of the extension with the server name, and a type from the range for private use.
 const SERVER_NAME: [u8; 2] = [0, 0];
 const IGNORED: [u8; 2] = [0xff, 0x5e];
-/// The limits of rustls for a hello and for the contents of a record.
+/// The limits of rustls for a `ClientHello` and for the contents of a record.
 const HELLO_BYTES_MAX: usize = 1 << 16;
 const RECORD_BYTES_MAX: usize = 1 << 14;
 /// The longest part of a server name that is logged.
@@ -35,11 +36,11 @@ const NAME_BYTES_MAX: usize = 255;
 /// A client's first message.
 pub(super) enum Hello {
     Usual(Box<Accepted>),
-    /// rustls refuses the server name. These are all bytes that were read.
+    /// rustls rejects the server name. These are all bytes that were read.
     OddName(Vec<u8>),
 }
 
-/// Reads the hello. If it is invalid, the client gets an alert.
+/// Reads the `ClientHello`. If it is invalid, the client gets an alert.
 pub(super) async fn read(socket: &mut impl Socket) -> io::Result<Hello> {
     let mut both =
         tokio::io::join(Recorder { socket: &mut *socket, bytes: Vec::new() }, Vec::new());
@@ -52,7 +53,7 @@ pub(super) async fn read(socket: &mut impl Socket) -> io::Result<Hello> {
     if error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&odd_name) {
         return Ok(Hello::OddName(bytes));
     }
-    // The client may have left already.
+    // The client may have disconnected already.
     let _ = socket.write_all(&alert).await;
     Err(error)
 }
@@ -66,7 +67,7 @@ pub(super) async fn accept_odd_name<S: Socket>(
     server_name: &mut String,
 ) -> io::Result<TlsStream<S>> {
     let mut connection = ServerConnection::new(Arc::clone(&config)).map_err(io::Error::other)?;
-    // A client sends a second hello if the server asks it for another kind of key.
+    // A client sends a second `ClientHello` after a `HelloRetryRequest`.
     for _ in 0..2 {
         let mut hello = Vec::new();
         while !is_complete(&hello) {
@@ -102,7 +103,7 @@ async fn read_record(source: &mut (impl AsyncRead + Unpin)) -> io::Result<([u8; 
     Ok((header, body))
 }
 
-/// Gives bytes to rustls, and sends its answer or alert.
+/// Feeds bytes to rustls, and sends its response or alert.
 async fn feed(
     connection: &mut ServerConnection,
     mut bytes: &[u8],
@@ -124,8 +125,8 @@ async fn feed(
     Ok(())
 }
 
-/// Swaps the types [`SERVER_NAME`] and [`IGNORED`] among the extensions, if `messages` begin with a hello. A second call
-/// restores the bytes, whatever they are.
+/// Swaps the types [`SERVER_NAME`] and [`IGNORED`] among the extensions, if `messages` begin with a
+/// `ClientHello`. A second call restores the bytes, whatever they are.
 pub(super) fn swap_name(messages: &mut [u8]) {
     for extension in extensions(messages).unwrap_or_default() {
         match messages.get_mut(extension).and_then(<[u8]>::first_chunk_mut) {
@@ -143,14 +144,16 @@ fn name(hello: &[u8]) -> Option<String> {
     Some(String::from_utf8_lossy(name.get(..NAME_BYTES_MAX).unwrap_or(name)).into_owned())
 }
 
-/// Where the extensions of a hello are, each with its type and length; `None` if it is another message or malformed.
+/// Where the extensions of a `ClientHello` are, each with its type and length; `None` if it is
+/// another message or malformed.
 fn extensions(messages: &[u8]) -> Option<Vec<Range<usize>>> {
     // Returns the end of a field that begins with a length of `width` bytes.
     let skip = |at: usize, width: usize| Some(at + width + number(messages.get(at..at + width)?));
     if messages.first() != Some(&CLIENT_HELLO) {
         return None;
     }
-    // The header, the version and the random number take 38 bytes. Session id, suites and compression follow.
+    // The header, the version and the random number take 38 bytes. Session ID, suites and
+    // compression follow.
     let list = skip(skip(skip(38, 1)?, 2)?, 1)?;
     let mut at = list + 2;
     let end = skip(list, 2)?;
@@ -171,7 +174,8 @@ fn number(big_endian: &[u8]) -> usize {
     big_endian.iter().fold(0, |number, byte| number << 8 | usize::from(*byte))
 }
 
-/// Keeps a copy of what is read. rustls stops reading at its limit for a hello, which also bounds the copy.
+/// Keeps a copy of what is read. rustls stops reading at its limit for a `ClientHello`, which also
+/// bounds the copy.
 struct Recorder<'a, S> {
     socket: &'a mut S,
     bytes: Vec<u8>,

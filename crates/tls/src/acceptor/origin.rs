@@ -1,4 +1,5 @@
-//! Checks that a client connects from an address for which its certificate is valid, as etcd requires of members.
+//! Client SAN verification: checks that a client's source address matches its certificate, as etcd
+//! requires of peers.
 
 use std::io;
 use std::net::IpAddr;
@@ -7,15 +8,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 use x509::Certificate;
 
-/// Looks up names of addresses, and addresses of names.
+/// Forward and reverse DNS lookups.
 pub(super) trait Lookup {
     fn names(&self, address: IpAddr) -> impl Future<Output = io::Result<Vec<String>>> + Send;
     fn addresses(&self, name: &str) -> impl Future<Output = io::Result<Vec<IpAddr>>> + Send;
 }
 
-/// The resolver of the program.
+/// The resolver of the process.
 pub(super) struct System {
-    /// The end of the time for the handshake.
+    /// The handshake deadline.
     pub(super) deadline: Instant,
 }
 
@@ -36,11 +37,11 @@ impl Lookup for System {
     }
 }
 
-/// Checks that a certificate with addresses or names is used from one of them. One without any may be used from
-/// anywhere.
+/// Checks that the source address matches one of the certificate's IP or DNS SANs. A certificate
+/// without any may be used from anywhere.
 ///
 /// # Errors
-/// In etcd's words, if it is valid only for other addresses.
+/// etcd's error, if the certificate is valid only for other addresses.
 pub(super) async fn check(
     certificate: &Certificate,
     from: IpAddr,

@@ -1,4 +1,5 @@
-//! Lets one handshake compute at a time, so that ten thousand at once do not block everything else on a thread.
+//! Limits each thread to the CPU work of one handshake at a time, so that a connection storm does
+//! not starve its other tasks.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -8,10 +8,11 @@ use tokio::net::TcpStream;
 
 /// An accepted connection whose first byte can be peeked at.
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {
-    /// Waits for the first byte without consuming it; `None` if the other side closes the connection first.
+    /// Waits for the first byte without consuming it; `None` if the remote peer closes the
+    /// connection first.
     fn first_byte(&self) -> impl Future<Output = io::Result<Option<u8>>> + Send;
 
-    /// The other side's IP address; `None` for Unix sockets.
+    /// The remote peer's IP address; `None` for Unix sockets.
     fn address(&self) -> Option<IpAddr>;
 }
 

@@ -1,7 +1,9 @@
-//! Restores a hello that [`super::hello`] has changed, wherever rustls authenticates the messages of the handshake.
+//! Restores a `ClientHello` that [`super::hello`] has changed, wherever rustls authenticates the
+//! messages of the handshake.
 //!
-//! rustls hashes each message in one piece, and in TLS 1.2 it gives all of them to the check of the client's signature.
-//! If a hello were not restored, the two sides would compute different hashes, and the handshake would fail.
+//! rustls hashes each message in one piece, and in TLS 1.2 it gives all of them to the check of the
+//! client's signature. If a `ClientHello` were not restored, the two sides would compute different
+//! hashes, and the handshake would fail.
 
 use std::sync::{Arc, LazyLock};
 
@@ -18,11 +20,11 @@ use rustls::{
 use super::hello::swap_name;
 use crate::suites;
 
-/// All suites, with hashes that restore a hello. rustls needs them to be static.
+/// All suites, with hashes that restore a `ClientHello`. rustls needs them to be static.
 static SUITES: LazyLock<Vec<SupportedCipherSuite>> =
     LazyLock::new(|| suites::ALL.iter().map(restoring_suite).collect());
 
-/// The same provider, with hashes that restore a hello.
+/// The same provider, with hashes that restore a `ClientHello`.
 pub(super) fn provider(usual: CryptoProvider) -> CryptoProvider {
     let is_chosen = |suite: &SupportedCipherSuite| {
         usual.cipher_suites.iter().any(|chosen| chosen.suite() == suite.suite())
@@ -30,7 +32,7 @@ pub(super) fn provider(usual: CryptoProvider) -> CryptoProvider {
     CryptoProvider { cipher_suites: SUITES.iter().copied().filter(is_chosen).collect(), ..usual }
 }
 
-/// The same verifier, which restores the hello before it checks a signature of TLS 1.2.
+/// The same verifier, which restores the `ClientHello` before it checks a signature of TLS 1.2.
 pub(super) fn verifier(usual: Arc<dyn ClientCertVerifier>) -> Arc<dyn ClientCertVerifier> {
     Arc::new(Restoring(usual))
 }

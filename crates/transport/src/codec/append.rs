@@ -99,7 +99,8 @@ pub struct AppendDecoder {
 }
 
 impl AppendDecoder {
-    /// Creates a decoder for a stream from `remote` to `local`. Messages in the short form do not contain these ids.
+    /// Creates a decoder for a stream from `remote` to `local`. Messages in the short form do not
+    /// contain these IDs.
     #[must_use]
     pub fn new(local: u64, remote: u64) -> Self {
         Self {
@@ -111,7 +112,7 @@ impl AppendDecoder {
         }
     }
 
-    /// Takes bytes that arrived.
+    /// Buffers received bytes.
     pub fn push(&mut self, part: &[u8]) {
         self.arrived.push(part);
     }

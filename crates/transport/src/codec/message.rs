@@ -39,7 +39,7 @@ impl MessageDecoder {
         Self { arrived: Arrived::default(), bytes_max: SNAPSHOT_MESSAGE_BYTES_MAX }
     }
 
-    /// Takes bytes that arrived.
+    /// Buffers received bytes.
     pub fn push(&mut self, part: &[u8]) {
         self.arrived.push(part);
     }

@@ -1,4 +1,4 @@
-//! Logs how far a long transfer has come.
+//! Logs the progress of a long snapshot transfer.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Receives a snapshot: saves the database, and then passes the message to raft.
+//! Receives a snapshot: saves the database, and then passes the message to Raft.
 
 use std::io;
 use std::sync::Arc;
@@ -17,10 +17,11 @@ use crate::hex;
 use crate::incoming::InBody;
 use crate::shared::{MessageOutcome, Refused, Shared};
 
-/// How long the answer is delayed if the disk is full, because the leader sends the next snapshot at once.
+/// How long the response is delayed if the disk is full, because the leader sends the next snapshot
+/// at once.
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// Why a received snapshot is refused, with etcd's text.
+/// Why a received snapshot is rejected, with etcd's error message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
     #[error("failed to decode raft message ({0})")]
@@ -58,7 +59,7 @@ impl ReceiveError {
     }
 }
 
-/// Receives a snapshot: saves the database, and then passes the message to raft.
+/// Receives a snapshot: saves the database, and then passes the message to Raft.
 pub(crate) async fn receive(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
@@ -146,7 +147,7 @@ fn check_message(shared: &Shared, message: &Message) -> Result<u64, ReceiveError
     }
 }
 
-/// Passes the message to raft, and counts the outcome under the sender's label `from`.
+/// Passes the message to Raft, and counts the outcome under the sender's label `from`.
 fn deliver(
     shared: &Arc<Shared>,
     message: Message,
@@ -171,7 +172,7 @@ fn deliver(
     }
 }
 
-/// Reads the message before the database. Also returns the part of the database that came with it.
+/// Reads the message before the database. Also returns the chunk of the database that came with it.
 async fn read_message(body: &mut InBody<'_>) -> Result<(Message, Bytes), DecodeError> {
     let mut decoder = MessageDecoder::snapshot();
     loop {

@@ -6,9 +6,10 @@
 //! POST /raft/snapshot/resume   id, size, offset   the message and the rest of the database
 //! ```
 //!
-//! Id, size and offset are headers, which etcd ignores. It answers the second request with 404, and the sender gives up. The
-//! sender draws a new id for each snapshot, and keeps the same state of the database open until the transfer ends. The
-//! receiver continues a file only if id, size, offset and message all match, so it never joins two snapshots.
+//! ID, size and offset are headers, which etcd ignores. It answers the second request with 404, and
+//! the sender gives up. The sender generates a new ID for each snapshot, and keeps the same state
+//! of the database open until the transfer ends. The receiver continues a file only if ID, size,
+//! offset and message all match, so it never joins two snapshots.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -28,7 +29,8 @@ const ID: HeaderName = HeaderName::from_static("x-snapshot-id");
 const SIZE: HeaderName = HeaderName::from_static("x-snapshot-size");
 pub(crate) const OFFSET: HeaderName = HeaderName::from_static("x-snapshot-offset");
 
-/// How long the sender tries to resume without getting further. The leader can't shorten its log meanwhile.
+/// How long the sender tries to resume without making progress. The leader can't compact its Raft
+/// log meanwhile.
 const RETRY_TIME: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the receiver keeps a partial file. The sender may notice a broken connection much later than the receiver.
@@ -42,7 +44,7 @@ pub(crate) struct Transfer {
     pub(super) size: u64,
 }
 
-/// What the receiver has of a transfer.
+/// The state of a transfer on the receiver.
 pub(crate) enum TransferState {
     Unknown,
     /// It has not noticed yet that the connection broke.
@@ -83,13 +85,13 @@ pub(super) fn number(headers: &HeaderMap, name: &HeaderName) -> Option<u64> {
 }
 
 impl Latest {
-    /// Notes a new transfer; `None` if it can't be resumed. Returns the file of the previous one.
+    /// Records a new transfer; `None` if it can't be resumed. Returns the file of the previous one.
     pub(super) fn begin(&self, transfer: Option<Transfer>) -> Option<Partial> {
         let before = std::mem::replace(&mut *self.0.lock(), Slot { transfer, parked: None });
         before.parked.map(|(partial, _)| partial)
     }
 
-    /// Notes that a transfer has succeeded, or has failed for good.
+    /// Records that a transfer has succeeded, or has failed permanently.
     pub(super) fn end(&self, transfer: Option<Transfer>) {
         self.0.lock().transfer.take_if(|latest| Some(*latest) == transfer);
     }
@@ -137,7 +139,7 @@ pub(super) async fn find_offset(
             Ok(TransferState::At(offset)) => return (offset <= transfer.size).then_some(offset),
             Ok(TransferState::Unknown) => return None,
             Ok(TransferState::Busy) => {}
-            // The receiver's process has ended, and its next start removes the partial file.
+            // The receiver's process has exited, and its next startup removes the partial file.
             Err(err) if err.kind() == io::ErrorKind::ConnectionRefused => return None,
             Err(_) => peer.picker.unreachable(&url),
         }

@@ -63,7 +63,7 @@ impl Announced {
     }
 }
 
-/// The part of a database that has arrived.
+/// A partially received database.
 pub(super) struct Partial {
     message: Message,
     transfer: Option<Transfer>,
@@ -74,7 +74,8 @@ pub(super) struct Partial {
     begun: Instant,
 }
 
-/// The parts of a body, and `None` after the last. If the channel closes before that, the connection broke.
+/// The chunks of a body, and `None` after the last. If the channel closes before that, the
+/// connection broke.
 type Parts = mpsc::Receiver<Option<Bytes>>;
 
 /// Saves `part` and the rest of the body; returns the size of the database.
@@ -86,7 +87,7 @@ pub(super) async fn save(
 ) -> Result<u64, SaveError> {
     let (parts, received) = mpsc::channel(PARTS_MAX);
     let for_writer = Arc::clone(shared);
-    // The writer also ends in good order if this future is dropped with its connection.
+    // The writer also finishes cleanly if this future is dropped with its connection.
     let writer = shared.snapshots.spawn_blocking(move || write(&for_writer, announced, received));
     let read = loop {
         // Sending fails if the disk has failed; the writer has the error.
@@ -106,7 +107,7 @@ pub(super) async fn save(
     read.and(writer.await.unwrap_or(Err(SaveError::Stopped)))
 }
 
-/// Writes the parts of one request. Afterwards the file is complete, parked or removed.
+/// Writes the chunks of one request. Afterwards the file is complete, parked or removed.
 fn write(shared: &Arc<Shared>, announced: Announced, parts: Parts) -> Result<u64, SaveError> {
     let mut partial = Partial::open(shared, announced)?;
     match partial.append(parts).and_then(|()| partial.check()) {
@@ -130,7 +131,7 @@ impl Partial {
         self.len
     }
 
-    /// Creates the file, or takes up the one that the request continues.
+    /// Creates the file, or reuses the one that the request resumes.
     fn open(shared: &Shared, announced: Announced) -> Result<Self, SaveError> {
         let Announced { message, transfer, offset } = announced;
         let latest = &shared.latest_transfer;

@@ -24,7 +24,7 @@ use crate::pipeline::{PostError, check_answer, post_request};
 use crate::status::Failure;
 use crate::url::PeerUrl;
 
-/// How long the receiver may read nothing before the transfer is given up. etcd waits forever.
+/// How long the receiver may read nothing before the transfer is aborted. etcd waits forever.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A snapshot to be sent.
@@ -52,7 +52,7 @@ pub trait SnapshotDb: Send + 'static {
     /// same state of the database.
     ///
     /// # Errors
-    /// If the disk fails; the snapshot is then given up.
+    /// If the disk fails; the snapshot is then aborted.
     fn read_at(&mut self, into: &mut [u8], offset: u64) -> io::Result<usize>;
 }
 

@@ -1,4 +1,5 @@
-//! The thread `snapshots`, which carries the bytes of databases so that raft's messages do not wait behind them.
+//! The `snapshots` thread, which transfers databases so that they cause no head-of-line blocking
+//! for Raft messages.
 
 use std::io;
 use std::thread::JoinHandle;
@@ -7,7 +8,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tracing::warn;
 
-/// The most threads that read and write databases, one for each transfer.
+/// The maximum number of threads that read and write databases, one for each transfer.
 const DISK_THREADS_MAX: usize = 64;
 
 /// The runtime of the transfers. Its threads have the usual priority, because the receiver's clients wait for a transfer,

@@ -8,7 +8,8 @@ use http::{HeaderMap, Version};
 
 use crate::headers;
 
-/// The most bytes between the data of two chunks, where the size and the extensions are.
+/// The maximum number of bytes between the data of two chunks, where the size and the extensions
+/// are.
 const GAP_BYTES_MAX: usize = 16 << 10;
 
 /// How a body is delimited, and how far it is read.
@@ -42,7 +43,7 @@ pub(super) enum Expected {
 impl Framing {
     const ENDED: Self = Self::Length(0);
 
-    /// The framing that the head of a response announces.
+    /// The framing that the response headers specify.
     pub(super) fn new(version: Version, fields: &HeaderMap) -> io::Result<Self> {
         if let Some(coding) = headers::items(fields, TRANSFER_ENCODING).last() {
             if version == Version::HTTP_10 {

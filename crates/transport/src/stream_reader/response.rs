@@ -17,10 +17,11 @@ use crate::grid::Grid;
 use crate::incoming::{ANSWER_BYTES_MAX, BodyError, Meter, MinThroughput};
 use crate::io::Connection;
 
-/// The buffer begins with the first size, and doubles whenever a read fills it. The second size also limits the head.
+/// The buffer begins with the first size, and doubles whenever a read fills it. The second size
+/// also limits the response headers.
 const BUFFER_BYTES_MIN: usize = 4 << 10;
 const BUFFER_BYTES_MAX: usize = 64 << 10;
-/// The most headers in a response.
+/// The maximum number of headers in a response.
 const FIELDS_MAX: usize = 100;
 
 /// The response to a request for a stream. Its connection is closed when it is dropped.
@@ -32,8 +33,8 @@ pub(super) struct Response {
 }
 
 impl Response {
-    /// Sends `request`, and reads the head of the response. That, and each later part, may take `timeout`. `checks` must have
-    /// a shorter period.
+    /// Sends `request`, and reads the response headers. That, and each later chunk, may take
+    /// `timeout`. `checks` must have a shorter period.
     pub(super) async fn request(
         mut connection: Box<dyn Connection>,
         request: &[u8],
@@ -92,7 +93,7 @@ impl Response {
         }
     }
 
-    /// Reads the whole body of a refusal, which is a line of text.
+    /// Reads the whole body of an error response, which is a line of text.
     pub(super) async fn text(&mut self, pace: MinThroughput) -> Result<Vec<u8>, BodyError> {
         let mut text = Vec::new();
         let mut meter = Meter::new(pace);
@@ -108,7 +109,8 @@ impl Response {
     }
 }
 
-/// The length and the content of the head at the start of `bytes`; `None` while it is not complete.
+/// Parses the status line and headers at the start of `bytes`, and returns them with their length;
+/// `None` while they are incomplete.
 fn parse_head(bytes: &[u8]) -> io::Result<Option<(usize, Version, StatusCode, HeaderMap)>> {
     let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
     let mut head = httparse::Response::new(&mut fields);
@@ -148,7 +150,8 @@ impl Input {
     async fn read(&mut self, begun: Instant) -> io::Result<usize> {
         if self.unread.end == self.buffer.len() {
             self.buffer.resize(BUFFER_BYTES_MAX.min(2 * self.buffer.len()), 0);
-            // More has probably arrived. Other tasks get a turn first, because one of them may have to empty the owner's queue.
+            // More data has probably arrived. Yield first, because another task may have to drain
+            // the owner's queue.
             tokio::task::yield_now().await;
         }
         self.buffer.copy_within(self.unread.clone(), 0);

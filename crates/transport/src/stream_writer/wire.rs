@@ -1,4 +1,4 @@
-//! The connection of a stream to a peer, with the bytes that are on their way to it.
+//! The connection of an outgoing stream, with its write buffer.
 
 use std::io;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use super::{PART_BYTES, StreamType};
 use crate::codec::{AppendEncoder, MessageEncoder, link_heartbeat};
 use crate::io::Timed;
 
-/// The room before a part for the line with its size: 16 hexadecimal digits and a line end.
+/// The space reserved for the chunk-size line: 16 hexadecimal digits and CRLF.
 const SIZE_LINE_BYTES: usize = 18;
 /// A buffer that has grown beyond this size is freed when it is written.
 const KEPT_BYTES_MAX: usize = 4 * PART_BYTES;
@@ -30,7 +30,7 @@ enum Encoder {
 enum Phase {
     /// Everything is written.
     Idle,
-    /// The head or a part is being written.
+    /// The headers or a chunk are being written.
     Writing,
     /// The end of the body is being written, and then the connection is closed.
     Closing,
@@ -38,7 +38,7 @@ enum Phase {
     Failed(io::Error),
 }
 
-/// Encodes messages into parts, and writes each part as one chunk of the response.
+/// Encodes batches of messages, and writes each batch as one chunk of the response.
 #[derive(Debug)]
 pub(super) struct Wire {
     connection: Timed,
@@ -47,7 +47,7 @@ pub(super) struct Wire {
     /// The introduction that was sent last.
     introduction: Bytes,
     buffer: Vec<u8>,
-    /// Where the bytes of `buffer` begin that the connection has not taken yet.
+    /// The offset of the first unwritten byte in `buffer`.
     unsent: usize,
     phase: Phase,
     written_at: Instant,
@@ -56,7 +56,7 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    /// Begins with the head of the response.
+    /// Begins with the response headers.
     pub(super) fn new(
         connection: Timed,
         stream: StreamType,
@@ -81,12 +81,12 @@ impl Wire {
         }
     }
 
-    /// Whether the next part can begin.
+    /// Whether the next chunk can begin.
     pub(super) const fn is_idle(&self) -> bool {
         matches!(self.phase, Phase::Idle)
     }
 
-    /// When the connection last took the end of a part.
+    /// When the write of a chunk last completed.
     pub(super) const fn written_at(&self) -> Instant {
         self.written_at
     }
@@ -96,12 +96,12 @@ impl Wire {
         self.is_half_closed
     }
 
-    /// The size of the part that is being built.
+    /// The size of the chunk that is being built.
     pub(super) const fn part_len(&self) -> usize {
         self.buffer.len().saturating_sub(SIZE_LINE_BYTES)
     }
 
-    /// Adds a message to the part. The wire must be idle.
+    /// Adds a message to the chunk. The wire must be idle.
     pub(super) fn push(&mut self, message: &Message) {
         if self.buffer.is_empty() {
             self.buffer.resize(SIZE_LINE_BYTES, 0);
@@ -120,7 +120,7 @@ impl Wire {
         }
     }
 
-    /// Ends the part, unless it is empty.
+    /// Ends the chunk, unless it is empty.
     pub(super) fn seal(&mut self) {
         let len = self.part_len();
         if len == 0 {
@@ -177,7 +177,7 @@ impl Wire {
         if self.buffer.capacity() > KEPT_BYTES_MAX {
             self.buffer = Vec::new();
         }
-        // TLS keeps what the socket has not taken.
+        // TLS buffers what the socket has not accepted.
         Pin::new(&mut self.connection).poll_flush(cx)
     }
 

@@ -11,9 +11,9 @@ const DOT: u8 = 0;
 /// When a name such as `*.example.com` counts as covered.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wildcards {
-    /// If every name that it stands for is covered, which a permission needs.
+    /// If every name that it stands for is covered, which a permitted subtree needs.
     MatchWholly,
-    /// If any is, which is enough for an exclusion.
+    /// If any is, which is enough for an excluded subtree.
     MatchPartly,
 }
 

@@ -29,7 +29,7 @@ impl Network {
         Ok(Self { address: first, free_bits: std::cmp::Reverse(free_bits) })
     }
 
-    /// As in Go, an IPv4 address in the form of IPv6 counts as IPv4 on both sides.
+    /// As in Go, an IPv4-mapped IPv6 address counts as IPv4 on both sides.
     fn contains(self, other: IpAddr) -> bool {
         let own = self.address.to_canonical();
         let other = other.to_canonical();
@@ -88,8 +88,8 @@ impl Networks {
         self.v4.is_empty() && self.v6.is_empty()
     }
 
-    /// The network that contains an address. Like Go, this asks only the nearest one, so that both agree even on
-    /// networks that are not given by their first address.
+    /// The network that contains an address. Like Go, this checks only the nearest one, so that
+    /// both agree even on networks that are not given by their first address.
     pub(super) fn find(&self, address: IpAddr) -> Option<Network> {
         let family = if address.is_ipv4() { &self.v4 } else { &self.v6 };
         let after = family.partition_point(|network| network.address <= address);

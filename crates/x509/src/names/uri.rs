@@ -1,4 +1,4 @@
-//! URIs among the names of a certificate, which must be valid for Go's `net/url`.
+//! URI SANs, which must be valid for Go's `net/url`.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -22,7 +22,7 @@ impl Uri {
         }
     }
 
-    /// The domain that constraints apply to, or Go's text if the URI has none.
+    /// The domain that constraints apply to, or Go's message if the URI has none.
     pub(crate) fn domain(&self) -> Result<&str, String> {
         let unmatched = |what: &str| {
             format!(
