@@ -53,7 +53,7 @@ fn main() -> Result<(), Box<dyn error::Error>> {
     let reflection = reflection::generate(&compiler.descriptor_pool())?;
     fs::write(out_dir.join("reflection_table.rs"), reflection)?;
     let mut descriptors = compiler.file_descriptor_set();
-    // The files with the annotations are only needed by this program.
+    // The files with the annotations are only needed by this build script.
     descriptors.file.retain(|file| files.contains(&file.name()));
     fs::write(out_dir.join("service_table.rs"), services::generate(&descriptors, &files)?)?;
     generate_messages(descriptors)?;

@@ -4,7 +4,7 @@ use protox::prost_reflect::{DescriptorPool, FileDescriptor};
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
-/// The text of `reflection_table.rs`.
+/// The contents of `reflection_table.rs`.
 pub(crate) fn generate(pool: &DescriptorPool) -> Result<String, fmt::Error> {
     let mut files = Vec::new();
     for service in pool.services() {

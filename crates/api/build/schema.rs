@@ -1,5 +1,5 @@
-//! Generates `schema_table.rs`: the paths and messages of the JSON gateway, and the message of log entries, which is
-//! written to logs.
+//! Generates `schema_table.rs`: the paths and messages of the JSON gateway, and the message of Raft
+//! log entries, which is written to logs.
 
 use protox::prost_reflect::{
     Cardinality, DescriptorPool, DynamicMessage, EnumDescriptor, FieldDescriptor, Kind,
@@ -11,7 +11,7 @@ use std::fmt::{self, Write as _};
 /// The option of a method that contains its HTTP paths.
 const HTTP_OPTION: &str = "google.api.http";
 
-/// The message that is the data of a log entry.
+/// The message that is the data of a Raft log entry.
 const ENTRY: &str = "etcdserverpb.InternalRaftRequest";
 
 /// The routes, and all messages and enums that they need.
@@ -22,7 +22,7 @@ struct Found {
     enums: BTreeMap<String, EnumDescriptor>,
 }
 
-/// The text of `schema_table.rs`.
+/// The contents of `schema_table.rs`.
 pub(crate) fn generate(
     pool: &DescriptorPool,
     variant: impl Fn(&str, &str) -> String,

@@ -21,7 +21,7 @@ struct Service {
     methods: Vec<Method>,
 }
 
-/// The text of `service_table.rs`, services in the order of `files`.
+/// The contents of `service_table.rs`, services in the order of `files`.
 pub(crate) fn generate(
     descriptors: &FileDescriptorSet,
     files: &[&str],

@@ -1,11 +1,14 @@
-//! Encodes a client's request for the log, in the one form that every release of etcd reads alike.
+//! Encodes a client's request for the Raft log, in the one form that every etcd release decodes
+//! identically.
 //!
-//! Protobuf has many spellings for one message, and etcd's decoders disagree on some. Those of 3.5 and 3.6 take an empty
-//! `range_end` that is present for "all keys from here on", and stop the member at a known field with another wire type. So
-//! an entry has the *canonical* form, which Go's encoders write: only known fields, in ascending order, each once unless it
-//! is a list, without zero values outside a `oneof`, and with the shortest varints. Nearly all clients send that form, and
-//! then their bytes are copied.
-// DIFF(etcd): etcd copies unknown fields into the log, where they can stop members of an older release.
+//! Protobuf has many encodings of one message, and etcd's decoders disagree on some. Those of 3.5
+//! and 3.6 take an empty `range_end` that is present for "all keys from here on", and crash the
+//! member on a known field with another wire type. So an entry has the *canonical* form, which Go's
+//! encoders write: only known fields, in ascending order, each once unless it is repeated, without
+//! zero values outside a `oneof`, and with the shortest varints. Nearly all clients send that form,
+//! and then their bytes are copied.
+// DIFF(etcd): etcd copies unknown fields into the Raft log, where they can crash members of an
+// older release.
 
 use bytes::Bytes;
 use known_bugs::known_bug;
@@ -23,7 +26,7 @@ const TXNS_MAX: usize = TXN_DEPTH_MAX + 1;
 /// How deep the messages of a request nest: each transaction has its operations, and the last of these has a request.
 const DEPTH_MAX: usize = 2 * TXNS_MAX + 1;
 
-/// The data of the log entry for a request, with the operation in the canonical form.
+/// The data of the Raft log entry for a request, with the operation in the canonical form.
 ///
 /// # Errors
 ///
@@ -39,7 +42,7 @@ pub fn entry(request: &InternalRequestRef<'_>) -> Result<Vec<u8>, DecodeError> {
     }
 }
 
-/// Decodes the operation as its handler does, and encodes it anew.
+/// Decodes the operation as its handler does, and re-encodes it.
 #[cold]
 fn rewrite(request: &InternalRequestRef<'_>, op: OpRef<'_>) -> Result<Vec<u8>, DecodeError> {
     let message = match op {

@@ -1,7 +1,7 @@
-//! All errors that clients can receive, with their codes and exact texts, in one table.
+//! All errors that clients can receive, with their codes and exact messages, in one table.
 //!
-//! The texts and codes are etcd's (`api/v3rpc/rpctypes/error.go` and the errors its servers let
-//! through unmapped). Clients match on the text, so a text never changes.
+//! The messages and codes are etcd's (`api/v3rpc/rpctypes/error.go` and the errors its servers let
+//! through unmapped). Clients match on the message, so a message never changes.
 
 mod code;
 mod status;
@@ -38,7 +38,7 @@ macro_rules! error_table {
                 }
             }
 
-            /// The text the server sends with this error.
+            /// The message the server sends with this error.
             #[must_use]
             pub const fn message(self) -> &'static str {
                 match self {
@@ -157,13 +157,13 @@ error_table! {
     }
 }
 
-/// The `cancel_reason` of a watch whose id is already used on its stream.
+/// The `cancel_reason` of a watch whose ID is already used on its stream.
 pub const WATCH_DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 /// The `cancel_reason` of a watch of an empty or reversed range.
 pub const WATCH_EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 
 impl Error {
-    /// The code etcd declares for this error, which its Go client restores from the text.
+    /// The code etcd declares for this error, which its Go client restores from the message.
     ///
     /// It differs from [`Error::code`] only for two errors: etcd's server returns them without a
     /// status, so gRPC sends them as `Unknown`.
@@ -176,7 +176,7 @@ impl Error {
         }
     }
 
-    /// The text of this error inside the server: in logs, on peers' HTTP paths, in
+    /// The message of this error inside the server: in logs, on peers' HTTP paths, in
     /// `WatchResponse.cancel_reason` and where another error wraps it.
     #[must_use]
     pub const fn internal_message(self) -> &'static str {
@@ -214,7 +214,7 @@ impl Error {
         }
     }
 
-    /// Returns the error with exactly this text. Clients recognize errors in the same way,
+    /// Returns the error with exactly this message. Clients recognize errors in the same way,
     /// whatever the code is.
     #[must_use]
     pub fn from_message(message: &str) -> Option<Self> {
@@ -222,7 +222,7 @@ impl Error {
     }
 
     /// The status of this error in responses of Lock and Election. In etcd, these services use a
-    /// client of their own server, whose errors keep their text, but have the code `Unknown`.
+    /// client of their own server, whose errors keep their message, but have the code `Unknown`.
     #[must_use]
     pub const fn inner_status(self) -> Status {
         Status::fixed(Code::Unknown, self.message())

@@ -1,4 +1,4 @@
-//! `InternalRaftRequest`, the data of a normal log entry, which contains the bytes of a
+//! `InternalRaftRequest`, the data of a normal Raft log entry, which contains the bytes of a
 //! client's request.
 //!
 //! A proposal consists of the client's request, in the field for its operation, and a header. The
@@ -87,11 +87,12 @@ pub const HEADER: u32 = 100;
 /// An [`crate::etcdserverpb::InternalRaftRequest`] around borrowed bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InternalRequestRef<'a> {
-    /// The request id, by which the proposer finds the call that waits for it. It is written
-    /// into the header. In entries of the oldest releases it is in a field of its own, which is
-    /// used if it is set.
+    /// The request ID, by which the proposer finds the RPC that waits for it. It is written into
+    /// the header. In entries of the oldest releases it is in a field of its own, which is used if
+    /// it is set.
     pub id: u64,
-    /// The user who asked, empty without authentication. Members of etcd 3.5 and 3.6 propose names that are not UTF-8.
+    /// The requesting user, empty without authentication. Members of etcd 3.5 and 3.6 propose names
+    /// that are not UTF-8.
     pub username: &'a [u8],
     /// The revision of the auth store at which the user was checked.
     pub auth_revision: u64,
@@ -100,7 +101,7 @@ pub struct InternalRequestRef<'a> {
 }
 
 impl<'a> InternalRequestRef<'a> {
-    /// Reads a log entry's data, without looking into the operation.
+    /// Reads a Raft log entry's data, without looking into the operation.
     ///
     /// # Errors
     ///

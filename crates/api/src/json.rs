@@ -1,8 +1,9 @@
 //! Converts JSON to encoded messages and back, as etcd's gateway does. This uses the tables of [`crate::schema`], without
 //! creating the messages in between.
 //!
-//! [`Values`] splits a body into values and refuses what Go's `encoding/json` refuses; [`decode`] reads a value as Go's
-//! `protojson` does: unknown fields are ignored, numbers may be strings, bytes are base64. The texts of errors are Go's.
+//! [`Values`] splits a body into values and rejects what Go's `encoding/json` rejects; [`decode`]
+//! reads a value as Go's `protojson` does: unknown fields are ignored, numbers may be strings,
+//! bytes are base64. The error messages are Go's.
 
 mod base64;
 mod decode;
@@ -23,7 +24,7 @@ const MESSAGE_DEPTH_MAX: usize = 2 * crate::txn::TXN_DEPTH_MAX + 16;
 /// How deep values may be nested, as in Go.
 const VALUE_DEPTH_MAX: usize = 10_000;
 
-/// Why a text cannot be converted to a message.
+/// Why JSON input cannot be converted to a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
     /// What is wrong, in Go's words.

@@ -1,6 +1,6 @@
 //! `mvccpb.KeyValue` as it is stored and sent.
 //!
-//! The backend stores exactly these bytes, a range or a watch splices them into its answer, and
+//! The backend stores exactly these bytes, a range or a watch splices them into its response, and
 //! HashKV hashes them; so they must equal what Go writes.
 
 use crate::wire::{self, Decode, DecodeError, Encode, Field, Sink, Value};

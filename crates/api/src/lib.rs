@@ -1,16 +1,18 @@
 //! etcd's protocol buffers, faster codecs for the most frequent messages, and the tables of services and errors.
 //!
-//! Everything here is plain data and pure functions. The crate opens no sockets, does not depend on HTTP/2, and treats
-//! the bytes that it decodes as hostile. Start with [`etcdserverpb`] and the other packages, [`service::lookup`],
-//! [`Error`] and [`wire::Encode`]. `PROPTEST_CASES=20000 cargo test -p api` is a long run of its tests.
+//! Everything here is plain data and pure functions. The crate opens no sockets, does not depend on
+//! HTTP/2, and treats the bytes that it decodes as untrusted. Start with [`etcdserverpb`] and the
+//! other packages, [`service::lookup`], [`Error`] and [`wire::Encode`].
+//! `PROPTEST_CASES=20000 cargo test -p api` is a long run of its tests.
 //!
 //! The `.proto` files under `proto/` are written for this project, with etcd's packages, names and
 //! numbers. `build.rs` generates the messages and the table of services from them. There is one
 //! module for each package.
 //!
 //! A put or a range does not pass through the generated messages. Its bytes are read in place
-//! ([`request`], [`txn`]), spliced into the log entry ([`internal`]) if they are [`canonical`], and what the backend stored
-//! ([`key_value`]) is spliced into the response ([`response`], [`frame`]):
+//! ([`request`], [`txn`]), spliced into the Raft log entry ([`internal`]) if they are
+//! [`canonical`], and what the backend stored ([`key_value`]) is spliced into the response
+//! ([`response`], [`frame`]):
 //!
 //! ```text
 //! PutRequest bytes -> PutRequestRef (checks) -> InternalRequestRef { op: Put(bytes) } -> entry
@@ -19,7 +21,7 @@
 //! ```
 //!
 //! Requests that are not hot use prost. The exception is `TxnRequest`, also inside an entry, which
-//! must be read by [`txn`]: prost refuses nesting that etcd accepts.
+//! must be read by [`txn`]: prost rejects nesting that etcd accepts.
 
 pub mod canonical;
 pub mod error;
@@ -73,7 +75,7 @@ macro_rules! generated {
 }
 
 generated! {
-    /// The client API and the requests that travel through raft.
+    /// The client API and the requests that travel through Raft.
     etcdserverpb, "etcdserverpb"
 }
 

@@ -1,5 +1,5 @@
-//! Formats requests as in etcd's log: protobuf's text format, with the sizes of values in place of the values, and
-//! without passwords.
+//! Formats requests as etcd logs them: in the protobuf text format, with the sizes of values in
+//! place of the values, and without passwords.
 //!
 //! etcd mixes two formatters, and so does this module. `<...>` is around messages that etcd formats itself: each of their
 //! fields ends with a space, and bytes that are not ASCII are octal. `{...}` is around all others.
@@ -13,7 +13,7 @@ use crate::wire::{self, Reader, Value};
 /// How many levels of nested transactions are written. Deeper ones are written as `...`.
 const DEPTH_MAX: usize = 100;
 
-/// Formats the request of a log entry.
+/// Formats the request of a Raft log entry.
 #[must_use]
 pub fn entry(data: &[u8]) -> String {
     let all = || text(schema::INTERNAL_RAFT_REQUEST, data);

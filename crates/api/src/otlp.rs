@@ -14,7 +14,7 @@ pub struct ExportRequest {
     pub resource_spans: Vec<ResourceSpans>,
 }
 
-/// The answer to an [`ExportRequest`] that the collector has taken.
+/// The response to an [`ExportRequest`] that the collector has taken.
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportResponse {
     /// The collector's report on the batch. It is empty if the collector has accepted every span without a warning.
@@ -28,7 +28,7 @@ pub struct PartialSuccess {
     /// How many spans it has rejected.
     #[prost(int64, tag = "1")]
     pub rejected_spans: i64,
-    /// A text for the operator.
+    /// A human-readable message.
     #[prost(string, tag = "2")]
     pub error_message: String,
 }
@@ -52,10 +52,10 @@ pub struct Any {
     pub value: Vec<u8>,
 }
 
-/// The detail with which a collector asks for a pause.
+/// The error detail with which a collector requests a backoff.
 #[derive(Clone, PartialEq, Message)]
 pub struct RetryInfo {
-    /// The least time before the next request.
+    /// The minimum delay before the next request.
     #[prost(message, required, tag = "1")]
     pub retry_delay: Duration,
 }
@@ -126,7 +126,7 @@ pub struct Span {
     /// The client's `tracestate`.
     #[prost(string, tag = "3")]
     pub trace_state: String,
-    /// Empty for the first span of a trace.
+    /// Empty for the root span of a trace.
     #[prost(bytes = "vec", tag = "4")]
     pub parent_span_id: Vec<u8>,
     /// The name of the operation.
@@ -173,7 +173,7 @@ pub struct Event {
 /// The result of a span.
 #[derive(Clone, PartialEq, Message)]
 pub struct SpanStatus {
-    /// The text of the error.
+    /// The error message.
     #[prost(string, tag = "2")]
     pub message: String,
     /// 0 or [`SpanStatus::ERROR`].
@@ -216,13 +216,13 @@ pub struct AnyValue {
 /// The value of an attribute.
 #[derive(Clone, PartialEq, Oneof)]
 pub enum Value {
-    /// A text.
+    /// A string.
     #[prost(string, tag = "1")]
     Text(String),
     /// True or false.
     #[prost(bool, tag = "2")]
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     #[prost(int64, tag = "3")]
     Int(i64),
 }

@@ -1,9 +1,9 @@
-//! The HTTP pages of each kind of port, beside the gateway's [`ROUTES`](crate::schema::ROUTES).
+//! The HTTP endpoints of each kind of port, beside the gateway's [`ROUTES`](crate::schema::ROUTES).
 //!
-//! The routers match on these enums, so they cannot serve a page that is not listed here. `cargo xtask conformance routes`
-//! requires a row in `conformance/routes.txt` for each path.
+//! The routers match on these enums, so they cannot serve an endpoint that is not listed here.
+//! `cargo xtask conformance routes` requires a row in `conformance/routes.txt` for each path.
 
-/// Defines an enum of pages together with the list of all its variants.
+/// Defines an enum of endpoints together with the list of all its variants.
 macro_rules! pages {
     ($(#[$doc:meta])* $name:ident { $($page:ident = $path:literal,)* }) => {
         $(#[$doc])*
@@ -13,10 +13,10 @@ macro_rules! pages {
         }
 
         impl $name {
-            /// All pages.
+            /// All endpoints.
             pub const ALL: &[Self] = &[$(Self::$page),*];
 
-            /// The page's path. If it ends with a slash, the page also has all paths below it.
+            /// The endpoint's path. With a trailing slash, it also matches all paths below it.
             #[must_use]
             pub const fn path(self) -> &'static str {
                 match self {
@@ -24,7 +24,7 @@ macro_rules! pages {
                 }
             }
 
-            /// The page that has this path.
+            /// The endpoint that has this path.
             #[must_use]
             pub fn find(path: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|page| covers(page.path(), path))
@@ -34,7 +34,7 @@ macro_rules! pages {
 }
 
 pages! {
-    /// A page of a member's ports for clients and for metrics.
+    /// An HTTP endpoint on a member's client and metrics ports.
     ClientPage {
         Metrics = "/metrics",
         Health = "/health",
@@ -55,7 +55,7 @@ pages! {
 }
 
 pages! {
-    /// A page of a member's peer port.
+    /// An endpoint of a member's peer port.
     PeerPage {
         Message = "/raft",
         Stream = "/raft/stream/",
@@ -77,7 +77,7 @@ pages! {
 }
 
 pages! {
-    /// A page of the gRPC proxy's ports.
+    /// An endpoint of the gRPC proxy's ports.
     ProxyPage {
         Metrics = "/metrics",
         Health = "/health",

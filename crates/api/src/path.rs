@@ -18,7 +18,7 @@ pub fn redirect(path: &str, query: Option<&str>) -> Option<String> {
     Some(location)
 }
 
-/// The page for browsers in the response to a redirected request; only a `GET` gets it.
+/// The HTML body of a redirect response; only a `GET` gets it.
 #[must_use]
 pub fn redirect_page(location: &str) -> String {
     let mut text = String::from("<a href=\"");

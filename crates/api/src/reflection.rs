@@ -70,7 +70,7 @@ mod tests {
         assert_eq!(name(file_of_symbol("mvccpb.Event.PUT")), Some("kv.proto"));
         assert_eq!(file_of_symbol("mvccpb.Event.EventType.PUT"), None);
         assert_eq!(file_of_symbol("etcdserverpb.KV.Nope"), None);
-        // Messages that only occur in the log are not included.
+        // Messages that only occur in the Raft log are not included.
         assert_eq!(file_of_symbol("etcdserverpb.InternalRaftRequest"), None);
         let options = "google.protobuf.MethodOptions";
         let numbers: Vec<u32> = extensions(options).collect();

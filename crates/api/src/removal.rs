@@ -3,7 +3,7 @@
 /// etcd's `MemberRemoveRequest` with one more field, which etcd and earlier releases skip.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct RemovalRequest {
-    /// The id of the member.
+    /// The ID of the member.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Whether the member must not add itself again with `--join`.

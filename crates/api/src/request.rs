@@ -12,7 +12,7 @@ pub struct RangeRequestRef<'a> {
     pub key: &'a [u8],
     /// The end of the range: empty for only `key`, a zero byte for all keys from `key` on.
     pub range_end: &'a [u8],
-    /// The most keys to return; 0 or less for no limit.
+    /// The maximum number of keys to return; 0 or less for no limit.
     pub limit: i64,
     /// The revision to read at; 0 or less for the current one.
     pub revision: i64,
@@ -20,19 +20,19 @@ pub struct RangeRequestRef<'a> {
     pub sort_order: i32,
     /// `SortTarget`, possibly an unknown number.
     pub sort_target: i32,
-    /// Whether this member may answer without asking the others.
+    /// Whether the read is serializable: served locally, without contacting a quorum.
     pub serializable: bool,
-    /// Whether values are left out.
+    /// Whether values are omitted.
     pub keys_only: bool,
     /// Whether only the count is wanted.
     pub count_only: bool,
-    /// Keys modified earlier are left out; 0 for no bound.
+    /// Keys modified earlier are omitted; 0 for no bound.
     pub min_mod_revision: i64,
-    /// Keys modified later are left out; 0 for no bound.
+    /// Keys modified later are omitted; 0 for no bound.
     pub max_mod_revision: i64,
-    /// Keys created earlier are left out; 0 for no bound.
+    /// Keys created earlier are omitted; 0 for no bound.
     pub min_create_revision: i64,
-    /// Keys created later are left out; 0 for no bound.
+    /// Keys created later are omitted; 0 for no bound.
     pub max_create_revision: i64,
 }
 
@@ -265,7 +265,7 @@ impl Encode for DeleteRangeRequestRef<'_> {
     }
 }
 
-/// Reads a `LeaseKeepAliveRequest`: the id of the lease to renew.
+/// Reads a `LeaseKeepAliveRequest`: the ID of the lease to renew.
 ///
 /// # Errors
 ///

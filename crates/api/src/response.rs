@@ -26,7 +26,7 @@ fn write_header(header: Option<&ResponseHeader>, sink: &mut impl Sink) {
 /// A `RangeResponse`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct RangeResponseRef<'a> {
-    /// The header; left out in all but the last message of a RangeStream.
+    /// The header; omitted in all but the last message of a RangeStream.
     pub header: Option<ResponseHeader>,
     /// Encoded `KeyValue`s.
     pub kvs: &'a [Bytes],
@@ -120,7 +120,7 @@ impl Encode for TxnResponseRef<'_> {
     }
 }
 
-/// A `ResponseOp`: the answer to one operation of a transaction.
+/// A `ResponseOp`: the response to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ResponseOpRef<'a> {
     /// The response of a range.
@@ -180,7 +180,7 @@ pub struct WatchResponseRef<'a, Events> {
     pub compact_revision: i64,
     /// Why it ended.
     pub cancel_reason: &'a str,
-    /// Whether more parts of the same revision follow.
+    /// Whether more fragments of the same revision follow.
     pub fragment: bool,
     /// The events, in order of revision.
     pub events: Events,
@@ -208,7 +208,7 @@ pub struct LeaseKeepAliveResponseRef {
     pub header: Option<ResponseHeader>,
     /// The lease.
     pub id: i64,
-    /// Seconds until it expires; 0 when there is no such lease.
+    /// The remaining TTL in seconds; 0 if there is no such lease.
     pub ttl: i64,
 }
 

@@ -177,7 +177,7 @@ pub(crate) fn hostile_bytes() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![noise, fields, nested]
 }
 
-/// Hostile bytes, and damaged encodings of this message.
+/// Hostile bytes, and corrupted encodings of this message.
 pub(crate) fn hostile<M: Message>(
     message: impl Strategy<Value = M>,
 ) -> impl Strategy<Value = Vec<u8>> {
@@ -185,7 +185,7 @@ pub(crate) fn hostile<M: Message>(
     prop_oneof![hostile_bytes(), damaged(encoded)]
 }
 
-/// A valid encoding that was damaged: one byte was changed, removed or inserted, or the whole was
+/// A valid encoding that was corrupted: one byte was changed, removed or inserted, or the whole was
 /// cut short or repeated.
 pub(crate) fn damaged(message: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     (message, any::<proptest::sample::Index>(), any::<u8>(), 0..5u8).prop_map(

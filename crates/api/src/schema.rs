@@ -1,10 +1,11 @@
-//! The paths and messages of the JSON gateway, and the message of log entries, generated from the `.proto` files.
+//! The paths and messages of the JSON gateway, and the message of Raft log entries, generated from
+//! the `.proto` files.
 
 use crate::service::Rpc;
 
 include!(concat!(env!("OUT_DIR"), "/schema_table.rs"));
 
-/// The message that is the data of a log entry.
+/// The message that is the data of a Raft log entry.
 pub static INTERNAL_RAFT_REQUEST: &Message = &ETCDSERVERPB_INTERNALRAFTREQUEST;
 /// A condition of a transaction.
 pub static COMPARE: &Message = &ETCDSERVERPB_COMPARE;
@@ -48,7 +49,7 @@ pub struct Field {
     pub json_name: &'static str,
     /// The type of its value.
     pub kind: Kind,
-    /// Whether it is a list.
+    /// Whether the field is `repeated`.
     pub is_list: bool,
     /// The full name of the oneof that it belongs to.
     pub oneof: Option<&'static str>,
@@ -78,7 +79,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The name in texts of errors.
+    /// The name in error messages.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

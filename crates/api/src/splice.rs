@@ -1,4 +1,5 @@
-//! Keeps long runs of stored bytes apart when the message around them is written, so that they are not copied.
+//! Zero-copy encoding: long runs of stored bytes are referenced instead of copied into the message
+//! around them.
 
 use bytes::Bytes;
 

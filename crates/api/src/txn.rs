@@ -1,14 +1,14 @@
 //! Decodes `TxnRequest`s of any depth that etcd would run.
 //!
 //! Transactions nest, so a small request can be very deep. Go's decoder stops at 10,000 nested
-//! messages, and etcd then refuses a transaction whose nesting costs more than `--max-txn-ops`
-//! (128 by default; every level costs at least one), while prost stops at 100 messages, which is
-//! less than etcd runs.
+//! messages, and etcd then rejects a transaction whose nesting costs more than `--max-txn-ops` (128
+//! by default; every level costs at least one), while prost stops at 100 messages, which is less
+//! than etcd runs.
 //!
 //! - [`decode_txn_request`] reads a client's request. It stops at [`TXN_DEPTH_MAX`] transactions,
 //!   twice etcd's default, and so bounds the stack of every walk over the result.
-//! - [`decode_committed`] reads a transaction of a log entry. Another member has accepted it, so
-//!   there is no limit; the result is a list, and no walk over it recurses.
+//! - [`decode_committed`] reads a transaction of a Raft log entry. Another member has accepted it,
+//!   so there is no limit; the result is a list, and no walk over it recurses.
 
 use crate::etcdserverpb::{Compare, RequestOp, TxnRequest, compare, request_op};
 use crate::request::{DeleteRangeRequestRef, PutRequestRef, RangeRequestRef};
@@ -18,20 +18,20 @@ use std::collections::VecDeque;
 
 /// How deep transactions may be nested, including the outermost one.
 ///
-/// A deeper one is refused as having too many operations, which it has unless `--max-txn-ops` was
+/// A deeper one is rejected as having too many operations, which it has unless `--max-txn-ops` was
 /// raised beyond this number.
 // DIFF(etcd): with --max-txn-ops above this number, etcd runs deeper transactions.
 pub const TXN_DEPTH_MAX: usize = 256;
 
 /// Reads a transaction; keys and values share the memory of `source`.
 ///
-/// No list of compares, success or failure operations may be longer than `ops_max`: the front door
+/// No list of compares, success or failure operations may be longer than `ops_max`: the RPC layer
 /// passes `--max-txn-ops`, so that a hostile request is not decoded completely.
 ///
 /// # Errors
 ///
 /// [`DecodeError`] when the bytes are not a valid message, nest too deep or have too many
-/// operations. The result may still contain operations without a request, which etcd refuses later.
+/// operations. The result may still contain operations without a request, which etcd rejects later.
 pub fn decode_txn_request(source: &Bytes, ops_max: usize) -> Result<TxnRequest, DecodeError> {
     decode_to_depth(source, ops_max, TXN_DEPTH_MAX)
 }

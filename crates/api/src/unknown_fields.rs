@@ -1,7 +1,9 @@
-//! Makes a log entry readable that has fields which a member of etcd has passed on from its client without knowing them.
+//! Makes a Raft log entry decodable if it has unknown fields that an etcd member copied from a
+//! client's request.
 //!
-//! etcd's members skip such fields, and apply the rest. Our decoders refuse some: 3.7 takes a known field with another wire type
-//! for an unknown one, and 3.5 and 3.6 check neither the size of numbers in an unknown field nor that its groups match.
+//! etcd's members skip such fields, and apply the rest. Our decoders reject some: 3.7 takes a known
+//! field with another wire type for an unknown one, and 3.5 and 3.6 check neither the size of
+//! numbers in an unknown field nor that its groups match.
 
 use std::ops::Range;
 

@@ -1,10 +1,10 @@
-//! The protobuf wire format: reading fields from hostile bytes and writing them.
+//! The protobuf wire format: reading fields from untrusted bytes and writing them.
 //!
-//! Reading follows Go's implementation, since members of both kinds must agree on what bytes
-//! mean: a field of an unexpected wire type is skipped as unknown, the last of repeated scalars
-//! wins, and repeated messages merge. Writing follows Go too: ascending field numbers, zeros left
-//! out. A message is written by one function, [`Encode::write`], whether it is counted or stored,
-//! so that its length and its bytes cannot disagree.
+//! Reading follows Go's implementation, since members of both kinds must agree on what bytes mean:
+//! a field of an unexpected wire type is skipped as unknown, the last of repeated scalars wins, and
+//! repeated messages merge. Writing follows Go too: ascending field numbers, zeros omitted. A
+//! message is written by one function, [`Encode::write`], whether it is counted or stored, so that
+//! its length and its bytes cannot disagree.
 
 use std::fmt;
 
@@ -30,7 +30,7 @@ pub enum DecodeError {
     TooManyOps,
     /// An internal request holds more than one header or more than one operation.
     Ambiguous,
-    /// The generated decoder refuses the message.
+    /// The generated decoder rejects the message.
     Invalid,
 }
 
@@ -94,7 +94,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     ///
-    /// If the bytes are not valid; Go's decoder refuses the same ones. The reader must not be used
+    /// If the bytes are not valid; Go's decoder rejects the same ones. The reader must not be used
     /// after an error.
     #[inline]
     pub fn next_field(&mut self) -> Result<Option<Field<'a>>, DecodeError> {

@@ -1,4 +1,4 @@
-//! gofail's HTTP interface, which lists, sets and removes the terms of points.
+//! gofail's HTTP interface, which lists, sets and removes the terms of failpoints.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -8,14 +8,14 @@ use std::time::Duration;
 use crate::names::names;
 use crate::point::{ANSWERING, SetError, parse_list, set, status, unset};
 
-/// Limits on the head and the body of a request, in bytes.
+/// Limits on the headers and the body of a request, in bytes.
 const HEAD_MAX: usize = 16 << 10;
 const BODY_MAX: usize = 1 << 20;
 
 /// How long a read from a client may wait for data.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Listens on `address` and answers requests on threads of its own until the process ends.
+/// Listens on `address` and answers requests on threads of its own until the process exits.
 pub(crate) fn serve(address: &str) -> io::Result<()> {
     let listener = TcpListener::bind(address)?;
     thread::Builder::new().name("failpoints".to_owned()).spawn(move || {
@@ -33,7 +33,8 @@ fn answer_one(mut stream: TcpStream) -> io::Result<()> {
     let Some(request) = Request::read(&mut stream)? else {
         return stream.write_all(Answer::text(400, "malformed request").to_bytes().as_slice());
     };
-    // A `panic` point waits for this lock before it ends the process, so that the answer is sent first.
+    // A `panic` failpoint waits for this lock before it terminates the process, so that the
+    // response is sent first.
     let _answering = ANSWERING.lock();
     let answer = answer(&request);
     stream.write_all(&answer.to_bytes())?;
@@ -181,7 +182,7 @@ fn count(name: &str) -> Answer {
     }
 }
 
-/// Sets one point, or several if the name is `failpoints`.
+/// Sets one failpoint, or several if the name is `failpoints`.
 fn put(key: &str, body: &str) -> Answer {
     let points = if key.eq_ignore_ascii_case("failpoints") {
         match parse_list(body) {

@@ -1,8 +1,9 @@
 //! The runtime of gofail: named failpoints in the server, which tests set by environment variables or over HTTP.
 //!
-//! The server reaches a [`Point`], [`start`] serves the HTTP interface, and [`names`] lists all points. As in gofail,
-//! points are statics that any thread may reach or set. Normal builds do not include this crate; the feature
-//! `failpoints` of the binary adds it. etcd's robustness suite uses it to drive a server.
+//! The server reaches a [`Point`], [`start`] serves the HTTP interface, and [`names`] lists all
+//! failpoints. As in gofail, failpoints are statics that any thread may reach or set. Normal builds
+//! do not include this crate; the feature `failpoints` of the binary adds it. etcd's robustness
+//! suite uses it to drive a server.
 
 mod http;
 mod names;
@@ -16,7 +17,8 @@ pub use terms::Value;
 
 use std::fmt;
 
-/// The environment variable with the points to set at the start, as `name=terms` separated by semicolons.
+/// The environment variable with the failpoints to set at startup, as `name=terms` separated by
+/// semicolons.
 const GOFAIL_FAILPOINTS: &str = "GOFAIL_FAILPOINTS";
 
 /// The environment variable with the address at which gofail's HTTP interface listens.
@@ -45,13 +47,14 @@ impl fmt::Display for StartError {
 
 impl std::error::Error for StartError {}
 
-/// Sets the points of `GOFAIL_FAILPOINTS`, then serves gofail's HTTP interface at the address of `GOFAIL_HTTP` until
-/// the process ends. `variable` looks up an environment variable. As in gofail, a point with an unknown name or with
-/// invalid terms is skipped; the returned list has a message for each of them.
+/// Sets the failpoints of `GOFAIL_FAILPOINTS`, then serves gofail's HTTP interface at the address
+/// of `GOFAIL_HTTP` until the process exits. `variable` looks up an environment variable. As in
+/// gofail, a failpoint with an unknown name or with invalid terms is skipped; the returned list has
+/// a message for each of them.
 ///
 /// # Errors
-/// If `GOFAIL_FAILPOINTS` can't be parsed, or the server can't listen on the address. gofail ends the process in these
-/// cases.
+/// If `GOFAIL_FAILPOINTS` can't be parsed, or the server can't listen on the address. gofail
+/// terminates the process in these cases.
 pub fn start(variable: impl Fn(&str) -> Option<String>) -> Result<Vec<String>, StartError> {
     let given = |name| variable(name).filter(|value| !value.is_empty());
     let mut complaints = Vec::new();

@@ -1,10 +1,10 @@
-//! The names of all points, which are etcd's.
+//! The names of all failpoints, which are etcd's.
 
 use crate::Point;
 
 macro_rules! points {
     ($($name:ident)*) => {
-        /// All points, as statics with etcd's names.
+        /// All failpoints, as statics with etcd's names.
         #[expect(non_upper_case_globals, reason = "the names are etcd's, and tests set them by these")]
         pub mod points {
             use crate::Point;
@@ -67,14 +67,14 @@ points! {
     walBeforeSync
 }
 
-/// The names of all points, sorted as gofail's page shows them.
+/// The names of all failpoints, sorted as gofail lists them.
 pub fn names() -> impl Iterator<Item = &'static str> {
     let mut names: Vec<_> = ALL.iter().map(|point| point.name()).collect();
     names.sort_unstable();
     names.into_iter()
 }
 
-/// The point with this name.
+/// The failpoint with this name.
 pub(crate) fn find(name: &str) -> Option<&'static Point> {
     ALL.iter().copied().find(|point| point.name() == name)
 }

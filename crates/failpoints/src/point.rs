@@ -10,25 +10,25 @@ use crate::EXIT_PANIC;
 use crate::names::find;
 use crate::terms::{Act, Terms, Value};
 
-/// Held while an HTTP request is answered. A `panic` takes it before it ends the process, so that the client that set
-/// the point still gets its answer.
+/// Held while an HTTP request is answered. A `panic` takes it before it terminates the process, so
+/// that the client that set the failpoint still gets its response.
 pub(crate) static ANSWERING: Mutex<()> = Mutex::new(());
 
 /// A failpoint: a named place in the code where a test can make a thread sleep, fail or end the process.
 #[derive(Debug)]
 pub struct Point {
     name: &'static str,
-    /// Whether the point has terms. A point that is not set costs no more than this check.
+    /// Whether the failpoint has terms. A failpoint that is not set costs no more than this check.
     is_set: AtomicBool,
     terms: Mutex<Option<Arc<Terms>>>,
 }
 
-/// Why a point could not be set, unset or queried.
+/// Why a failpoint could not be set, unset or queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetError {
-    /// No point has this name.
+    /// No failpoint has this name.
     NoSuchPoint,
-    /// The point has no terms.
+    /// The failpoint has no terms.
     Disabled,
     /// The terms are not in gofail's language.
     BadTerms,
@@ -51,7 +51,7 @@ impl Point {
         Self { name, is_set: AtomicBool::new(false), terms: Mutex::new(None) }
     }
 
-    /// The name of the point, which is etcd's.
+    /// The name of the failpoint, which is etcd's.
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.name
@@ -63,9 +63,10 @@ impl Point {
         self.is_set.load(Ordering::Acquire)
     }
 
-    /// Performs the terms of the point: sleeps, prints, starts a debugger or ends the process, or returns the value
-    /// with which the caller must fail. Returns `None` if the point is not set. While one thread sleeps here, other
-    /// threads that reach the point wait for it, as in gofail.
+    /// Executes the terms of the failpoint: sleeps, prints, starts a debugger or terminates the
+    /// process, or returns the value with which the caller must fail. Returns `None` if the
+    /// failpoint is not set. While one thread sleeps here, other threads that reach the failpoint
+    /// wait for it, as in gofail.
     pub fn reach(&self) -> Option<Value> {
         if !self.is_set() {
             return None;
@@ -74,7 +75,7 @@ impl Point {
         terms.evaluate(|act, value| self.perform(act, value))
     }
 
-    /// Like [`Point::reach`], for points whose value is the text of an I/O error.
+    /// Like [`Point::reach`], for failpoints whose value is the text of an I/O error.
     pub fn error(&self) -> std::io::Result<()> {
         match self.reach() {
             Some(Value::Text(text)) => Err(std::io::Error::other(text)),
@@ -103,7 +104,7 @@ impl Point {
                 None
             }
             Act::Panic => {
-                // Held until the process ends, so that no request is answered after this.
+                // Held until the process exits, so that no request is answered after this.
                 let _answering = ANSWERING.lock();
                 match value {
                     Value::Unit => eprintln!("panic: failpoint panic: {}", self.name),
@@ -140,7 +141,7 @@ pub(crate) fn parse_list(list: &str) -> Result<Vec<(String, String)>, String> {
         .collect()
 }
 
-/// Sets the terms of a point, in place of any that it has.
+/// Sets the terms of a failpoint, in place of any that it has.
 pub(crate) fn set(name: &str, terms: &str) -> Result<(), SetError> {
     let point = find(name).ok_or(SetError::NoSuchPoint)?;
     let terms = Terms::parse(terms).ok_or(SetError::BadTerms)?;
@@ -149,14 +150,14 @@ pub(crate) fn set(name: &str, terms: &str) -> Result<(), SetError> {
     Ok(())
 }
 
-/// Removes the terms of a point. A thread that is sleeping at the point sleeps on.
+/// Removes the terms of a failpoint. A thread that is sleeping at the failpoint sleeps on.
 pub(crate) fn unset(name: &str) -> Result<(), SetError> {
     let point = find(name).ok_or(SetError::NoSuchPoint)?;
     point.is_set.store(false, Ordering::Release);
     point.terms.lock().take().map(drop).ok_or(SetError::Disabled)
 }
 
-/// Returns the terms of a point, and how many times any of them was performed.
+/// Returns the terms of a failpoint, and how many times any of them was executed.
 pub(crate) fn status(name: &str) -> Result<(String, u64), SetError> {
     let point = find(name).ok_or(SetError::NoSuchPoint)?;
     let terms = point.terms.lock().clone().ok_or(SetError::Disabled)?;

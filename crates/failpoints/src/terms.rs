@@ -1,5 +1,6 @@
-//! gofail's language for terms: `term -> term -> ...`. A term is an act with an optional value in parentheses. Counts
-//! like `3*` and chances like `50.0%` may precede the act. The first term whose modifiers allow it is performed.
+//! gofail's language for terms: `term -> term -> ...`. A term is an action with an optional value
+//! in parentheses. Counts like `3*` and probabilities like `50.0%` may precede the action. The
+//! first term whose modifiers allow it is executed.
 
 use std::collections::hash_map::RandomState;
 use std::fmt;
@@ -29,7 +30,7 @@ const ACTS: [(&str, Act); 6] = [
     ("print", Act::Print),
 ];
 
-/// The value in parentheses after an act.
+/// The value in parentheses after an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     /// No value.
@@ -80,7 +81,7 @@ struct Term {
     value: Value,
 }
 
-/// The terms of a point.
+/// The terms of a failpoint.
 #[derive(Debug)]
 pub(crate) struct Terms {
     text: String,
@@ -108,12 +109,12 @@ impl Terms {
         &self.text
     }
 
-    /// How many times a term was performed.
+    /// How many times a term was executed.
     pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Performs the first term whose modifiers allow it. Other threads wait until it is done.
+    /// Executes the first term whose modifiers allow it. Other threads wait until it is done.
     pub(crate) fn evaluate(
         &self,
         perform: impl FnOnce(Act, &Value) -> Option<Value>,
@@ -164,7 +165,8 @@ fn parse_modifiers(mut text: &str) -> Option<(Vec<Modifier>, &str)> {
             modifiers.push(Modifier::Count(number.parse().ok()?));
             text = behind;
         } else {
-            // A decimal point is optional here: gofail demands one, but its documentation shows percentages without it.
+            // A decimal point is optional here: gofail requires one, but its documentation shows
+            // percentages without it.
             text = behind.strip_prefix('%')?;
             modifiers.push(Modifier::Chance(number.parse::<f64>().ok()? / 100.0));
         }

@@ -90,7 +90,7 @@ fn malformed_requests_are_refused() {
         ["\0\0\0\r\n\r\n", "PUT / HTTP/1.1\r\nContent-Length: 99999999999\r\n\r\n", &long];
     for request in requests {
         let mut stream = TcpStream::connect(&address).expect("connect");
-        // The server may refuse the request and close the connection before all of it is sent.
+        // The server may reject the request and close the connection before all of it is sent.
         let _ = stream.write_all(request.as_bytes());
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer);

@@ -15,8 +15,8 @@ pub enum Account {
 }
 
 impl Account {
-    /// The most bytes of a small body. A larger one belongs on [`Account::Bulk`] if its sender can put it off, and small
-    /// bodies pass it on any account.
+    /// The maximum size of a small body. A larger one belongs on [`Account::Bulk`] if its sender
+    /// can defer it, and small bodies overtake it on any account.
     pub const SMALL_BYTES_MAX: usize = 128 << 10;
 }
 

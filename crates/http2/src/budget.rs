@@ -1,4 +1,5 @@
-/// A token bucket against floods: each unwanted frame takes a token; time and useful frames give tokens back.
+/// A token bucket for flood protection: each unwanted frame takes a token; time and useful frames
+/// refill it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     /// In thousandths of a token, so that refills at a slow rate add up.

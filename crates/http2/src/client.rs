@@ -14,7 +14,7 @@ use crate::{
 };
 use repeated::Repeated;
 
-/// The largest stream id.
+/// The largest stream ID.
 const STREAM_MAX: u32 = WINDOW_MAX;
 
 /// The client's side of one connection.
@@ -63,15 +63,15 @@ impl<'a> Request<'a> {
 /// Why a stream cannot be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unopened {
-    /// The server allows no more open streams. There is room again when one has ended.
+    /// The server's limit on concurrent streams is reached, until a stream closes.
     Full,
     /// No more streams can be opened on this connection.
     Ending,
 }
 
 impl Connection<ClientHalf> {
-    /// Makes a connection; the preface, SETTINGS and the connection's window are queued in the output at once. Limits
-    /// that the protocol does not allow are adjusted.
+    /// Creates a connection; the preface, SETTINGS and the connection's window are queued in the
+    /// output at once. Limits that the protocol does not allow are adjusted.
     pub fn new(config: &Config) -> Self {
         let half =
             ClientHalf { streams_max: u32::MAX, served_max: None, repeated: Repeated::default() };
@@ -193,8 +193,8 @@ impl Half for ClientHalf {
 
     fn on_stream_closed(_: &mut Client) {}
 
-    /// A stream that is no longer remembered counts as ended by the client: if many calls are cancelled at once, their
-    /// responses may arrive later than that.
+    /// A stream that is no longer remembered counts as ended by the client: if many RPCs are
+    /// cancelled at once, their responses may arrive later than that.
     fn how_ended(client: &Client, id: u32) -> Ended {
         match client.streams.how_ended(id) {
             Ended::Unknown => Ended::ByUs,

@@ -1,4 +1,5 @@
-/// Limits of one connection. The defaults suit etcd: many small calls, a few long streams, requests up to 2 MiB.
+/// Limits of one connection. The defaults suit etcd: many small RPCs, a few long streams, requests
+/// up to 2 MiB.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// How long a server waits, in milliseconds, for the end of a request that it has already answered, before it
@@ -27,13 +28,16 @@ pub struct Config {
     pub writable_mark: usize,
     /// [`crate::Connection::output`] frames queued data until this many bytes are waiting to be written.
     pub output_mark: usize,
-    /// Resets allowed in a burst: those that the peer sends for open streams, and those that its errors cause ...
+    /// The burst size of the rate limit on stream resets: those that the peer sends for open
+    /// streams, and those that its errors cause.
     pub reset_burst: u32,
-    /// ... and how many per second are allowed again. Each completely answered stream also allows one more.
+    /// The refill rate of the reset limit, per second. Each completed response also allows one more
+    /// reset.
     pub resets_per_second: u32,
-    /// Frames that move no data (PING, SETTINGS, PRIORITY, WINDOW_UPDATE, empty DATA, unknown) allowed in a burst ...
+    /// The burst size of the rate limit on frames that carry no data (PING, SETTINGS, PRIORITY,
+    /// WINDOW_UPDATE, empty DATA, unknown).
     pub idle_frame_burst: u32,
-    /// ... and how many per second are allowed again. Frames that move data also allow some more.
+    /// The refill rate of that limit, per second. Frames that carry data also refill it.
     pub idle_frames_per_second: u32,
     /// Acknowledgements, resets and window updates that may be queued while the peer does not read.
     pub control_queue_max: u32,

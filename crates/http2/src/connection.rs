@@ -39,11 +39,11 @@ pub struct Connection<H> {
     pub(crate) peer: PeerSettings,
     /// The peer has acknowledged this side's SETTINGS and keeps to them from then on.
     settings_acked: bool,
-    /// The highest stream id opened so far. Only clients open streams, so it is odd, or 0.
+    /// The highest stream ID opened so far. Only clients open streams, so it is odd, or 0.
     pub(crate) last_stream: u32,
     /// The last GOAWAY is queued. Input is dropped; write the output and close.
     is_closed: bool,
-    /// Events that do not belong to the current frame; they are handed out first.
+    /// Events that do not belong to the current frame; they are delivered first.
     pub(crate) pending: VecDeque<Pending>,
     pub(crate) resets: Budget,
     pub(crate) idle_frames: Budget,
@@ -102,7 +102,7 @@ pub(crate) trait Half: Debug + Sized {
     /// Handles a parameter of the peer's SETTINGS that concerns only one half.
     fn on_setting(&mut self, key: u16, value: u32) -> Result<(), Error>;
 
-    /// The last stream id for this side's GOAWAY.
+    /// The last stream ID for this side's GOAWAY.
     fn last_stream(connection: &Connection<Self>) -> u32;
 
     /// Whether no stream is open and none will be opened.
@@ -114,7 +114,8 @@ pub(crate) trait Half: Debug + Sized {
 
 #[expect(private_bounds, reason = "sealed: the two halves are in this crate")]
 impl<H: Half> Connection<H> {
-    /// Makes a connection; the half queues its first frames. Limits that the protocol does not allow are adjusted.
+    /// Creates a connection; the half queues its first frames. Limits that the protocol does not
+    /// allow are adjusted.
     pub(crate) fn with_half(config: &Config, half: H) -> Self {
         let mut config = config.clone();
         config.initial_window = config.initial_window.clamp(1, WINDOW_MAX);
@@ -174,8 +175,9 @@ impl<H: Half> Connection<H> {
         }
     }
 
-    /// Stops the automatic return of this stream's receive window: data of [`Event::Data`] counts against the peer's
-    /// windows until [`Connection::release`]. Without this call, data is released when it is handed out.
+    /// Stops the automatic return of this stream's receive window: data of [`Event::Data`] counts
+    /// against the peer's windows until [`Connection::release`]. Without this call, data is
+    /// released when it is delivered.
     pub fn hold_window(&mut self, stream: StreamId) {
         if let Some(stream) = self.streams.get_mut(stream.0) {
             stream.held = true;
@@ -191,16 +193,16 @@ impl<H: Half> Connection<H> {
         self.release_connection(bytes);
     }
 
-    /// Lets the peer send no more on this stream than its initial window, and what [`Connection::widen_window`] adds. Unlike a
-    /// held window, this holds up no other stream.
+    /// Lets the peer send no more on this stream than its initial window, and what
+    /// [`Connection::widen_window`] adds. Unlike a held window, this blocks no other stream.
     pub fn fix_window(&mut self, stream: StreamId) {
         if let Some(stream) = self.streams.get_mut(stream.0) {
             stream.is_window_fixed = true;
         }
     }
 
-    /// Raises this stream's receive window to `size` bytes, so that more can be on its way over a long link. The window
-    /// never shrinks.
+    /// Raises this stream's receive window to `size` bytes, so that more can be in flight over a
+    /// high-latency link. The window never shrinks.
     pub fn widen_window(&mut self, stream: StreamId, size: u32) {
         let extra = size.min(WINDOW_MAX).saturating_sub(self.granted_initial_window());
         let open = self.streams.get_mut(stream.0).filter(|open| open.receiving);

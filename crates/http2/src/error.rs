@@ -21,7 +21,8 @@ impl ErrorCode {
     pub const HTTP_1_1_REQUIRED: Self = Self(0xd);
 }
 
-/// A connection error: the peer broke the protocol or a limit. The GOAWAY for it is queued already.
+/// A connection error: the peer violated the protocol or a limit. The GOAWAY for it is queued
+/// already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Error {
     /// The error code of the GOAWAY.

@@ -1,6 +1,7 @@
 use crate::{ErrorCode, HeaderList};
 
-/// A stream's id on its connection (RFC 9113 5.1.1). Ids are not reused, so that a late call can name a closed stream.
+/// A stream's ID on its connection (RFC 9113 5.1.1). IDs are not reused, so that a late call can
+/// name a closed stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u32);
 
@@ -11,14 +12,15 @@ pub enum Event<'s, 'i> {
     /// not reported). With `end`, there is no body. The list is valid: it has all pseudo-headers, and names are
     /// lowercase.
     Headers { stream: StreamId, head: &'s HeaderList, end: bool },
-    /// A piece of the body (a DATA frame, or as much of it as has arrived); with `end`, the last one. `data` may be
-    /// empty only if `end` is set.
+    /// A chunk of the body (a DATA frame, or as much of it as has arrived); with `end`, the last
+    /// one. `data` may be empty only if `end` is set.
     Data { stream: StreamId, data: &'i [u8], end: bool },
     /// Trailers; the peer's message is complete. Only `fields()`, `get` and `find` of the list are useful.
     Trailers { stream: StreamId, trailers: &'s HeaderList },
-    /// The stream is closed: the peer reset it or, if `by_peer` is false, broke a rule and was reset by this side.
-    /// Further sends on it are ignored. For a client, REFUSED_STREAM with `by_peer` means that the server never
-    /// processed the request (it reset the stream, or sent GOAWAY with a lower last stream id), so it is safe to retry.
+    /// The stream is closed: the peer reset it or, if `by_peer` is false, broke a rule and was
+    /// reset by this side. Further sends on it are ignored. For a client, REFUSED_STREAM with
+    /// `by_peer` means that the server never processed the request (it reset the stream, or sent
+    /// GOAWAY with a lower last stream ID), so it is safe to retry.
     Reset { stream: StreamId, code: ErrorCode, by_peer: bool },
     /// The send queue of a stream was above [`crate::Config::writable_mark`] and is at or below it again.
     Writable { stream: StreamId },

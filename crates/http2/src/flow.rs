@@ -44,8 +44,8 @@ impl Window {
     }
 }
 
-/// A receive window: what the peer may still send, and what is released but not announced yet. Small amounts are
-/// collected into one WINDOW_UPDATE.
+/// A receive window: what the peer may still send, and what is released but not announced yet.
+/// Small amounts are coalesced into one WINDOW_UPDATE.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grant {
     window: Window,

@@ -1,4 +1,5 @@
-//! HTTP/2 (RFC 9113) and HPACK (RFC 7541) for gRPC, as state machines without I/O: bytes go in, events come out.
+//! HTTP/2 (RFC 9113) and HPACK (RFC 7541) for gRPC, as sans-I/O state machines: bytes go in, events
+//! come out.
 //!
 //! [`Server`] and [`Client`] are made from a [`Config`]. They return [`Event`]s and fill an [`Output`]. Both are plain
 //! data and belong to the code that owns the socket. They read no clock, start no tasks, take no locks, and know
@@ -10,7 +11,8 @@
 //!   answers ------send_headers/data/trailers--> per-stream queues --output()--> socket bytes, one write a turn
 //! ```
 //!
-//! In each turn, the owner of a connection passes in what it read, answers the events, and writes all output.
+//! In each event loop iteration, the owner of a connection passes in what it read, handles the
+//! events, and writes all output.
 //!
 //! ```
 //! use bytes::Buf;
@@ -43,14 +45,15 @@
 //! # Ok::<(), http2::Error>(())
 //! ```
 //!
-//! A unary call allocates nothing in this crate: frames are handled in the caller's buffer, DATA is handed out as it
-//! arrives (in pieces if a read cut it), header lists are decoded into one reused buffer, and small responses are
-//! framed directly into the output. A header block that equals the previous one, with the same HPACK table, is not
-//! decoded again.
+//! A unary RPC allocates nothing in this crate: frames are handled in the caller's buffer, DATA is
+//! delivered as it arrives (in chunks if it spans reads), header lists are decoded into one reused
+//! buffer, and small responses are framed directly into the output. A header block that equals the
+//! previous one, with the same HPACK table, is not decoded again.
 //!
-//! [`Config`] limits everything that a peer could make grow: windows, header lists, the HPACK table, streams and queued
-//! replies. Frames that cost this side more than they cost the peer draw on two budgets, one for resets and one for
-//! frames that move no data; time and useful frames refill them. A flood ends in GOAWAY(ENHANCE_YOUR_CALM).
+//! [`Config`] limits everything that a peer could make grow: windows, header lists, the HPACK
+//! table, streams and queued replies. Frames that cost this side more than they cost the peer draw
+//! on two token buckets, one for resets and one for non-data frames; time and useful frames refill
+//! them. A flood ends in GOAWAY(ENHANCE_YOUR_CALM).
 //!
 //! Both halves are a [`Connection`], which has the frames, tables, windows, queues and budgets. The modules `server`
 //! and `client` contain the differences: who opens streams, how headers are handled, when a stream is closed, and how a

@@ -2,13 +2,14 @@ use std::{collections::VecDeque, io::IoSlice};
 
 use bytes::{Buf, Bytes};
 
-/// Body pieces of at least this many bytes are written without a copy; shorter ones are copied into the small buffer.
+/// Body chunks of at least this many bytes are written without a copy; shorter ones are copied into
+/// the small buffer.
 pub(crate) const CHUNK_MIN: usize = 4096;
-/// Bytes of buffer memory that an empty output keeps for the next turn.
+/// Bytes of buffer memory that an empty output keeps for the next event loop iteration.
 const SPARE_MAX: usize = 64 << 10;
 
-/// The bytes to write to the socket, in order. Small frames are in one buffer; large body pieces are shared chunks
-/// between them. Read and `advance` it as a [`Buf`].
+/// The bytes to write to the socket, in order. Small frames are in one buffer; large body chunks
+/// are shared buffers between them. Read and `advance` it as a [`Buf`].
 #[derive(Debug, Default)]
 pub struct Output {
     /// All copied bytes; those before `read` are written already.
@@ -27,7 +28,7 @@ impl Output {
         &mut self.small
     }
 
-    /// Appends a piece of a body.
+    /// Appends a chunk of a body.
     pub(crate) fn push(&mut self, piece: Bytes) {
         if piece.len() < CHUNK_MIN {
             self.small.extend_from_slice(&piece);

@@ -1,4 +1,5 @@
-//! Decides which stream sends the next DATA frame. One frame is a stream's *quantum*.
+//! Fair queueing: decides which stream sends the next DATA frame. One frame is a stream's
+//! *quantum*.
 //!
 //! Streams with a short body and streams with a long one are served round-robin in separate queues, and each queue gets half of the
 //! bytes. A small message therefore waits for about one frame of the long bodies, however many of them there are.
@@ -7,17 +8,17 @@ use std::collections::VecDeque;
 
 /// The bytes that short bodies may send between two frames of long ones.
 const SHORT_RUN_BYTES: usize = 16_384;
-/// So many closed streams may stay in the queues without a search for them.
+/// The number of closed streams that may stay in the queues before they are purged.
 const CLOSED_MAX: usize = 64;
 
-/// The ids of the streams that have data and a window for it.
+/// The IDs of the streams that have data and a window for it.
 #[derive(Debug, Default)]
 pub(crate) struct Schedule {
     short: VecDeque<u32>,
     long: VecDeque<u32>,
     /// The bytes that short bodies have sent since the last quantum of a long one.
     short_run: usize,
-    /// The number of ids in the queues whose streams are closed.
+    /// The number of IDs in the queues whose streams are closed.
     closed: usize,
 }
 
@@ -26,7 +27,8 @@ impl Schedule {
         if is_long { self.long.push_back(id) } else { self.short.push_back(id) }
     }
 
-    /// Takes the next id. If its stream is closed, the caller must call [`Schedule::on_closed_taken`].
+    /// Takes the next ID. If its stream is closed, the caller must call
+    /// [`Schedule::on_closed_taken`].
     pub(crate) fn pop(&mut self) -> Option<u32> {
         if self.short_run < SHORT_RUN_BYTES && !self.short.is_empty() {
             return self.short.pop_front();
@@ -39,7 +41,7 @@ impl Schedule {
         self.short_run += bytes;
     }
 
-    /// Notes that a stream in a queue was closed.
+    /// Records that a stream in a queue was closed.
     pub(crate) fn on_closed(&mut self, is_open: impl Fn(&u32) -> bool) {
         self.closed += 1;
         if self.closed > CLOSED_MAX && self.closed > self.len() / 2 {

@@ -28,7 +28,8 @@ pub struct ServerHalf {
     drain: Drain,
     /// Number of streams that may be open, if it is lower than the announced limit.
     streams_max: usize,
-    /// Deadlines and ids of the streams that linger, oldest first. Some of them may have ended already.
+    /// Deadlines and IDs of the streams that linger, oldest first. Some of them may have ended
+    /// already.
     lingering: VecDeque<(u64, u32)>,
 }
 
@@ -44,8 +45,8 @@ enum Drain {
 }
 
 impl Connection<ServerHalf> {
-    /// Makes a connection; SETTINGS and the connection's window are queued in the output at once. Limits that the
-    /// protocol does not allow are adjusted.
+    /// Creates a connection; SETTINGS and the connection's window are queued in the output at once.
+    /// Limits that the protocol does not allow are adjusted.
     pub fn new(config: &Config) -> Self {
         let mut server = Self::with_half(
             config,
@@ -80,8 +81,9 @@ impl Connection<ServerHalf> {
         self.half.streams_max = max;
     }
 
-    /// Starts a graceful shutdown as grpc-go does: GOAWAY with the largest stream id and a PING, and the final GOAWAY
-    /// when the PING is acknowledged. [`crate::Event::Drained`] follows when the streams opened until then are closed.
+    /// Starts a graceful shutdown as grpc-go does: GOAWAY with the largest stream ID and a PING,
+    /// and the final GOAWAY when the PING is acknowledged. [`crate::Event::Drained`] follows when
+    /// the streams opened until then are closed.
     pub fn drain(&mut self) {
         if self.half.drain == Drain::No && !self.is_closed() {
             let out = self.output.small();

@@ -33,7 +33,7 @@ pub(crate) struct Stream {
     pub(crate) held: bool,
     /// Received data is returned only to the connection's window, and not to this stream's.
     pub(crate) is_window_fixed: bool,
-    /// Bytes handed out but not returned to the peer's window yet.
+    /// Bytes delivered but not returned to the peer's window yet.
     pub(crate) held_bytes: u32,
     /// Bytes of `content-length` that have not arrived yet.
     pub(crate) length_left: Option<u64>,
@@ -74,7 +74,7 @@ impl Stream {
         }
     }
 
-    /// Notes that the peer's headers have arrived, and the length of the body if they contain it.
+    /// Records that the peer's headers have arrived, and the length of the body if they contain it.
     pub(crate) fn set_headers_received(&mut self, end: bool, length: Option<u64>) {
         self.head_received = true;
         self.receiving = !end;
@@ -89,9 +89,9 @@ impl Stream {
 /// The unsent part of a body, and what follows it.
 #[derive(Debug, Default)]
 pub(crate) struct SendQueue {
-    /// Invariant: no piece is empty.
+    /// Invariant: no chunk is empty.
     pieces: VecDeque<Bytes>,
-    /// Invariant: the sum of the pieces' lengths.
+    /// Invariant: the sum of the chunks' lengths.
     bytes: usize,
     pub(crate) end: End,
 }
@@ -143,7 +143,7 @@ impl SendQueue {
         }
     }
 
-    /// Copies the pieces into one, so that the queue no longer refers to the caller's memory.
+    /// Copies the chunks into one, so that the queue no longer refers to the caller's memory.
     pub(crate) fn own(&mut self) {
         if self.is_empty() {
             return;
@@ -315,7 +315,7 @@ impl Streams {
         }
     }
 
-    /// Queues pieces of a stream's body.
+    /// Queues chunks of a stream's body.
     pub(crate) fn push(&mut self, slot: Slot, pieces: impl IntoIterator<Item = Bytes>) {
         let stream = self.at(slot);
         let before = stream.queue.bytes;
@@ -379,8 +379,8 @@ impl Streams {
     }
 }
 
-/// Hashes a stream id with one multiplication. The peer chooses the ids, but they must ascend, so at worst it slows
-/// down lookups among its own streams.
+/// Hashes a stream ID with one multiplication. The peer chooses the IDs, but they must ascend, so
+/// at worst it slows down lookups among its own streams.
 #[derive(Default)]
 pub(crate) struct IdHasher(u64);
 

@@ -131,7 +131,7 @@ impl Api {
     }
 }
 
-/// Parses the member id after the slash like Go's `strconv.ParseUint` with base 0.
+/// Parses the member ID after the slash like Go's `strconv.ParseUint` with base 0.
 fn parse_id(key: &str) -> Option<u64> {
     let digits = key.get(1..)?;
     go::parse_uint(digits, 0).ok()

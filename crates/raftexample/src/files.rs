@@ -1,4 +1,4 @@
-//! The files of a member: its log and its snapshots, in two folders of the working directory.
+//! The files of a member: its WAL and its snapshots, in two directories of the working directory.
 
 use std::path::PathBuf;
 
@@ -23,11 +23,12 @@ pub(crate) struct Files {
 pub(crate) struct Opened {
     pub(crate) files: Files,
     pub(crate) storage: MemoryStorage,
-    /// Whether a log existed before.
+    /// Whether a WAL existed before.
     pub(crate) is_old: bool,
 }
 
-/// Returns the paths of the folders `raftexample-<id>` (log) and `raftexample-<id>-snap` (snapshots).
+/// Returns the paths of the directories `raftexample-<id>` (WAL) and `raftexample-<id>-snap`
+/// (snapshots).
 fn folders(id: u64) -> Result<(PathBuf, PathBuf), Error> {
     let here = std::env::current_dir().map_err(|source| Error::Io {
         action: "find",
@@ -75,7 +76,8 @@ pub(crate) fn open(id: u64) -> Result<Opened, Error> {
 }
 
 impl Files {
-    /// Saves a snapshot. The file is written first, so that the log never refers to a snapshot that does not exist.
+    /// Saves a snapshot. The file is written first, so that the WAL never refers to a snapshot that
+    /// does not exist.
     pub(crate) fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
         self.snapshotter.save(snapshot)?;
         self.wal.save_snapshot(&record(snapshot))?;

@@ -1,8 +1,9 @@
 //! etcd's raftexample: a key-value store over HTTP, replicated by the crates `raft`, `wal` and `transport`.
 //!
-//! It shows how these three crates fit together, and does nothing else. `Member` is one member, `Api` is the HTTP
-//! interface, and `Pair` is a proposal in the log. The thread `raft` owns the member and all files. `cargo xtask
-//! conformance raftexample` runs it in one cluster with etcd's.
+//! It shows how these three crates fit together, and does nothing else. `Member` is one member,
+//! `Api` is the HTTP interface, and `Pair` is a proposal in the Raft log. The thread `raft` owns
+//! the member and all files. `cargo xtask conformance raftexample` runs it in one cluster with
+//! etcd's.
 //!
 //! ```text
 //! PUT /key ------> Api --Proposal--> Member --messages--> Transport <--> other members

@@ -1,5 +1,5 @@
-//! A member of the cluster. It passes the decisions of raft to the files, the other members and the store, in the order
-//! that raft requires.
+//! A member of the cluster. It passes the decisions of Raft to the files, the other members and the
+//! store, in the order that Raft requires.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const CATCH_UP_ENTRIES: u64 = 10_000;
 const TICK: Duration = Duration::from_millis(100);
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const UNCOMMITTED_BYTES_MAX: u64 = 1 << 30;
-/// Maximum number of proposals that are accepted before the log is written.
+/// Maximum number of proposals that are accepted before the WAL is written.
 const PROPOSALS_PER_TURN: usize = 256;
 
 /// A request of the key-value API.
@@ -72,13 +72,13 @@ pub(crate) struct Member {
     /// Index of the last snapshot; `applied` is the index of the last entry in the store.
     snapshot_index: u64,
     applied: u64,
-    /// Number of membership changes proposed so far, used as their ids.
+    /// Number of membership changes proposed so far, used as their IDs.
     changes: u64,
 }
 
 impl Member {
-    /// Creates a member from the content of its files. `founders` is the number of initial members of a new cluster, or
-    /// `None` to join an existing one.
+    /// Creates a member from the content of its files. `initial_members` is the size of a new
+    /// cluster, or `None` to join an existing one.
     pub(crate) fn new(
         id: u64,
         seed: u64,
@@ -171,7 +171,7 @@ impl Member {
         while let Some(event) = next {
             match event {
                 Event::Message(message) => {
-                    // Any other error means only that this message was refused.
+                    // Any other error means only that this message was rejected.
                     if let Err(err @ raft::Error::LogLost { .. }) = self.node.step(message) {
                         return Err(err.into());
                     }

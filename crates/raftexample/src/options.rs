@@ -6,9 +6,9 @@ use cobra::goflag::{self, Flag, UsageError, number};
 /// The values of the flags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
-    /// The peer URLs of all members, in the order of their ids from 1 on.
+    /// The peer URLs of all members, in the order of their IDs from 1 on.
     pub(crate) cluster: Vec<String>,
-    /// The id of this member.
+    /// The ID of this member.
     pub(crate) id: u64,
     /// The port of the key-value API.
     pub(crate) port: u16,

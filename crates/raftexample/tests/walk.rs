@@ -9,7 +9,7 @@ use std::thread;
 
 use testkit::{Place, Port, Process, Scratch, eventually, http_with, must, program};
 
-/// Members are numbered from 0, and their ids begin at 1.
+/// Members are numbered from 0, and their IDs begin at 1.
 type Cluster = testkit::Cluster<Member>;
 
 const ONE: usize = 0;
@@ -59,7 +59,8 @@ impl testkit::Member for Member {
         command
     }
 
-    /// Does not wait, since a removed member may end before it listens. Requests are repeated instead.
+    /// Does not wait, since a removed member may exit before it listens. Requests are retried
+    /// instead.
     fn start(mut command: Command) -> Self {
         let port = Port::reserve();
         let process = Process::spawn(command.args(["--port", &port.number().to_string()]));
@@ -91,7 +92,7 @@ impl Member {
         eventually(text, || self.process.log().contains(text).then_some(()));
     }
 
-    /// Waits until the member has ended because it was removed.
+    /// Waits until the member has exited because it was removed.
     fn expect_removal(mut self) {
         let end = must(self.process.finish());
         let last = end.lines.last().map(String::as_str);
@@ -240,7 +241,7 @@ fn snapshots_and_replay() {
     three.expect("/last", "2");
     three.expect("/first", "1");
 
-    // The member restarts from its own snapshot and the log after it.
+    // The member restarts from its own snapshot and the WAL after it.
     let snapshots = fs::read_dir(cluster.scratch.join("raftexample-1-snap")).expect("a folder");
     assert_eq!(snapshots.count(), 2);
     cluster.stop(ONE);

@@ -16,7 +16,7 @@ macro_rules! code_table {
             /// Every code, by number.
             pub const ALL: [Self; 17] = [$(Self::$name,)+];
 
-            /// The name as Go prints it, which is what texts and metrics show.
+            /// The name as Go prints it, which is what error messages and metrics show.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -46,7 +46,7 @@ macro_rules! code_table {
 code_table! {
     /// Success.
     Ok = 0, "OK", 200;
-    /// The client gave up.
+    /// The client cancelled the request.
     Canceled = 1, "Canceled", 499;
     /// An error without a code of its own.
     Unknown = 2, "Unknown", 500;

@@ -4,26 +4,26 @@ use super::{Code, Error};
 use std::borrow::Cow;
 use std::fmt;
 
-/// A code and its text. Costs no allocation when the text is fixed.
+/// A gRPC status code and message. Does not allocate if the message is static.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The code of the `grpc-status` trailer.
     pub code: Code,
-    /// The text of the `grpc-message` trailer, before percent-encoding.
+    /// The contents of the `grpc-message` trailer, before percent-encoding.
     pub message: Cow<'static, str>,
 }
 
 impl Status {
-    /// Success; no text.
+    /// Success; no message.
     pub const OK: Self = Self::fixed(Code::Ok, "");
 
-    /// A status whose text is known at compile time.
+    /// A status whose message is known at compile time.
     #[must_use]
     pub const fn fixed(code: Code, message: &'static str) -> Self {
         Self { code, message: Cow::Borrowed(message) }
     }
 
-    /// A status with any text.
+    /// A status with a message built at runtime.
     #[must_use]
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self { code, message: message.into() }

@@ -1,4 +1,4 @@
-//! The table as a whole, and the texts clients match on.
+//! The table as a whole, and the messages clients match on.
 
 use super::transport::{self, quote};
 use super::{Code, Error, Status, WATCH_DUPLICATE_ID, WATCH_EMPTY_RANGE};

@@ -1,5 +1,5 @@
-//! The statuses that grpc-go returns before a request reaches a handler, with its exact texts. The
-//! documentation of each function describes the error that it reports.
+//! The statuses that grpc-go returns before a request reaches a handler, with its exact messages.
+//! The documentation of each function describes the error that it reports.
 
 use super::{Code, Error, Status};
 use crate::service::Unknown;
@@ -64,7 +64,8 @@ pub fn sending_message_larger_than_max(len: u64, max: u64) -> Status {
     Status::new(Code::ResourceExhausted, message)
 }
 
-/// A response of `len` bytes on a stream where `max` may be sent; grpc-go's text lacks the prefix.
+/// A response of `len` bytes on a stream where `max` may be sent; grpc-go's message lacks the
+/// prefix.
 #[must_use]
 pub fn streaming_message_larger_than_max(len: u64, max: u64) -> Status {
     let message = format!("trying to send message larger than max ({len} vs. {max})");
@@ -91,7 +92,7 @@ pub fn unexpected_payload_format(format: u8) -> Status {
     Status::new(Code::Internal, format!("grpc: received unexpected payload format {format}"))
 }
 
-/// The message cannot be decompressed; `why` is the decompressor's text.
+/// The message cannot be decompressed; `why` is the decompressor's message.
 #[must_use]
 pub fn failed_to_decompress(why: &str) -> Status {
     Status::new(Code::Internal, format!("grpc: failed to decompress the received message: {why}"))
@@ -127,13 +128,13 @@ pub fn method_not_post(method: &[u8]) -> Status {
     Status::new(Code::Internal, message)
 }
 
-/// The `grpc-timeout` cannot be read; HTTP status 400; `why` is the parser's text.
+/// The `grpc-timeout` cannot be read; HTTP status 400; `why` is the parser's message.
 #[must_use]
 pub fn malformed_timeout(why: &str) -> Status {
     Status::new(Code::Internal, format!("malformed grpc-timeout: {why}"))
 }
 
-/// A `-bin` header is not base64; HTTP status 400; `why` is the decoder's text.
+/// A `-bin` header is not base64; HTTP status 400; `why` is the decoder's message.
 #[must_use]
 pub fn malformed_binary_metadata(value: &[u8], name: &[u8], why: &str) -> Status {
     let value = quote(value);

@@ -76,7 +76,8 @@ fn write_field(
     Ok(())
 }
 
-/// Whether a field that is not a list is written. A default value is left out, unless its presence says something.
+/// Whether a field that is not a list is written. A default value is omitted, unless its presence
+/// says something.
 pub(super) fn is_shown(field: &Field, value: Value<'_>) -> bool {
     let has_presence = field.oneof.is_some() || matches!(field.kind, Kind::Message(_));
     has_presence || !matches!(value, Value::Varint(0) | Value::Bytes([]))

@@ -40,7 +40,7 @@ pub(super) fn integer(number: &[u8]) -> Option<i128> {
         if !fraction.is_empty() || digits.split_off(kept).iter().any(|digit| *digit != b'0') {
             return None;
         }
-        // As in Go, a number is refused if no digits are left.
+        // As in Go, a number is rejected if no digits are left.
         if digits.is_empty() {
             return None;
         }

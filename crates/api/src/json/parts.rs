@@ -1,4 +1,5 @@
-//! Converts a long message to JSON in parts, so that neither of them must be in memory as a whole.
+//! Converts a long message to JSON incrementally, so that neither of them must be in memory as a
+//! whole.
 
 use std::collections::VecDeque;
 
@@ -89,7 +90,7 @@ impl Parts {
                 self.list = Some(field.number);
             }
         }
-        // The field is complete, so more bytes would not mend an error inside it.
+        // The field is complete, so more bytes would not fix an error inside it.
         write_value(field, found.value, false, out).map_err(|_| DecodeError::Tag)?;
         Ok(len)
     }

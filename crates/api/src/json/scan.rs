@@ -1,8 +1,9 @@
-//! Splits a text that arrives in chunks into JSON values; syntax errors have the texts of Go's `encoding/json`.
+//! Splits input that arrives in chunks into JSON values; syntax errors have the messages of Go's
+//! `encoding/json`.
 
 use super::{Error, VALUE_DEPTH_MAX};
 
-/// Collects chunks of a text, and returns the JSON values in it one after another.
+/// Collects chunks of input, and returns the JSON values in it one after another.
 #[derive(Debug)]
 pub struct Values {
     buffer: Vec<u8>,

@@ -1,6 +1,6 @@
 //! Reads JSON strings.
 
-/// Why a string is not valid, with the texts of Go's `protojson`.
+/// Why a string is not valid, with the messages of Go's `protojson`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Bad {
     /// The text ends inside it.

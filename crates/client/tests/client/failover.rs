@@ -90,7 +90,7 @@ fn a_write_that_may_have_happened_is_not_repeated() {
         wire.cut();
         let error = put.await.expect("a task").expect_err("nobody knows");
         assert_eq!(error.code(), Code::Unavailable);
-        // A read is repeated.
+        // A read is retried.
         assert_eq!(client.get("k").await.expect("get").kvs[0].version, 1);
         wire.mute(true);
         let get = tokio::spawn(client.get("k").into_future());
@@ -111,7 +111,7 @@ fn an_unsent_write_is_retried() {
             // The connection is closed, but the client may not have noticed yet.
             wire.cut();
             tokio::task::yield_now().await;
-            // A write that was sent before the client notices is not repeated, which is correct.
+            // A write that was sent before the client notices is not retried, which is correct.
             let put = async || client.put("k", round.to_string()).await.ok();
             eventually(put).await;
         }
@@ -185,7 +185,7 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
             assert_eq!(direct.delete("k").await.expect("delete").deleted == 1, expected.is_none());
             server.abort();
         }
-        // Reads are repeated.
+        // Reads are retried.
         for reply in [GOES_AWAY_AFTER_IT, CANCELED, b""] {
             let (address, server) = first_says(reply, cluster.address(0)).await;
             let client = Client::connect(quick(Config::new([address]))).await.expect("a client");

@@ -1,5 +1,5 @@
-//! A server with a single user, for tests of authentication: it issues tokens, refuses calls, and counts both. Its
-//! other responses are as simple as possible.
+//! A server with a single user, for tests of authentication: it issues tokens, rejects calls, and
+//! counts both. Its other responses are as simple as possible.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -50,7 +50,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Makes all existing tokens old.
+    /// Invalidates all existing tokens.
     pub(crate) fn expire(&mut self) {
         self.token += 1;
     }

@@ -211,7 +211,8 @@ fn a_queue_loses_nothing_and_keeps_its_order() {
         }
         let expected: Vec<String> = (0..COUNT).map(|number| number.to_string()).collect();
         let mut taken = [Vec::new(), Vec::new()];
-        // Some calls are not dropped, so the test ends however many turns the member takes for an answer.
+        // Some calls are not dropped, so the test ends however many turns the member takes for a
+        // response.
         for turns in TURNS.into_iter().chain([usize::MAX]).cycle() {
             // No item is ever missing: each one is either in the cluster or was taken.
             let left = count(&client, "queue/").await + count(&client, "priorities/").await;
@@ -273,7 +274,8 @@ fn a_write_through_leasing_that_is_dropped_leaves_no_old_value() {
     });
 }
 
-/// Requests that the server does not read keep a connection open only as long as the program has a handle.
+/// Requests that the server does not read keep a connection open only as long as the application
+/// has a handle.
 #[test]
 fn a_server_that_does_not_read_keeps_no_connection() {
     run(async {

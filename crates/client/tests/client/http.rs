@@ -1,4 +1,4 @@
-//! Requests to HTTP pages: of a member, and of servers that give prepared responses.
+//! Requests to HTTP endpoints: of a member, and of servers that give canned responses.
 
 use std::fs;
 use std::sync::{Arc, Mutex};

@@ -117,7 +117,7 @@ fn ordered_reads_never_return_an_older_revision() {
             "etcdclient: no cluster members have a revision higher than the previously received \
              revision"
         );
-        // Writes take effect there all the same, so they must not be repeated.
+        // Writes take effect there all the same, so they must not be retried.
         ordered.put("k", "put").await.expect("put");
         ordered.txn().then(Put::new("k", "txn")).await.expect("txn");
         let deleted = ordered.delete("k").await.expect("delete");
@@ -142,7 +142,7 @@ fn a_mirror_gets_everything_once() {
         assert!(syncer.sync_updates().await.is_err());
         let mut base = syncer.sync_base().await.expect("a base");
         let first = base.next().await.expect("a part").expect("a part");
-        // Changes during the reads are updates, and not part of the base.
+        // Changes during the reads are updates, and not part of the initial sync.
         client.put("k/9999", "later").await.expect("put");
         client.delete("k/0000").await.expect("delete");
         let mut keys = first.kvs.len();

@@ -81,7 +81,7 @@ fn run_with_paused_clock(test: impl Future<Output = ()>) {
     runtime.enable_all().start_paused(true).build().expect("a runtime").block_on(test);
 }
 
-/// Programs that start before their server depend on this.
+/// Applications that start before their server depend on this.
 #[test]
 fn by_default_each_kind_of_call_waits_for_the_first_server() {
     run_with_paused_clock(async {
@@ -116,7 +116,7 @@ fn a_client_that_never_found_a_server_says_what_to_do() {
         assert!(text.ends_with("Is the server running, and is this its address?"), "{text}");
         client.watch("k").await.map(drop).expect_err("nothing listens");
         client.session().await.map(drop).expect_err("nothing listens");
-        // A program that wants to wait longer sets a timeout.
+        // An application that wants to wait longer sets a timeout.
         let patient = client.with_timeout(Duration::from_secs(3600)).get("k").into_future();
         let patience = tokio::time::timeout(Duration::from_secs(1800), patient).await;
         assert!(patience.is_err());

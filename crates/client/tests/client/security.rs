@@ -39,7 +39,7 @@ struct Front {
 }
 
 impl Front {
-    /// `trusted` is the authority that must have signed the clients' certificates.
+    /// `trusted` is the CA that must have signed the clients' certificates.
     async fn new(
         (cert, key): (PathBuf, PathBuf),
         trusted: Option<PathBuf>,

@@ -1,4 +1,4 @@
-//! Watchers, renewals, observers and reads in parts, used through the trait `Stream`.
+//! Watchers, keep-alives, observers and reads in parts, used through the trait `Stream`.
 
 use std::future::poll_fn;
 use std::task::Poll;

@@ -123,7 +123,8 @@ fn progress_is_told_when_it_is_asked_for() {
         let mut watcher = client.watch("k").await.expect("a watcher");
         let header = client.put("other", "v").await.expect("put").header.expect("a header");
         loop {
-            // The server does not respond while a watcher has not caught up, so this may have to be repeated.
+            // The server does not respond while a watcher has not caught up, so this may have to be
+            // retried.
             client.request_progress();
             let next = tokio::time::timeout(Duration::from_millis(200), watcher.next()).await;
             let Ok(response) = next else { continue };

@@ -27,11 +27,11 @@ enum Manner {
     Lame,
     /// Truncates every datagram.
     Truncates,
-    /// Truncates every datagram, and closes connections without an answer.
+    /// Truncates every datagram, and closes connections without a response.
     TruncatesWithoutTcp,
     IgnoresUdp,
     RejectsEdns,
-    /// Sends datagrams that are not the answer before the answer.
+    /// Sends datagrams that are not the response before the response.
     Noisy,
     /// Answers with an alias, which it lists after the records.
     Aliases,

@@ -1,5 +1,5 @@
-//! Receives input. Frames are handled in the caller's buffer; only a frame that a read cut in two is copied. DATA is
-//! handed out as it arrives and never copied.
+//! Receives input. Frames are handled in the caller's buffer; only a frame that spans reads is
+//! copied. DATA is delivered as it arrives and never copied.
 
 mod control;
 mod data;
@@ -14,7 +14,8 @@ use crate::{
     hpack::{Decoder, TABLE_SIZE_DEFAULT},
 };
 
-/// Tokens that each of the peer's HEADERS and DATA frames returns to the budget for frames that move no data.
+/// Tokens that each of the peer's HEADERS and DATA frames returns to the budget for non-data
+/// frames.
 pub(crate) const RECEIVED_RETURNS: u32 = 2;
 
 /// Memory of a header list that is kept for the next one. A block of [`REPEATED_BLOCK_MAX`] bytes needs less.
@@ -28,7 +29,7 @@ pub(crate) struct Inbound {
     settings_seen: bool,
     /// An incomplete frame: its header and payload so far. Of a DATA frame, only the header.
     partial: Vec<u8>,
-    /// The DATA frame that is being handed out.
+    /// The DATA frame that is being delivered.
     data: Option<DataFrame>,
     /// The header block that is waiting for CONTINUATION frames.
     continuation: Option<Continuation>,
@@ -102,7 +103,7 @@ impl Inbound {
         self.block = Vec::new();
     }
 
-    /// Frees the memory of unusually large headers or trailers after they were handed out.
+    /// Frees the memory of unusually large headers or trailers after they were delivered.
     #[inline]
     fn forget_large_heads(&mut self) {
         if self.head.memory() > HEAD_MEMORY_KEPT {
@@ -117,9 +118,10 @@ impl Inbound {
 
 #[expect(private_bounds, reason = "sealed: the two halves are in this crate")]
 impl<H: Half> Connection<H> {
-    /// Reads from the front of `input` (any fragments, including the preface) up to the next event. `Ok(None)` means
-    /// that `input` is used up. With an empty `input`, it returns events with other causes (`Writable`, `Drained`).
-    /// `now_ms` can count from any origin; it refills the budgets against floods.
+    /// Reads from the front of `input` (any fragments, including the preface) up to the next event.
+    /// `Ok(None)` means that `input` is used up. With an empty `input`, it returns events with
+    /// other causes (`Writable`, `Drained`). `now_ms` can count from any origin; it refills the
+    /// flood protection token buckets.
     ///
     /// # Errors
     /// A connection error: all streams are dropped without further events, and GOAWAY is queued. From then on,
@@ -169,7 +171,8 @@ impl<H: Half> Connection<H> {
         }
     }
 
-    /// `None` means that a pending event is to be handed out first. Without a pending event, the input is used up.
+    /// `None` means that a pending event is to be delivered first. Without a pending event, the
+    /// input is used up.
     fn next_frame_event<'i>(&mut self, input: &mut &'i [u8]) -> FrameResult<'i> {
         loop {
             if !self.pending.is_empty() {

@@ -1,4 +1,4 @@
-//! Sends on streams: headers and trailers directly, bodies under flow control and in turn.
+//! Sends on streams: headers and trailers directly, bodies under flow control and round-robin.
 
 use bytes::{Buf, Bytes};
 
@@ -12,13 +12,13 @@ use crate::{
 
 /// Largest DATA frame that is sent, whatever the peer allows. The next stream is served after each frame.
 pub(super) const DATA_FRAME_MAX: usize = 16_384;
-/// Tokens that each sent DATA frame returns to the budget for frames that move no data: the peer may answer it with two
-/// WINDOW_UPDATEs and a PING that measures the round trip.
+/// Tokens that each sent DATA frame returns to the budget for non-data frames: the peer may answer
+/// it with two WINDOW_UPDATEs and a PING that measures the RTT.
 const SENT_DATA_RETURNS: u32 = 4;
 
 #[expect(private_bounds, reason = "sealed: the two halves are in this crate")]
 impl<H: Half> Connection<H> {
-    /// Queues a copy of a piece of the body. For small pieces.
+    /// Queues a copy of a chunk of the body. For small chunks.
     pub fn send_data(&mut self, stream: StreamId, data: &[u8], end: bool) {
         let Some(slot) = self.find_open(stream) else { return };
         if self.try_send_now(slot, data, end) {
@@ -28,7 +28,7 @@ impl<H: Half> Connection<H> {
         self.after_push(slot, end);
     }
 
-    /// Queues several pieces of the body; large ones are not copied.
+    /// Queues several chunks of the body; large ones are not copied.
     pub fn send_bytes(
         &mut self,
         stream: StreamId,
@@ -107,7 +107,8 @@ impl<H: Half> Connection<H> {
         true
     }
 
-    /// After a piece of a body was queued: notes the body's end, sends what can be sent now, and marks a long queue.
+    /// After a chunk of a body was queued: records the body's end, sends what can be sent now, and
+    /// marks a long queue.
     fn after_push(&mut self, slot: Slot, end: bool) {
         let stream = self.streams.at(slot);
         assert!(stream.head_sent, "the head comes before the body");
@@ -122,8 +123,8 @@ impl<H: Half> Connection<H> {
         }
     }
 
-    /// Frames queued data, one frame per stream in turn, until the output mark is reached or the connection's window is
-    /// used up.
+    /// Frames queued data, one frame per stream in round-robin order, until the output mark is
+    /// reached or the connection's window is used up.
     pub(super) fn fill_output(&mut self) {
         let frame_max = self.data_frame_max();
         while self.window.available() > 0 && self.output.remaining() < self.config.output_mark {

@@ -87,8 +87,9 @@ const fn build() -> Code {
     code
 }
 
-/// Decodes `input` and appends the result to `out`. Refuses the end-of-string symbol, and any padding other than up to
-/// seven one-bits (RFC 7541 5.2). Appends at most 8/5 of the input's length.
+/// Decodes `input` and appends the result to `out`. Rejects the end-of-string symbol, and any
+/// padding other than up to seven one-bits (RFC 7541 5.2). Appends at most 8/5 of the input's
+/// length.
 pub(crate) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
     out.reserve(input.len() + input.len() * 3 / 5 + 1);
     let mut rest = input;

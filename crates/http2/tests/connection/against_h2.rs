@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 /// What one call does.
 #[derive(Clone, Debug)]
 struct Call {
-    /// Length of the request's body, and of the pieces in which it is sent.
+    /// Length of the request's body, and of the chunks in which it is sent.
     sent: usize,
     piece: usize,
     /// The request ends with trailers.
@@ -31,11 +31,11 @@ struct Call {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
-    /// One copied piece.
+    /// One copied chunk.
     Data,
-    /// Shared pieces.
+    /// Shared chunks.
     Bytes,
-    /// Pieces that are sent whenever the queue is short again, as for a watch stream.
+    /// Chunks that are sent whenever the queue is short again, as for a watch stream.
     Stream,
     /// Only headers, which end the stream.
     TrailersOnly,
@@ -99,7 +99,7 @@ fn any_scene() -> impl Strategy<Value = Scene> {
                 header_table_size: server.3,
                 output_mark: server.4,
                 writable_mark: 1000,
-                // One-byte windows cause an update per byte, which the budget would refuse.
+                // One-byte windows cause an update per byte, which the budget would reject.
                 idle_frame_burst: u32::MAX,
                 // The clock does not advance in this test.
                 linger_ms: 0,

@@ -36,7 +36,7 @@ struct Scene {
     server: Config,
     /// How many bytes are transferred at a time, in each direction.
     cuts: Vec<usize>,
-    /// The turn in which the server starts a graceful drain.
+    /// The iteration in which the server starts a graceful drain.
     drain: Option<usize>,
 }
 
@@ -53,7 +53,7 @@ fn any_config() -> impl Strategy<Value = Config> {
             header_table_size: table,
             output_mark: mark,
             writable_mark: 1000,
-            // One-byte windows cause an update per byte, which the budget would refuse.
+            // One-byte windows cause an update per byte, which the budget would reject.
             idle_frame_burst: u32::MAX,
             ..Config::default()
         },

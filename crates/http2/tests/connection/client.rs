@@ -303,7 +303,7 @@ fn any_frame() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// What the application does after each piece of input.
+/// What the application does after each chunk of input.
 #[derive(Clone, Copy, Debug)]
 enum Act {
     Open(bool),

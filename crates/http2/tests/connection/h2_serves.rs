@@ -105,7 +105,7 @@ struct Caller {
 }
 
 impl Caller {
-    /// Opens waiting calls as long as there is room.
+    /// Opens waiting calls as long as there is capacity.
     fn open(&mut self) {
         while let Some((length, is_given_up)) = self.waiting.pop() {
             let fields = [Field::indexed("te", b"trailers")];

@@ -41,8 +41,8 @@ fn any_frame() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// The result of some input: the events, and the frames written. WINDOW_UPDATEs are left out, since pieces may reach
-/// half of a window at another place.
+/// The result of some input: the events, and the frames written. WINDOW_UPDATEs are left out, since
+/// chunks may reach half of a window at another place.
 fn outcome(parts: &[&[u8]]) -> (Vec<String>, Vec<Frame>) {
     let mut server = Server::new(&Config::default());
     let events = joined(&mut server, parts);

@@ -227,7 +227,7 @@ fn the_smallest_mark_still_lets_one_frame_through() {
     assert_eq!(peer.written(), "< HEADERS 1\n< DATA 1 \"abc\" END");
 }
 
-/// A peer with wide windows, whose streams 1, 3, 5 and so on have got the heads of their answers.
+/// A peer with wide windows, whose streams 1, 3, 5 and so on have been sent their response headers.
 fn peer_with_streams(count: u32) -> Peer {
     let mut peer = Peer::new(&Config::default(), &[(4, 1 << 30)]);
     peer.feed(&window_update(0, 1 << 30));
@@ -250,7 +250,7 @@ fn a_small_answer_does_not_wait_behind_large_ones_for_long() {
     for (others, size) in [(3, 5), (200, 5), (200, 100_000)] {
         let mut peer = peer_with_streams(others + 1);
         for other in 1..=others {
-            // The first piece alone would be short.
+            // The first chunk alone would be short.
             let pieces = [Bytes::from_static(b"head"), large.clone()];
             peer.server.send_bytes(StreamId(2 * other + 1), pieces, true);
         }

@@ -218,7 +218,8 @@ pub(crate) fn feed(side: &mut impl Side, now_ms: u64, bytes: &[u8]) -> String {
     lines.join("\n")
 }
 
-/// Feeds bytes in parts; renders the events, and the error if there is one. The pieces of each body are joined.
+/// Feeds bytes in parts; renders the events, and the error if there is one. The chunks of each body
+/// are joined.
 pub(crate) fn joined(side: &mut impl Side, parts: &[&[u8]]) -> Vec<String> {
     let mut events = Vec::new();
     let mut bodies: Vec<(StreamId, Vec<u8>)> = Vec::new();

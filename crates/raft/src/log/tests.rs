@@ -4,7 +4,7 @@ use super::*;
 use crate::rng::Rng;
 use crate::storage::MemoryStorage;
 
-/// R2: `find_conflict_by_term` returns what its documentation says, also where the log is compacted.
+/// `find_conflict_by_term` returns what its documentation says, also where the log is compacted.
 #[test]
 fn find_conflict_by_term_matches_its_specification() {
     for seed in 0..300 {

@@ -1,5 +1,5 @@
-//! Invalid input is refused with an error, or with a panic if only the application itself can be at fault. Each text
-//! says what is wrong.
+//! Invalid input is rejected with an error, or with a panic if only the application itself can be
+//! at fault. Each message says what is wrong.
 
 use std::cell::Cell;
 use std::fmt::Debug;
@@ -146,7 +146,7 @@ fn a_cluster_is_founded_once_and_by_members() {
 
 // ---- Storage ----
 
-/// A storage that gives a wrong answer to one kind of question.
+/// A storage that returns a wrong result for one kind of query.
 struct Flawed {
     inner: MemoryStorage,
     flaw: Cell<Flaw>,

@@ -1,6 +1,6 @@
-//! Additional scripts in the format of etcd's. They cover what etcd's scripts do not, and bugs that raft libraries had.
-//! The expected output is that of the Go library. Each script is a separate test, so that `cargo xtask known-bugs` can
-//! name it.
+//! Additional scripts in the format of etcd's. They cover what etcd's scripts do not, and bugs that
+//! Raft libraries had. The expected output is that of the Go library. Each script is a separate
+//! test.
 
 use std::collections::BTreeSet;
 

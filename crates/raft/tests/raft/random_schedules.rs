@@ -104,7 +104,8 @@ impl Member {
         entries: &[Entry],
     ) {
         let log = self.node.as_mut().map(RawNode::storage_mut);
-        // A commit index that was not synced yet becomes durable with this write, because the file is written in order.
+        // A commit index that was not fsynced yet becomes durable with this write, because the file
+        // is written in order.
         let before = log.as_ref().map(|log| log.initial_state().expect("in memory").0);
         let hard_state = hard_state.or(before.filter(|before| !before.is_empty()));
         for storage in [Some(&mut self.disk), log].into_iter().flatten() {
@@ -758,10 +759,11 @@ impl Sim {
                 return;
             }
         }
-        // A member uses a new configuration once it has applied it, not (as in thesis §4.1) once it has it in its log.
-        // So some voters may not know yet that other members were removed, and may need their votes. The removed
-        // members may refuse, because their logs have additional entries that will never be committed. The cluster is
-        // then stuck, as it would be with etcd.
+        // A member uses a new configuration once it has applied it, not (as in thesis §4.1) once it
+        // has it in its log. So some voters may not know yet that other members were removed, and
+        // may need their votes. The removed members may withhold them, because their logs have
+        // additional entries that will never be committed. The cluster is then stuck, as it would
+        // be with etcd.
         let newest = self.newest_conf_state();
         let knows = |&&id: &&u64| self.members[id as usize - 1].conf_state == newest;
         if newest.voters.iter().filter(knows).count() <= newest.voters.len() / 2 {

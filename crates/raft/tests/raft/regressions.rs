@@ -1,5 +1,5 @@
-//! Tests for bugs that raft libraries had and that a script cannot show: reads, restarts, configurations, invalid
-//! messages. The numbers are those in `known-bugs.txt`.
+//! Tests for bugs that Raft libraries had and that a script cannot show: reads, restarts,
+//! configurations, invalid messages.
 
 use bytes::Bytes;
 use raft::{
@@ -79,7 +79,8 @@ fn request(from: u64, context: &'static [u8]) -> Message {
     Message { entries: vec![entry], ..message(MessageType::ReadIndex, from, 0) }
 }
 
-/// R5: the entries of an append must follow its index without a gap; etcd then indexed beyond the entries.
+/// The entries of an append must follow its index without a gap; etcd then indexed beyond the
+/// entries.
 #[test]
 fn entries_with_a_gap_are_refused() {
     let mut node = node(Config::new(1), &[1, 2, 3], &[]);
@@ -97,7 +98,7 @@ fn entries_with_a_gap_are_refused() {
     assert_eq!(node.storage().last_index(), 12);
 }
 
-/// R10: in a cluster with one voter, the read index request of a learner gets a response.
+/// In a cluster with one voter, the read index request of a learner gets a response.
 #[test]
 fn the_only_voter_answers_a_learner() {
     let mut node = leader(Config::new(1), &[1], &[2]);
@@ -111,7 +112,7 @@ fn the_only_voter_answers_a_learner() {
     assert_eq!(answers[0].entries[0].data, "r");
 }
 
-/// R11: without CheckQuorum a leader's lease would never end.
+/// Without CheckQuorum a leader's lease would never end.
 #[test]
 fn lease_based_reads_need_the_check_of_the_quorum() {
     let config = Config { read_only_option: ReadOnlyOption::LeaseBased, ..Config::new(1) };
@@ -120,8 +121,8 @@ fn lease_based_reads_need_the_check_of_the_quorum() {
     Config { check_quorum: true, ..config }.validate().expect("with a check");
 }
 
-/// R14: there are two read requests with equal contexts, and the heartbeat response for the first one is late. It does
-/// not confirm the second.
+/// There are two read requests with equal contexts, and the heartbeat response for the first one is
+/// late. It does not confirm the second.
 #[test]
 fn a_late_heartbeat_response_confirms_no_later_read() {
     let mut node = leader(Config::new(1), &[1, 2, 3], &[]);
@@ -141,8 +142,8 @@ fn a_late_heartbeat_response_confirms_no_later_read() {
     }
 }
 
-/// R15 (raft #442): in Go, a snapshot was modified while it was being sent. Here each returned snapshot is an
-/// independent value.
+/// In the Go library (etcd-io/raft#442), a snapshot was modified while it was being sent. Here each
+/// returned snapshot is an independent value.
 #[test]
 fn a_snapshot_handed_out_is_a_value() {
     let storage = MemoryStorage::new();
@@ -154,7 +155,7 @@ fn a_snapshot_handed_out_is_a_value() {
     is_shared(&handed_out);
 }
 
-/// R20: a read that arrives before the leader has committed an entry in its term waits until then.
+/// A read that arrives before the leader has committed an entry in its term waits until then.
 #[test]
 fn a_read_before_the_first_commit_waits() {
     let mut node = leader(Config::new(1), &[1, 2, 3], &[]);
@@ -174,7 +175,8 @@ fn a_read_before_the_first_commit_waits() {
     assert!(messages.iter().any(|m| m.msg_type == MessageType::ReadIndexResp && m.to == 3));
 }
 
-/// R21: a leader that hears from no other member stops answering reads after an election timeout, even with a lease.
+/// A leader that hears from no other member stops answering reads after an election timeout, even
+/// with a lease.
 #[test]
 fn a_lease_ends() {
     let config = Config {
@@ -194,7 +196,7 @@ fn a_lease_ends() {
     assert_eq!(settle(&mut node).1, []);
 }
 
-/// R22: the acknowledgement of a snapshot does not count for a newer one that is still being written.
+/// The acknowledgement of a snapshot does not count for a newer one that is still being written.
 #[test]
 fn an_older_snapshot_does_not_stand_for_a_newer_one() {
     let config = Config { async_storage_writes: true, ..Config::new(1) };
@@ -227,7 +229,7 @@ fn an_older_snapshot_does_not_stand_for_a_newer_one() {
     }
 }
 
-/// R25: the term of the entry before the first is that of the snapshot.
+/// The term of the entry before the first is that of the snapshot.
 #[test]
 fn a_storage_knows_the_term_of_its_snapshot() {
     let node = node(Config::new(1), &[1, 2, 3], &[]);
@@ -241,8 +243,8 @@ fn a_storage_knows_the_term_of_its_snapshot() {
     assert!(messages.iter().all(|m| !m.reject), "{messages:?}");
 }
 
-/// R27: the member crashed after it installed a snapshot and before it saved the hard state, so the stored hard state
-/// is older.
+/// The member crashed after it installed a snapshot and before it saved the hard state, so the
+/// stored hard state is older.
 #[test]
 fn a_hard_state_older_than_the_snapshot_is_brought_up() {
     let mut storage = MemoryStorage::new();
@@ -253,7 +255,7 @@ fn a_hard_state_older_than_the_snapshot_is_brought_up() {
     let node = RawNode::new(Config::new(1), storage).expect("it starts");
     let expected = HardState { term: 4, vote: 0, commit: 20 };
     assert_eq!(node.basic_status().hard_state, expected);
-    // A commit index beyond the log means damage, and is refused.
+    // A commit index beyond the log means corruption, and is rejected.
     let mut storage = MemoryStorage::new();
     storage.apply_snapshot(snapshot(20, &[1, 2, 3], &[])).expect("empty before");
     storage.set_hard_state(HardState { term: 4, vote: 2, commit: 21 });

@@ -1,4 +1,4 @@
-//! The ends of validity that are reported, and the renewal of self-signed certificates.
+//! Certificate expiry reporting, and the renewal of self-signed certificates.
 
 use std::fs;
 use std::time::{Duration, UNIX_EPOCH};

@@ -48,7 +48,7 @@ fn unusable_files_are_reported_with_go_error_texts() {
     }
 }
 
-/// A running server and client, with their files in a folder.
+/// A running server and client, with their files in a directory.
 struct Running {
     folder: Folder,
     server: Acceptor,

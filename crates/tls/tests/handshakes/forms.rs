@@ -217,7 +217,7 @@ fn a_short_key_of_an_authority_and_sha_1_are_named_by_the_side_that_refuses_them
     own.trusted_ca = Some(folder.path("old.crt"));
     assert!(error(&own).contains(short) && error(&own).contains("old.crt"), "{}", error(&own));
 
-    // Beside a good authority it is no reason not to start.
+    // If the bundle also has a valid CA, this does not prevent startup.
     let read = |name| fs::read(folder.path(name)).expect("a file");
     own.trusted_ca = Some(folder.write("both.crt", [read("ca.crt"), read("old.crt")].concat()));
     let text = meet(&own, &client, "localhost").server_text();

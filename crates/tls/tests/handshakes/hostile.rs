@@ -16,7 +16,7 @@ fn server(folder: &Folder) -> (Acceptor, Connector) {
     (Acceptor::new(&server, &["h2"]).expect("a server"), client)
 }
 
-/// Sends these bytes to the server and nothing more. Returns the server's error and its answer.
+/// Sends these bytes to the server and nothing more. Returns the server's error and its response.
 fn send(bytes: &[u8]) -> (String, Vec<u8>) {
     let folder = Folder::new();
     let (server, _) = server(&folder);

@@ -11,7 +11,7 @@ use tls::{Acceptor, Connector, Options, Refused, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// A temporary folder, which is deleted when the test ends.
+/// A temporary directory, which is deleted when the test ends.
 pub(crate) struct Folder(PathBuf);
 
 impl Folder {

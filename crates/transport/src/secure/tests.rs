@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::{Call, Connections, PeerUrl};
 
-/// The name of all authorities, so that only their keys tell them apart.
+/// The name of all CAs, so that only their keys tell them apart.
 const AUTHORITY: &str = "peers";
 
 fn write(folder: &Scratch, name: &str, text: &str) -> PathBuf {
@@ -19,7 +19,8 @@ fn write(folder: &Scratch, name: &str, text: &str) -> PathBuf {
     path
 }
 
-/// The files of a member that has a certificate of `issuer` for these names, and trusts the authority `trusted`.
+/// The files of a member that has a certificate of `issuer` for these names, and trusts the CA
+/// `trusted`.
 fn issue(
     issuer: &Authority,
     folder: &Scratch,
@@ -207,7 +208,8 @@ fn invalid_handshakes_are_refused() {
     }
 }
 
-/// Asks over kept connections, and replaces the trusted authority of one side. The questions must fail after a while.
+/// Sends requests over pooled connections, and replaces the trusted CA of one side. The requests
+/// must fail after a while.
 async fn distrust_takes_effect(is_at_server: bool) {
     const LIMIT: Duration = Duration::from_secs(60);
     let folder = Scratch::new("tls");

@@ -18,8 +18,8 @@ fn unhex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(|pair| value(pair[0]) << 4 | value(pair[1])).collect()
 }
 
-/// Gives `bytes` to a decoder in pieces of these sizes, over and over. `take` passes a piece on, and returns the messages
-/// that are complete then.
+/// Gives `bytes` to a decoder in chunks of these sizes, over and over. `take` passes a chunk on,
+/// and returns the messages that are complete then.
 fn decode(
     bytes: &[u8],
     sizes: &[usize],

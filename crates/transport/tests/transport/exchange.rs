@@ -89,7 +89,7 @@ fn a_snapshot_arrives_with_its_database() {
     let message = snapshot(1, 2, 0x1234);
     one.transport.send_snapshot(outgoing(&message, &db));
     assert_eq!(two.wait_message(), message);
-    // The database is complete before raft gets the message.
+    // The database is complete before Raft gets the message.
     assert_eq!(read(&two.disk, "/member/snap/0000000000001234.snap.db"), db);
     let status = one.wait(|event| match event {
         Event::Snapshot { to: 2, status } => Some(status),
@@ -352,7 +352,7 @@ fn many_messages_at_once_arrive_or_are_said_to_be_lost() {
     };
     let sent = 2 * transport::STREAM_MESSAGES_MAX as u64;
     one.transport.send((0..sent).map(message));
-    // Then sends one more message until it arrives, which it does when there is room again.
+    // Then sends one more message until it arrives, which it does when there is capacity again.
     let mut last = 0;
     let mut received = 0;
     let deadline = Instant::now() + LIMIT;

@@ -1,7 +1,8 @@
 //! Compares the verifier with Go's `crypto/x509`, on the chains that `conformance/go/cmd/chains` generates.
 //!
-//! The verdicts differ between releases of Go, so this test reads a recorded sample. `conformance/chains.sh` runs it on thousands of
-//! chains from the pinned release, whose file it names in `CHAINS_FILE`.
+//! The results differ between releases of Go, so this test reads a recorded sample.
+//! `conformance/chains.sh` runs it on thousands of chains from the pinned release, whose file it
+//! names in `CHAINS_FILE`.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
@@ -17,11 +18,11 @@ use x509::{Certificate, Error, Revoked, Role, Roots, Validity};
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/testdata/chains.jsonl");
 
-/// A reason to refuse what Go accepts.
+/// A reason to reject what Go accepts.
 struct Difference {
     /// Words of its row in `docs/reference/differences.md`.
     row: &'static str,
-    /// The most of 10,000 chains that it may explain, so that a fault cannot hide behind it.
+    /// The maximum number of chains in 10,000 that it may explain, so that it cannot hide a bug.
     share_max: usize,
     /// Gets the text of our error.
     applies: fn(&Case, &str) -> bool,
@@ -59,7 +60,7 @@ const DIFFERENCES: [Difference; 7] = [
     },
 ];
 
-/// A chain, and Go's verdict on it.
+/// A chain, and Go's result on it.
 #[derive(Deserialize)]
 struct Case {
     index: u64,
@@ -102,7 +103,7 @@ impl Case {
         roots.verify(&chain[0], &chain[1..], role, self.now)
     }
 
-    /// If so, Go follows paths that we do not, and may refuse the chain for another reason.
+    /// If so, Go follows paths that we do not, and may reject the chain for another reason.
     fn has_short_key(&self) -> bool {
         certificates(&self.roots)
             .chain(certificates(&self.chain))
@@ -162,7 +163,7 @@ impl Case {
     }
 }
 
-/// An error's text without the details: names, dates, and guesses about the issuer.
+/// An error's message without the details: names, dates, and guesses about the issuer.
 fn cause(text: &str) -> &str {
     let text = text.strip_prefix("x509: ").unwrap_or(text);
     text.split([':', '(']).next().unwrap_or(text)

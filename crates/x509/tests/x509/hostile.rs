@@ -1,4 +1,4 @@
-//! Chains and revocation lists that are made to cost much, or are damaged.
+//! Chains and revocation lists that are made to cost much, or are malformed.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -33,7 +33,7 @@ impl Holder {
         other.params.signed_by(&other.key, &self.issuer()).expect("a certificate").der().to_vec()
     }
 
-    /// Verifies a client's chain with this one as the root, and returns the error's text.
+    /// Verifies a client's chain with this one as the root, and returns the error's message.
     fn judge(&self, chain: &[Vec<u8>]) -> String {
         let mut roots = Roots::default();
         roots.add(Certificate::parse(&self.sign(self)).expect("a root"));

@@ -1,4 +1,5 @@
-//! Tests of the verification of certificate chains, against Go's verdicts and with hostile certificates.
+//! Tests of the verification of certificate chains, against Go's results and with hostile
+//! certificates.
 
 mod go;
 mod hostile;

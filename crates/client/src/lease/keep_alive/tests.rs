@@ -31,7 +31,7 @@ fn a_lease_ends_while_the_machine_is_suspended() {
     assert!(ends.try_recv().is_err());
     leases.remove_ended(now + Duration::from_secs(125));
     assert!(matches!(ends.try_recv(), Ok(Error::KeepAliveHalted)));
-    // The program sees that the lease has expired even if the task does nothing.
+    // The application sees that the lease has expired even if the task does nothing.
     deadline.set(now);
     assert!(deadline.is_over());
 }

@@ -21,7 +21,7 @@ struct Played {
     unanswered: Vec<WatchCreateRequest>,
 }
 
-/// How a server treats an id in a request.
+/// How a server treats an ID in a request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum ChosenId {
     Taken,
@@ -263,7 +263,7 @@ fn the_server_says_why_it_ends_a_watcher() {
             played.created(watch_id, 10);
         }
         let end = WatchResponse {
-            // Watchers that were never created have no id.
+            // Watchers that were never created have no ID.
             watch_id: if number == 0 { watch_id } else { -1 },
             created: number != 0,
             canceled: true,

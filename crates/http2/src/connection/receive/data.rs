@@ -1,4 +1,4 @@
-//! DATA frames. Their content is handed out as it arrives, and counts against the windows.
+//! DATA frames. Their content is delivered as it arrives, and counts against the windows.
 
 use super::{FrameEvent, FrameResult, RECEIVED_RETURNS, protocol_error};
 use crate::{
@@ -79,7 +79,7 @@ impl<H: Half> Connection<H> {
         }
     }
 
-    /// Hands out as much of the DATA frame as has arrived.
+    /// Delivers as much of the DATA frame as has arrived.
     pub(super) fn continue_data<'i>(
         &mut self,
         input: &mut &'i [u8],

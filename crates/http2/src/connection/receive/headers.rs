@@ -78,7 +78,8 @@ impl<H: Half> Connection<H> {
         payload: &[u8],
     ) -> FrameResult<'i> {
         self.charge_idle_frames(1)?;
-        // As in grpc-go, a block far beyond the limit on header lists is refused before all of it has arrived.
+        // As in grpc-go, a block far beyond the limit on header lists is rejected before all of it
+        // has arrived.
         let block_max = (self.config.max_header_list as usize).max(FRAME_SIZE_DEFAULT as usize) * 2;
         if self.inbound.block.len() + payload.len() > block_max {
             return Err(Error::new(ErrorCode::ENHANCE_YOUR_CALM, "header block too long"));

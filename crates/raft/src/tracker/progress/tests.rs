@@ -3,8 +3,8 @@
 use super::*;
 use crate::rng::Rng;
 
-/// R3, R6: after any sequence of events the bytes in flight add up, and the next index is greater than the match
-/// index.
+/// After any sequence of events the bytes in flight add up, and the next index is greater than the
+/// match index.
 #[test]
 fn any_history_keeps_the_invariants() {
     for seed in 0..200 {

@@ -1,4 +1,4 @@
-//! Requests over kept connections, to a transport and to peers that misbehave.
+//! Requests over pooled connections, to a transport and to peers that misbehave.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ async fn serve(socket: TcpStream, react: impl Fn(usize) -> Reaction) -> Option<(
     None
 }
 
-/// Renews leases. Returns the result, and the position and the time to live of each answer.
+/// Renews leases. Returns the result, and the position and the TTL of each response.
 async fn renew(
     url: &PeerUrl,
     ids: &[i64],
@@ -102,7 +102,8 @@ async fn renew(
     (result.ok(), answers)
 }
 
-/// Asks for times to live. Returns the result, and the position and the number of keys of each answer, by position.
+/// Asks for TTLs. Returns the result, and the position and the number of keys of each response, by
+/// position.
 async fn times_to_live(
     url: &PeerUrl,
     leases: &[(i64, bool)],
@@ -232,7 +233,7 @@ async fn a_connection_that_is_served_once_says_so_and_ends() {
 async fn one_request_asks_for_many_times_to_live() {
     let node = Node::start(1);
     let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
-    // The node refuses the third.
+    // The node rejects the third.
     let leases = [(8, true), (0, true), (1, false), (8, false)];
     for count in [leases.len(), RENEWALS_PER_REQUEST_MAX] {
         let asked: Vec<_> = leases.into_iter().cycle().take(count).collect();
@@ -281,7 +282,8 @@ async fn a_slow_renewal_does_not_delay_the_others_of_its_request() {
     let node = Node::start(1);
     let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
     let mut parts = Vec::new();
-    // The slow ones end only after the answer to the other has arrived: the last with a time to live, the first with none.
+    // The slow ones end only after the response to the other has arrived: the last with a TTL, the
+    // first with none.
     let on_answers = |answers: Vec<transport::Renewed>| {
         parts.push(answers.iter().map(|it| (it.position, it.ttl)).collect::<Vec<_>>());
         let mut slow = std::mem::take(&mut *node.owner.slow_renewals.lock());

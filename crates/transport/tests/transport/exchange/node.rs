@@ -24,7 +24,7 @@ use wal::snap::Snapshotter;
 pub(crate) const CLUSTER: u64 = 0xc1;
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 pub(crate) const SNAP: &str = "/member/snap";
-/// The lease whose renewals the test answers itself.
+/// The lease whose keep-alives the test answers itself.
 pub(crate) const SLOW_LEASE: i64 = 3;
 
 /// Passes events to the test, and answers requests as a member would.
@@ -237,7 +237,7 @@ impl Node {
         })
     }
 
-    /// Waits until a message to a peer was lost, and returns the peer's id.
+    /// Waits until a message to a peer was lost, and returns the peer's ID.
     pub(crate) fn wait_unreachable(&self) -> u64 {
         self.wait(|event| match event {
             Event::Unreachable(id) => Some(id),
@@ -268,7 +268,7 @@ impl Node {
         }
     }
 
-    /// Waits until the folder of snapshots has these files and no others.
+    /// Waits until the snapshot directory has these files and no others.
     pub(crate) fn wait_files(&self, names: &[&str]) {
         let deadline = Instant::now() + LIMIT;
         loop {
@@ -286,7 +286,7 @@ impl Node {
         self.transport.open_streams(other.id)
     }
 
-    /// Sends a raw request and returns the answer, head and body.
+    /// Sends a raw request and returns the response, headers and body.
     pub(crate) fn ask(&self, request: &str) -> String {
         let mut stream = TcpStream::connect(&self.address).expect("a connection");
         stream.write_all(request.as_bytes()).expect("a request");

@@ -1,8 +1,8 @@
-//! Requests to the peer port, most of which no honest member makes, and etcd's answers.
+//! Requests to the peer port, most of which no honest member makes, and etcd's responses.
 
 use super::node::{HONEST, Node};
 
-/// A request's first line, its headers and its body, and texts that the answer must contain.
+/// A request's first line, its headers and its body, and texts that the response must contain.
 type Case = (&'static str, &'static str, &'static str, &'static [&'static str]);
 
 #[rustfmt::skip]

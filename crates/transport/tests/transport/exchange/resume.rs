@@ -65,8 +65,8 @@ fn cutting_relay(node: &Node, bytes: u64) -> String {
     url
 }
 
-/// Starts a peer that, like etcd, knows no page for resuming, and whose connections break. Returns its URL and the lines
-/// of its requests.
+/// Starts a peer that, like etcd, has no endpoint for resuming, and whose connections break.
+/// Returns its URL and the lines of its requests.
 fn peer_without_resuming() -> (String, Receiver<String>) {
     let (listener, url) = listen();
     let (lines, requests) = channel();
@@ -101,7 +101,7 @@ impl<'a> Post<'a> {
         Self { id: 1, size: db.len(), index: 7, offset: None, bytes: db, breaks: false }
     }
 
-    /// Sends the request and returns the answer.
+    /// Sends the request and returns the response.
     fn send(self, node: &Node) -> String {
         let mut body = Vec::new();
         MessageEncoder::encode(&snapshot(1, 2, self.index), &mut body);

@@ -82,7 +82,7 @@ impl AsyncWrite for Pipe {
 }
 
 impl Pipe {
-    /// Requests the stream `message` of the node. Returns the connection, and the head of the response.
+    /// Requests the stream `message` of the node. Returns the connection, and the response headers.
     fn open_with(node: &Node, version: &str) -> (Self, String) {
         Self::request(Self::default(), node, version)
     }

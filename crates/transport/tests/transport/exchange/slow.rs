@@ -13,7 +13,7 @@ use super::node::{
     CLUSTER, HONEST, LIMIT, Node, database, join, listen, message, outgoing, snapshot,
 };
 
-/// Sends a request, and then its body byte by byte until there is an answer, which it returns.
+/// Sends a request, and then its body byte by byte until there is a response, which it returns.
 fn trickle(address: &str, path: &str, begin: &[u8]) -> thread::JoinHandle<String> {
     let mut stream = TcpStream::connect(address).expect("a connection");
     let head =
@@ -23,7 +23,7 @@ fn trickle(address: &str, path: &str, begin: &[u8]) -> thread::JoinHandle<String
     let mut receiver = stream.try_clone().expect("a socket");
     let answered = thread::spawn(move || {
         let mut answer = Vec::new();
-        // A server that refuses to read on resets the connection after its answer.
+        // A server that stops reading resets the connection after its response.
         let _ = receiver.read_to_end(&mut answer);
         String::from_utf8(answer).expect("text")
     });
