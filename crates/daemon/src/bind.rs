@@ -13,10 +13,9 @@ use socket2::{Domain, Socket, Type};
 
 use crate::Url;
 
-/// How many connections the kernel may keep until they are accepted: as many as the system permits
-/// (`net.core.somaxconn`), as in Go.
+/// The listen backlog: the system's maximum (`net.core.somaxconn`), as in Go.
 const BACKLOG: i32 = i32::MAX;
-/// How long the lookup of a host may take.
+/// The timeout of a DNS lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why an address can't be bound, in Go's words.
@@ -42,7 +41,7 @@ impl BindError {
 /// Binds the address of a URL. With `reuse_port`, other processes may bind it too (`--socket-reuse-port`).
 ///
 /// # Errors
-/// With Go's text, if the address can't be resolved or bound.
+/// With Go's error message, if the address can't be resolved or bound.
 pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, BindError> {
     let (host, port) = url.host_port().unwrap_or_default();
     let port = if port.is_empty() { "0" } else { port };
@@ -62,7 +61,8 @@ pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, BindError> {
 /// DIFF(etcd): etcd removes any file at the path, even a socket that is in use.
 ///
 /// # Errors
-/// With Go's text, if the socket is in use, or the path is another kind of file or can't be bound.
+/// With Go's error message, if the socket is in use, or the path is another kind of file or can't
+/// be bound.
 pub fn unix(path: &str) -> Result<UnixListener, BindError> {
     let is_socket = std::fs::metadata(path).is_ok_and(|file| file.file_type().is_socket());
     if is_socket && UnixStream::connect(path).is_err() {

@@ -1,7 +1,7 @@
-//! What a server process needs from its host, whether it is a member or a proxy.
+//! Logging, listening sockets and systemd integration, shared by the server and the proxy.
 //!
-//! A program calls [`log::init`] first, opens its ports with [`bind`], and calls [`systemd::ready`] once it serves. Log
-//! lines and errors have the form that they have in etcd.
+//! A binary calls [`log::init`] first, opens its ports with [`bind`], and calls [`systemd::ready`]
+//! once it serves. Log lines and errors have etcd's format.
 
 pub mod bind;
 pub mod log;

@@ -38,7 +38,7 @@ use writers::Writers;
 /// [`LogOptions::http2_debug`].
 pub const HTTP2_FIELDS_TARGET: &str = "http2";
 
-/// Nothing waits longer than this for an output that takes nothing.
+/// How long to wait for a blocked output.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeouts after a shutdown, when waiting for a slow reader harms no client.
 const FLUSH: Timeouts = Timeouts { stall: STALL_TIMEOUT, total: None };
@@ -73,7 +73,7 @@ pub enum Format {
     Console,
 }
 
-/// A place to which lines are written.
+/// A log destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Standard error.
@@ -82,7 +82,7 @@ pub enum Output {
     Stdout,
     /// A file to which lines are appended.
     File(PathBuf),
-    /// A file that is replaced by a new one when it is full.
+    /// A file with size-based rotation.
     RotatedFile(PathBuf, Rotation),
 }
 
@@ -113,8 +113,9 @@ pub fn parse_level(text: &str) -> Option<Level> {
 
 /// Sends all lines of the process to the outputs of `options`.
 ///
-/// Lines are written in the background, and dropped if an output is far behind. They are flushed when `main` returns, and
-/// at [`std::process::exit`]. Call [`flush`] before the process ends in any other way.
+/// Lines are written in the background, and dropped if an output is far behind. They are flushed
+/// when `main` returns, and at [`std::process::exit`]. Call [`flush`] before the process exits in
+/// any other way.
 ///
 /// # Errors
 /// If a file can't be opened, or the process has a log already.
@@ -136,19 +137,19 @@ pub fn init_with_journal(options: &LogOptions, journal: Option<Journal>) -> io::
     platform::at_exit(flush_at_exit)
 }
 
-/// Waits until all earlier lines are written, if the log is that of [`init`]. It gives up on an output that takes nothing
-/// for 3 seconds.
+/// Waits until all earlier lines are written, if the log is that of [`init`]. It gives up on an
+/// output that is blocked for 3 seconds.
 pub fn flush() {
     with_log(|log| log.writers.flush(FLUSH));
 }
 
-/// Like [`flush`], for a process that must end soon. It waits for at most 5 seconds.
+/// Like [`flush`], for a process that must exit soon. It waits for at most 5 seconds.
 pub fn flush_briefly() {
     with_log(|log| log.writers.flush(BRIEF_FLUSH));
 }
 
-/// Prints the last line of a program that fails to standard error, after the lines of its log if it has one. Unlike
-/// `eprintln!`, this gives up if standard error is stuck.
+/// Prints a fatal error to standard error, after any queued log lines. Unlike `eprintln!`, this
+/// gives up if standard error is blocked.
 pub fn print_error(text: &str) {
     let print = |writers: &Writers| {
         writers.push_plain(text);
@@ -186,7 +187,7 @@ pub fn level() -> Level {
 /// Changes the least severe level that is written, if the log is that of [`init`].
 pub fn set_level(level: Level) {
     with_log(|log| log.set_level(level));
-    // Each place that logs remembers whether its lines are wanted.
+    // Each call site caches whether it is enabled.
     tracing::callsite::rebuild_interest_cache();
 }
 

@@ -16,8 +16,8 @@ pub fn stopping() {
     report("STOPPING=1");
 }
 
-/// Sends a state without waiting. If the manager's queue is full, a thread waits for room, because a service whose
-/// `READY=1` is lost gets killed.
+/// Sends a state without waiting. If the manager's queue is full, a background thread makes a
+/// blocking send, because a service whose `READY=1` is lost gets killed.
 fn report(state: &'static str) {
     let Some(manager) = Manager::find() else { return };
     match manager.send(state, Delivery::Optional) {

@@ -1,4 +1,4 @@
-//! Reassembles messages from the pieces of a response body.
+//! Reassembles messages from the chunks of a response body.
 
 use api::error::transport;
 use api::frame::PREFIX_BYTES;

@@ -1,4 +1,4 @@
-//! The state of one call: what has arrived of its response.
+//! The receive state of one RPC.
 
 use std::collections::VecDeque;
 
@@ -58,7 +58,7 @@ pub(crate) struct Call {
     messages: VecDeque<Bytes>,
     /// Invariant: the memory that `messages` take, including that of empty ones.
     untaken: usize,
-    /// Bytes of the flow-control window to give back once there is room for more messages.
+    /// Flow-control credit, in bytes, that is withheld until the caller consumes more messages.
     pub(crate) held: usize,
     /// The bytes of the response body that have arrived.
     pub(crate) received: u64,
@@ -82,7 +82,7 @@ impl Call {
         }
     }
 
-    /// Adds a piece of the response body.
+    /// Adds a chunk of the response body.
     ///
     /// # Errors
     /// The status with which the call must end, because its messages can't be read.
@@ -135,7 +135,7 @@ impl Call {
 
     /// The length of a unary call's response while it is arriving.
     pub(crate) fn arriving_length(&self) -> Option<usize> {
-        self.assembly.length().filter(|_| self.kind == Kind::Unary)
+        if self.kind == Kind::Unary { self.assembly.length() } else { None }
     }
 
     pub(crate) fn is_streaming(&self) -> bool {

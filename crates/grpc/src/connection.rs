@@ -1,4 +1,4 @@
-//! A connection with its calls.
+//! A client connection and its in-flight RPCs.
 
 use std::fmt;
 
@@ -16,18 +16,19 @@ use crate::status;
 /// longer refilled, so that the server stops sending.
 pub const UNTAKEN_MAX: usize = 1 << 20;
 
-/// The fields without which gRPC servers refuse a call.
+/// The headers that gRPC servers require.
 pub const REQUIRED_FIELDS: [Field<'static>; 2] =
     [Field::indexed("content-type", b"application/grpc"), Field::indexed("te", b"trailers")];
 
-/// The first flow-control window of a call: how many bytes a server may send before the client has read them.
+/// The initial flow-control window of a call: how many bytes a server may send before the client
+/// has read them.
 const FIRST_WINDOW_BYTES: u32 = 4 << 20;
 
 /// The window of a call that has used up its first one, and whose owner keeps up. One window arrives in each round trip,
 /// and grpc-go's grows to this size.
 const WIDE_WINDOW_BYTES: u32 = 16 << 20;
 
-/// The window of the whole connection. Up to three calls that are not read leave room for the others.
+/// The connection-level window. Up to three unread streams cannot block the others.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * WIDE_WINDOW_BYTES;
 
 /// The largest headers or trailers that are accepted, in bytes. Trailers contain error messages.
@@ -280,7 +281,7 @@ impl Connection {
         }
     }
 
-    /// Tells the pacer how far a call has come.
+    /// Reports an RPC's progress to the pacer.
     fn pace(&mut self, call: CallId) {
         let Some(pacer) = &mut self.pacer else { return };
         match self.calls.get(&call).filter(|known| known.end.is_none()).map(Call::arriving_length) {
@@ -317,8 +318,8 @@ impl Connection {
         self.http2.is_established()
     }
 
-    /// Whether further calls belong on a new connection, because the server takes none or the stream IDs are running out. The
-    /// server still answers those that it has.
+    /// Whether new RPCs need a new connection, because the server accepts no more or stream IDs are
+    /// running out. In-flight RPCs still complete.
     pub fn is_going_away(&self) -> bool {
         self.is_going_away || self.calls_left == 0
     }

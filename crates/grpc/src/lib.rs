@@ -1,5 +1,5 @@
-//! gRPC on top of [`http2`], without sockets, clocks, tasks or locks. The module [`server`] has the server's half; the
-//! rest is the client's.
+//! Sans-I/O gRPC on top of [`http2`]: no sockets, clocks, tasks or locks. The [`server`] module is
+//! the server side; the rest is the client.
 //!
 //! The client is a state machine that takes calls and returns messages and statuses. A [`Connection`] is plain data and
 //! belongs to the task that owns the socket. Its calls have [`CallId`]s; [`Next`] is the next item of a call, and [`End`]
@@ -10,9 +10,10 @@
 //!   socket bytes --receive()--> CallId with news --next()--> Message, Message, ..., End
 //! ```
 //!
-//! Statuses have the codes and messages of grpc-go. That includes those that the client makes itself, for example when
-//! a stream was reset or a response is not gRPC. An [`End`] tells whether it is certain that the server has not begun
-//! to process the request; if so, any request can be repeated.
+//! Statuses have the codes and messages of grpc-go. That includes those that the client makes
+//! itself, for example when a stream was reset or a response is not gRPC. An [`End`] tells whether
+//! it is certain that the server has not begun to process the request; if so, any request can be
+//! retried.
 //!
 //! The memory that a server can make the client use is bounded. Each message is limited by the length given when the
 //! call was started, and messages that were not taken yet by [`UNTAKEN_MAX`] plus one flow-control window. A unary call

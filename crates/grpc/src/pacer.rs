@@ -1,8 +1,9 @@
-//! Lets only a few large responses arrive at a time.
+//! Uses flow control to limit how many large responses arrive concurrently.
 //!
-//! A server sends all responses interleaved, so a client with many calls would hold most of each before the first is complete.
-//! With a pacer, a unary call has a small flow-control window, which is opened when the response's length is known and
-//! there is room. A response waits only for others that the server has begun to send, never for the client.
+//! A server sends all responses interleaved, so a client with many calls would hold most of each
+//! before the first is complete. With a pacer, a unary call has a small flow-control window, which
+//! is opened when the response's length is known and it fits the byte budget. A response waits only
+//! for others that the server has begun to send, never for the client.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ pub(crate) struct Pacer {
 }
 
 impl Pacer {
-    /// Notes that a part of a response of this length has arrived.
+    /// Records that a chunk of a response of this length has arrived.
     pub(crate) fn on_part(&mut self, http2: &mut Client, stream: StreamId, length: usize) {
         if length <= Account::SMALL_BYTES_MAX {
             // Padding uses the window, too.
@@ -40,7 +41,7 @@ impl Pacer {
         }
     }
 
-    /// Notes that a call has ended.
+    /// Records that an RPC has ended.
     pub(crate) fn on_end(&mut self, http2: &mut Client, stream: StreamId) {
         self.waiting.remove(&stream);
         self.arriving_bytes -= self.arriving.remove(&stream).unwrap_or(0);

@@ -1,9 +1,10 @@
-//! The server's half of gRPC: the rules of grpc-go, for a caller that owns an [`http2::Server`]. A member and the proxy
-//! use it, so that both answer alike.
+//! Server-side gRPC with grpc-go's behaviour, for a caller that owns an [`http2::Server`]. The
+//! server and the proxy share it, so that they respond identically.
 //!
-//! [`accept`] turns the head of a request into a [`Head`] or a [`Refusal`]. A [`MessageReader`] cuts the body into
-//! messages as it arrives, and [`ReceivedFrame`] takes them from a buffer. A response begins with [`head_fields`] and ends
-//! with [`StatusFields`]. [`Keepalive`] decides about the PINGs of a connection.
+//! [`accept`] parses request headers into a [`Head`] or a [`Refusal`]. A [`MessageReader`] splits
+//! the body into messages as it arrives, and [`ReceivedFrame`] takes them from a buffer. A response
+//! begins with [`head_fields`] and ends with [`StatusFields`]. [`Keepalive`] enforces the PING
+//! policy.
 //!
 //! The caller keeps the state of its calls, because it decides how much memory they may take and which is served next.
 

@@ -1,4 +1,4 @@
-//! Calls, answered by the server side of `http2`. Data arrives in pieces of any size.
+//! Calls, answered by the server side of `http2`. Data arrives in chunks of any size.
 
 use api::etcdserverpb::RangeRequest;
 use api::frame;

@@ -1,9 +1,9 @@
 //! Finds the busiest keys, prefixes and clients of the last minute, and the slowest requests of the last hour, in bounded
 //! memory.
 //!
-//! A thread that serves requests asks its [`Sampler`] whether to count a request, and adds those to its [`Window`]. A
-//! [`Summary`] adds up the windows of all threads. [`Slowest`] keeps single requests. Times are arguments, and count from
-//! an origin that all threads share.
+//! A thread that serves requests asks its [`Sampler`] whether to count a request, and adds those to
+//! its [`Window`]. A [`Summary`] merges the windows of all threads. [`Slowest`] keeps individual
+//! requests. Times are arguments, and count from an origin that all threads share.
 
 mod load;
 mod names;

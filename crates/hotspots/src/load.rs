@@ -2,14 +2,14 @@
 
 use std::ops::AddAssign;
 
-/// The sums over some requests.
+/// The total cost of a set of requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
     /// The number of requests.
     pub requests: u64,
     /// The size of the requests and their responses.
     pub bytes: u64,
-    /// The time until they were answered, in nanoseconds.
+    /// Their total latency, in nanoseconds.
     pub nanos: u64,
 }
 

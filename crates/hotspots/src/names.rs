@@ -3,12 +3,14 @@
 /// Names are told apart by this many bytes, and by whether they are longer.
 pub const NAME_BYTES_MAX: usize = 256;
 
-/// Cuts a name after one byte more than [`NAME_BYTES_MAX`], so that a reader can tell that it was longer.
+/// Truncates a name after one byte more than [`NAME_BYTES_MAX`], so that a reader can tell that it
+/// was longer.
 pub(crate) fn cut(name: &[u8]) -> &[u8] {
     name.get(..=NAME_BYTES_MAX).unwrap_or(name)
 }
 
-/// The first two folders of a key, such as `/registry/pods/`. It is empty if the key has no slash.
+/// The first two path segments of a key, such as `/registry/pods/`. It is empty if the key has no
+/// slash.
 #[must_use]
 pub fn prefix(key: &[u8]) -> &[u8] {
     let key = cut(key);

@@ -1,4 +1,4 @@
-//! Chooses the requests that are counted.
+//! Adaptive random sampling of requests.
 
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ impl Cost {
     }
 }
 
-/// Samples requests of one [`Cost`] at random. It takes 500 samples a second until their distance is the usual one for
-/// that cost, and never more than 3,600.
+/// Samples requests of one [`Cost`] at random. It takes 500 samples a second until the sampling
+/// interval reaches the usual one for that cost, and never more than 3,600.
 #[derive(Debug)]
 pub struct Sampler {
     cost: Cost,
@@ -51,7 +51,8 @@ impl Sampler {
         Self { cost, left: 1, interval: 1, requests: 0, period_begin: Duration::ZERO, random }
     }
 
-    /// Passes over one request, unless it is the next sample. In that case, call [`Sampler::sample`] for it.
+    /// Skips one request, unless it is the next sample. In that case, call [`Sampler::sample`] for
+    /// it.
     #[inline]
     pub fn skip(&mut self) -> bool {
         let is_skipped = self.left > 1;

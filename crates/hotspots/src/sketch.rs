@@ -1,4 +1,4 @@
-//! The load of the busiest among any number of names.
+//! A heavy-hitters sketch: tracks the busiest names in bounded memory.
 
 use std::cmp::Reverse;
 use std::hash::BuildHasher as _;

@@ -1,4 +1,4 @@
-//! The load of the last minute, in slices of time.
+//! A sliding window over the last minute's load, divided into time slices.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ const SLICE_SECONDS: u64 = 5;
 /// The slices of a window, including the one that is being filled.
 const SLICES: u64 = 12;
 
-/// Samples enter the sketches in batches of this size. One at a time, each would find them outside the processor's cache.
+/// Samples enter the sketches in batches of this size. One at a time, each would miss the CPU
+/// cache.
 const BATCH_SAMPLES: usize = 1024;
 
 /// The load of some time, in total and by name.

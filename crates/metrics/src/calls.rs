@@ -1,4 +1,4 @@
-//! `grpc_server_*`: each reactor counts its own calls, and a scrape adds up all reactors.
+//! `grpc_server_*`: each reactor counts its own RPCs, and a scrape adds up all reactors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,7 +44,7 @@ struct Row {
     handled: [SingleWriterCounter; CODES],
 }
 
-/// What one reactor counts about its calls. Only that reactor's thread may write.
+/// One reactor's RPC counters. Only that reactor's thread may write.
 #[derive(Debug)]
 pub struct CallCounters {
     rows: Vec<Row>,

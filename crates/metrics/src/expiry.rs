@@ -1,12 +1,13 @@
-//! The metric with the end of each certificate's validity.
+//! The certificate expiry metric.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
 use tls::InUse;
 
-/// Collects `etcd_tls_certificate_expiration_timestamp_seconds`. It looks at the files at every scrape, so the metric follows
-/// a rotation without waiting for a handshake. A program without certificates does not have the metric.
+/// Collects `etcd_tls_certificate_expiration_timestamp_seconds`. It looks at the files at every
+/// scrape, so the metric follows a rotation without waiting for a handshake. A process without
+/// certificates does not have the metric.
 // DIFF(etcd): etcd has no such metric.
 #[derive(Debug)]
 pub struct ExpiryCollector {

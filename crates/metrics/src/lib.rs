@@ -1,8 +1,9 @@
 //! etcd's metrics under their names, and Prometheus' [`text`] format.
 //!
-//! The threads of a member share one [`Metrics`], and update its fields directly. Each thread that serves clients counts
-//! its calls in [`CallCounters`] of its own. Other programs add a [`ProcessCollector`] and an [`ExpiryCollector`] to their
-//! own registry. The tools interpret a member's page with [`Readings`].
+//! The threads of a member share one [`Metrics`], and update its fields directly. Each thread that
+//! serves clients counts its RPCs in [`CallCounters`] of its own. Other binaries add a
+//! [`ProcessCollector`] and an [`ExpiryCollector`] to their own registry. The tools parse a
+//! member's `/metrics` response with [`Readings`].
 
 mod calls;
 mod expiry;

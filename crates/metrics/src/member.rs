@@ -254,7 +254,7 @@ impl Metrics {
         counter
     }
 
-    /// Begins to measure how long calls take, which `--metrics=extensive` asks for.
+    /// Enables the RPC latency histogram, for `--metrics=extensive`.
     ///
     /// # Panics
     /// If a metric of that name is registered.
@@ -274,7 +274,7 @@ impl Metrics {
         });
     }
 
-    /// Records how long a call took, if that is measured.
+    /// Records an RPC's latency, if the histogram is enabled.
     #[inline]
     pub fn call_took(&self, rpc: Rpc, took: Duration) {
         if let Some(handling) = self.handling.get() {

@@ -1,4 +1,5 @@
-//! The metrics `etcd_server_prefix_quota_*`. A member writes them, and `etcdctl usage`, the doctor and the web page read them.
+//! The metrics `etcd_server_prefix_quota_*`. A member writes them, and `etcdctl usage`, the doctor
+//! and the web UI read them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,11 +11,12 @@ use serde::Serialize;
 use crate::text::Series;
 
 const NAMESPACE: &str = "etcd_server_prefix_quota_";
-/// The most bytes that the prefixes take in the page. Tenants choose their names, and our tools read pages of up to 16 MiB.
+/// The byte budget of per-prefix series in a scrape. Tenants choose the prefix names, and our tools
+/// read responses of up to 16 MiB.
 const PAGE_BYTES_MAX: usize = 8 << 20;
 /// The most bytes of a line besides its prefix.
 const LINE_BYTES: usize = 90;
-/// A prefix with a longer label gets only the room that the others leave.
+/// A prefix with a longer label gets only the budget that the others leave.
 const SHORT_LABEL_BYTES_MAX: usize = 256;
 
 /// The quotas of a member.
@@ -39,16 +41,16 @@ pub struct PrefixQuota {
     pub keys: Amount,
     /// The bytes put in the current period.
     pub written: Amount,
-    /// False if the limits only report.
+    /// False for a report-only quota.
     pub enforced: bool,
     /// The requests that the member has refused.
     pub refused: u64,
 }
 
-/// A figure with its limit.
+/// A usage value and its limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Amount {
-    /// The figure.
+    /// The current usage.
     pub used: u64,
     /// Its limit, if it has one.
     pub limit: Option<u64>,
@@ -78,16 +80,16 @@ impl PrefixQuota {
         self.prefix.len() + self.prefix.matches('\\').count()
     }
 
-    /// The most bytes of its lines in the page.
+    /// An upper bound on the size of its series in a scrape.
     fn page_bytes(&self) -> usize {
         let limits = self.amounts().iter().filter(|(_, amount)| amount.limit.is_some()).count();
         (5 + limits) * (LINE_BYTES + self.label_bytes())
     }
 
-    /// The folder that contains it.
-    fn folder(&self) -> &str {
+    /// The parent prefix.
+    fn parent(&self) -> &str {
         let path = self.prefix.strip_suffix('/').unwrap_or(&self.prefix);
-        path.rsplit_once('/').map_or("", |(folder, _)| folder)
+        path.rsplit_once('/').map_or("", |(parent, _)| parent)
     }
 
     fn take(&mut self, name: &str, resource: Option<&str>, value: u64) {
@@ -108,25 +110,25 @@ impl PrefixQuota {
 }
 
 impl Quotas {
-    /// The prefixes for which the page has room. The folders take turns, each with its fullest prefix first, so that the
-    /// children of one rule do not displace those of another.
+    /// The prefixes that fit in a scrape. They are chosen round robin across parents, fullest
+    /// first, so that one rule's children do not displace another's.
     fn shown(&self) -> Vec<&PrefixQuota> {
         let mut quotas: Vec<_> = self.prefixes.iter().collect();
         quotas.sort_by_cached_key(|quota| Reverse(quota.percent()));
         let mut turns: BTreeMap<&str, usize> = BTreeMap::new();
         let mut ranked = Vec::new();
         for quota in quotas {
-            let turn = turns.entry(quota.folder()).or_default();
+            let turn = turns.entry(quota.parent()).or_default();
             *turn += 1;
             ranked.push(((quota.label_bytes() > SHORT_LABEL_BYTES_MAX, *turn), quota));
         }
         ranked.sort_by_key(|(rank, _)| *rank);
         let mut bytes = 0;
-        let has_room = |quota: &&PrefixQuota| {
+        let fits = |quota: &&PrefixQuota| {
             bytes += quota.page_bytes();
             bytes <= PAGE_BYTES_MAX
         };
-        ranked.into_iter().map(|(_, quota)| quota).take_while(has_room).collect()
+        ranked.into_iter().map(|(_, quota)| quota).take_while(fits).collect()
     }
 
     /// The metrics with these values.
@@ -165,7 +167,7 @@ impl Quotas {
         gauges.chain([Box::new(refused) as _]).collect()
     }
 
-    /// Finds the quotas among the samples of a page; `None` if the member has none.
+    /// Finds the quotas among the samples of a scrape; `None` if the member has none.
     pub fn read<'a>(samples: impl Iterator<Item = (Series<'a>, f64)>) -> Option<Self> {
         let mut checksum = None;
         let mut counting = false;

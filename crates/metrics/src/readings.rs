@@ -1,13 +1,14 @@
-//! What the tools read from a member's page `/metrics`. The member may run etcd or quorate.
+//! Parses a scrape of `/metrics` for the tools. The member may run etcd or quorate.
 
 use std::time::Duration;
 
 use crate::text::{self, Series};
 
-/// Series that no tool reads begin with this. They are most of a page, so they are not kept.
+/// Series that no tool reads begin with this. They are most of a scrape, so they are not kept.
 const UNUSED: &str = "grpc_";
 
-/// A member's metrics at one moment. A method returns `None` if the page lacks the metric that it needs.
+/// A member's metrics at one moment. A method returns `None` if the scrape lacks the metric that it
+/// needs.
 #[derive(Clone, Debug, Default)]
 pub struct Readings(Vec<(String, f64)>);
 
@@ -48,14 +49,14 @@ impl Readings {
         }
     }
 
-    /// Parses a page, and skips the lines that are not samples.
+    /// Parses a scrape, and skips the lines that are not samples.
     #[must_use]
     pub fn parse(page: &str) -> Self {
         let samples = text::samples(page).filter(|(series, _)| !series.0.starts_with(UNUSED));
         Self(samples.map(|(series, value)| (series.0.to_owned(), value)).collect())
     }
 
-    /// Each series with its value, in the order of the page.
+    /// Each series with its value, in the order of the scrape.
     pub fn samples(&self) -> impl Iterator<Item = (Series<'_>, f64)> {
         self.0.iter().map(|(series, value)| (Series(series), *value))
     }
@@ -89,8 +90,8 @@ impl Readings {
         self.series(name).map(|(_, value)| value).reduce(|a, b| a + b)
     }
 
-    /// The texts that a metric reports in a label, such as the cluster's version. Earlier texts stay on the page with the
-    /// value 0, and are left out.
+    /// The label values of an info metric, such as the cluster version. Old series remain exported
+    /// with the value 0, and are skipped.
     pub fn texts<'a>(&'a self, name: &str, label: &str) -> impl Iterator<Item = &'a str> {
         let current = self.series(name).filter(|(_, value)| *value > 0.0);
         current.filter_map(move |(series, _)| series.label(label))
@@ -160,7 +161,7 @@ impl Readings {
         None
     }
 
-    /// The buckets of a histogram whose series are `wanted`, in the order of the page.
+    /// The buckets of a histogram whose series are `wanted`, in the order of the scrape.
     fn buckets(&self, name: &str, wanted: impl Fn(Series<'_>) -> bool) -> Vec<Bucket> {
         let name = format!("{name}_bucket");
         let series = self.series(&name).filter(|(series, _)| wanted(*series));

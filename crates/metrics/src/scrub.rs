@@ -12,9 +12,9 @@ const FIXED: &str = "a fixed description";
 pub struct ScrubMetrics {
     /// 1 if the database has checksums.
     pub is_sealed: IntGauge,
-    /// The pages that are known to be damaged.
+    /// The pages that are known to be corrupted.
     pub damaged_pages: IntGauge,
-    /// 1 if the last pass, or the one under way, may have read a cache instead of the disk.
+    /// 1 if the last pass, or the one in progress, may have read a cache instead of the disk.
     pub reads_cache: IntGauge,
     /// The bytes that the scrub has read.
     pub read_bytes: IntCounter,

@@ -1,4 +1,4 @@
-//! Prometheus' text format: [`encode`] writes a page, and [`lines`] reads one.
+//! The Prometheus text exposition format: [`encode`] writes it, and [`lines`] parses it.
 
 mod read;
 mod write;

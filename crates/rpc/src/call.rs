@@ -1,4 +1,4 @@
-//! A call: what identifies it, and on whose behalf it is made.
+//! The identity and caller of an RPC.
 
 pub(crate) mod users;
 
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::Limits;
 use users::CredentialsId;
 
-/// How a call ends whose client has cancelled it, or is gone.
+/// The status of an RPC whose client has cancelled it or disconnected.
 pub(crate) const CANCELED: Status = Status::fixed(Code::Canceled, "");
 
 /// Identifies a connection of this reactor. The generation tells it apart from later connections with the same index.
@@ -35,11 +35,12 @@ pub(crate) struct CallInfo {
     pub(crate) key: CallKey,
     pub(crate) rpc: Rpc,
     pub(crate) begun: Instant,
-    /// When the client stops waiting.
+    /// The client's deadline.
     pub(crate) deadline: Option<Instant>,
     /// Whether the client wants the stream to end when there is no leader.
     pub(crate) requires_leader: bool,
-    /// Whether the call's connection had room only for a small response. A range is then put off if it proves large.
+    /// Whether the connection had capacity only for a small response. A range that turns out large
+    /// is then deferred.
     pub(crate) is_congested: bool,
     /// Whether a put with `ignore_value` may get a [`mvcc::quota::PinnedValue`].
     pub(crate) may_be_pinned: bool,
@@ -60,7 +61,8 @@ impl CallInfo {
             key,
             rpc: head.rpc,
             begun: now,
-            // `now` is the start of the turn. The client may have sent the call much later, if the process was paused since.
+            // `now` is the start of the iteration. The client may have sent the call much later, if
+            // the process was paused since.
             deadline: head.timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
             requires_leader: head.requires_leader,
             is_congested: false,
@@ -75,7 +77,7 @@ impl CallInfo {
         self.rpc.method().kind == Kind::Unary
     }
 
-    /// Whether the client has stopped waiting.
+    /// Whether the client's deadline has passed.
     pub(crate) fn is_late(&self, now: Instant) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }

@@ -1,4 +1,5 @@
-//! Requests that are not gRPC calls: the pages, the JSON gateway and its WebSockets. Tasks of the reactor answer them.
+//! Non-gRPC requests: the HTTP endpoints, the JSON gateway and its WebSockets. They are served by
+//! tasks on the reactor's runtime.
 
 pub(crate) mod gateway;
 pub(crate) mod page_streams;

@@ -1,12 +1,12 @@
-//! The limits of the front door, from the member's configuration.
+//! The limits of the RPC layer, from the member's configuration.
 
 use std::time::Duration;
 
 use replica::TimeLimits;
 use settings::{DEFAULT_QUOTA_BYTES, ExtraSettings, table};
 
-/// The limits of the front door. Those that correspond to a flag of etcd name it; [`Limits::default`] has etcd's
-/// defaults.
+/// The limits of the RPC layer. Those that correspond to a flag of etcd name it;
+/// [`Limits::default`] has etcd's defaults.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// `--max-request-bytes`: the largest encoded `InternalRaftRequest`.
@@ -24,16 +24,17 @@ pub struct Limits {
     /// How long a client may take until its protocol is known and, with HTTP/2, its first SETTINGS have arrived;
     /// grpc-go's `ConnectionTimeout`.
     pub handshake_timeout: Duration,
-    /// How long a client may take to send the head of an HTTP/1 request; etcd's `ReadHeaderTimeout`.
+    /// How long a client may take to send the headers of an HTTP/1 request; etcd's
+    /// `ReadHeaderTimeout`.
     pub header_timeout: Duration,
-    /// The most open calls on all connections of the member. Beyond it, a connection may not open more calls than its even
-    /// share.
+    /// The most open calls on all connections of the member. Beyond it, a connection may not open
+    /// more calls than its fair share.
     pub calls_max: usize,
     /// The most bytes of incomplete requests on all connections of the member. Beyond it, the oldest of them are ended.
     pub incomplete_bytes_max: usize,
-    /// The most bytes of unwritten responses on all connections of the member. Beyond it, a client for which more than its
-    /// even share waits gets no further responses, and is disconnected if it reads nothing for
-    /// [`Limits::stall_timeout`].
+    /// The most bytes of unwritten responses on all connections of the member. Beyond it, a client
+    /// for which more than its fair share waits gets no further responses, and is disconnected if
+    /// it reads nothing for [`Limits::stall_timeout`].
     pub unwritten_bytes_max: usize,
     /// The most bytes of changes that wait in the queue or for their outcome, and as many of waiting reads. Further ones are refused.
     pub proposal_bytes_max: usize,

@@ -1,4 +1,5 @@
-//! What the reactors share with each other and with the rest of the member: its state, and the queues to and from its threads.
+//! What the client I/O threads share with each other and with the rest of the member: its state,
+//! and the queues to and from its threads.
 
 pub(crate) mod debug_pages;
 pub(crate) mod id;

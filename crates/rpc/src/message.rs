@@ -14,9 +14,9 @@ const SPARE_MAX: usize = 64 << 10;
 
 /// A buffer for one message or several of the same stream, in their frames. It is reused from response to response.
 ///
-/// The header of a response contains a revision that is known only after the rest was read. So the rest is written
-/// first, after some free room, and then the frame's prefix and the header are put into that room. Long rows are not
-/// copied into the buffer, but referred to.
+/// The header of a response contains a revision that is known only after the rest was read. So the
+/// rest is written first, after some headroom, and then the frame's prefix and the header are put
+/// into that space. Large key-value pairs are not copied into the buffer, but referenced.
 #[derive(Debug, Default)]
 pub(crate) struct Frame {
     bytes: Vec<u8>,
@@ -28,7 +28,8 @@ pub(crate) struct Frame {
     is_borrowed: bool,
     /// The result of the range, if this is the response to one.
     pub(crate) found: RangeCounts,
-    /// How long the reactor has read the store for this response, which the time of the turn does not show.
+    /// How long the reactor has read the store for this response, which the time of the iteration
+    /// does not show.
     pub(crate) took: Duration,
     /// The revision, if this is the response to a put. The access log need not decode the header for it.
     pub(crate) put_revision: Option<i64>,
@@ -39,20 +40,21 @@ pub(crate) struct Frame {
 /// The result of a range.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RangeCounts {
-    /// Rows in the response.
+    /// Key-value pairs in the response.
     pub(crate) rows: usize,
     /// Keys in the range.
     pub(crate) count: i64,
 }
 
-/// Room for the frame's prefix, for the tag and the length of the header, and for the longest header.
+/// Headroom for the frame's prefix, for the tag and the length of the header, and for the longest
+/// header.
 const FRONT_BYTES: usize = PREFIX_BYTES + 2 + 4 * 11;
 /// A frame without long rows is copied to the output if it is shorter than this.
 const LARGE: usize = 32 << 10;
-/// Rows are collected in buffers of this size. One buffer for all would be copied whenever it grows, and the allocator may
-/// make other threads wait meanwhile.
+/// Key-value pairs are collected in buffers of this size. One buffer for all would be copied
+/// whenever it grows, and the allocator may make other threads wait meanwhile.
 const ROWS_BYTES: usize = 128 << 10;
-/// Room for a row that is copied, with its tag and length.
+/// Space for a key-value pair that is copied, with its tag and length.
 const ROW_BYTES_MAX: usize = SPLICE_MIN + 16;
 /// Giving a buffer of this size back to the system takes about a millisecond.
 const HUGE: usize = 8 << 20;
@@ -91,7 +93,7 @@ impl Frame {
         }
     }
 
-    /// Appends a field with a row. A long row is not copied.
+    /// Appends a field with a key-value pair. A long key-value pair is not copied.
     pub(crate) fn row(&mut self, field: u8, row: &Row<'_>) {
         if self.bytes.len() > ROWS_BYTES - ROW_BYTES_MAX {
             self.begin_buffer();
@@ -158,7 +160,7 @@ impl Frame {
         self.bytes = compressed;
     }
 
-    /// The single message in the frame, without the long rows that belong inside it.
+    /// The single message in the frame, without the long key-value pairs that belong inside it.
     pub(crate) fn message_head(&self) -> &[u8] {
         self.bytes.get(self.start + PREFIX_BYTES..).unwrap_or_default()
     }
@@ -203,7 +205,8 @@ impl Frame {
         whole
     }
 
-    /// Removes and returns the single message, without its prefix, in pieces. A long one is not copied.
+    /// Removes and returns the single message, without its prefix, in chunks. A long one is not
+    /// copied.
     pub(crate) fn take_message_pieces(&mut self) -> Vec<Bytes> {
         if self.is_borrowed || self.len() < ROWS_BYTES {
             return vec![self.take_message()];
@@ -212,7 +215,8 @@ impl Frame {
         self.take().filter(|piece| !piece.is_empty()).collect()
     }
 
-    /// Replaces the pieces that hold all but the last rows. `wrap` gets the sum of their sizes, and returns the function for that.
+    /// Replaces the chunks that hold all but the last key-value pairs. `wrap` gets the sum of their
+    /// sizes, and returns the function for that.
     pub(crate) fn wrap_rows<F: FnMut(Bytes) -> Bytes>(&mut self, wrap: impl FnOnce(usize) -> F) {
         self.splices.wrap_runs(wrap(self.splices.bytes()));
     }

@@ -1,4 +1,4 @@
-//! Records what calls do. Each reactor has one [`Observer`], and only that knows the recorders:
+//! Observability for RPCs. Each reactor has one [`Observer`], and only that knows the recorders:
 //!
 //! ```text
 //!  owner of a call: begins, keeps the request, ends  -+              +-> call counters, versions, durations
@@ -48,12 +48,13 @@ use versions::Versions;
 /// neither traced nor logged.
 #[derive(Debug)]
 pub(crate) struct Observer {
-    /// The time at which the turn began.
+    /// The time at which the iteration began.
     now: Instant,
     limits: Arc<Limits>,
     metrics: Arc<Metrics>,
     counters: Arc<CallCounters>,
-    /// The bytes of this turn's messages. They are added to the metrics at once, because all reactors share those.
+    /// The bytes of this iteration's messages. They are added to the metrics at once, because all
+    /// reactors share those.
     received_bytes: u64,
     sent_bytes: u64,
     versions: Versions,
@@ -110,7 +111,7 @@ impl Observer {
         self.activity.logger.as_ref().is_some_and(|logger| logger.is_behind())
     }
 
-    /// Passes the bytes of this turn to the metrics, and its lines to the access log.
+    /// Passes the bytes of this iteration to the metrics, and its lines to the access log.
     #[inline]
     pub(crate) fn hand_over(&mut self) {
         for (bytes, counter) in [
@@ -126,8 +127,8 @@ impl Observer {
         }
     }
 
-    /// Drops what is known of requests whose calls were gone when they ended. Must be called at the end of a turn, unless
-    /// calls have failed that do not know it yet.
+    /// Drops what is known of requests whose calls were gone when they ended. Must be called at the
+    /// end of an event loop iteration, unless calls have failed that do not know it yet.
     #[inline]
     pub(crate) fn forget_ended_requests(&mut self) {
         self.slow_requests.clear();
@@ -149,7 +150,7 @@ impl Observer {
         }
     }
 
-    /// How long a call had taken when this turn began.
+    /// How long a call had taken when this iteration began.
     #[inline]
     fn age(&self, call: &CallInfo) -> Duration {
         self.now.saturating_duration_since(call.begun)

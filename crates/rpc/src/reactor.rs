@@ -1,4 +1,4 @@
-//! One reactor of the front door: a thread with its connections.
+//! A reactor: the event loop of one client I/O thread.
 
 mod call_owner;
 mod connection;
@@ -45,7 +45,7 @@ const READ_BYTES: usize = 64 << 10;
 /// The most worker threads for hashes, snapshots and large ranges.
 const WORKERS_MAX: usize = 8;
 
-/// One thread of the front door, with its connections and their calls.
+/// One client I/O thread, with its connections and their RPCs.
 #[derive(Debug)]
 pub struct Reactor {
     link: Link,
@@ -72,13 +72,13 @@ impl Reactor {
             .max_blocking_threads(WORKERS_MAX)
             .build()?;
         runtime.block_on(self.inbox.reactor.clone().run(self.serve()));
-        // This ends pages and snapshots that are still under way.
+        // This aborts HTTP requests and snapshots that are still in flight.
         runtime.shutdown_background();
         Ok(())
     }
 
-    /// Does what [`Self::run`] does, on a runtime of the caller that has one thread, I/O and time. One poll is one
-    /// turn.
+    /// Does what [`Self::run`] does, on a runtime of the caller that has one thread, I/O and time.
+    /// One poll is one iteration.
     pub async fn serve(self) {
         let mut event_loop = EventLoop::new(self);
         tokio::task::coop::unconstrained(std::future::poll_fn(|cx| event_loop.poll(cx))).await;
@@ -86,7 +86,7 @@ impl Reactor {
     }
 }
 
-/// The state of a running reactor. One poll is one turn.
+/// The state of a running reactor. One poll is one iteration.
 struct EventLoop {
     inbox: Arc<Inbox>,
     reactor: ReactorState,
@@ -99,19 +99,19 @@ struct EventLoop {
     timer: Pin<Box<Sleep>>,
     /// Whether the timer is registered to wake this reactor.
     is_timer_armed: bool,
-    /// Begins the next turn while writes are held.
+    /// Begins the next iteration while writes are held.
     held_timer: Pin<Box<Sleep>>,
     next_long_tick: Instant,
     /// When the reactor stops even if calls are still open.
     stop_at: Option<Instant>,
     buffer: Vec<u8>,
-    /// Connections with output, which is written at the end of the turn.
+    /// Connections with output, which is written at the end of the iteration.
     dirty: Vec<ConnectionKey>,
-    /// Connections that write their output in the next turn, so that one write does for both turns.
+    /// Connections that write their output in the next iteration, so that one write serves both.
     dirty_next_turn: Vec<ConnectionKey>,
-    /// Interrupts a run of turns that write long responses.
+    /// Interrupts a run of iterations that write long responses.
     yielder: Yielder,
-    // These two are emptied in each turn, and keep their memory.
+    // These two are emptied in each iteration, and keep their memory.
     ready_connections: Vec<u32>,
     messages: Vec<ReactorMessage>,
 }
@@ -146,7 +146,7 @@ impl EventLoop {
         }
     }
 
-    /// One turn: takes answers and requests, handles them, and sends what has come of it.
+    /// One event loop iteration: receives results and requests, handles them, and sends the output.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.reactor.begin_turn(Instant::now());
         self.reactor.is_visited = self.inbox.reactor.is_visited();
@@ -169,7 +169,8 @@ impl EventLoop {
         self.tick_if_due();
         self.end_turn();
         if !self.ready_connections.is_empty() && self.reactor.pending.is_waiting() {
-            // The next turn follows at once, and the threads for which calls wait may need this processor.
+            // The next iteration follows at once, and the threads for which calls wait may need
+            // this CPU.
             self.yielder.yield_if_due();
         }
         if !self.reactor.pending.paused.is_empty() {
@@ -179,7 +180,8 @@ impl EventLoop {
         if self.is_finished() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Ends the open calls before the turn can answer one, or hand over a write that has waited for a leader.
+    /// Ends the open calls before the iteration can answer one, or submit a write that has waited
+    /// for a leader.
     #[cold]
     fn end_superseded_calls(&mut self) {
         self.end_failed_calls();
@@ -300,7 +302,8 @@ impl EventLoop {
         self.is_timer_armed = false;
     }
 
-    /// Sends the turn's requests to the other threads, and writes the turn's responses to the sockets.
+    /// Sends the iteration's requests to the other threads, and writes the iteration's responses to
+    /// the sockets.
     fn end_turn(&mut self) {
         self.end_incomplete();
         self.reactor.hand_over();
@@ -376,7 +379,7 @@ impl EventLoop {
         }
     }
 
-    /// Makes sure that there is a next turn if there is something left to do.
+    /// Makes sure that there is a next iteration if there is something left to do.
     fn arm_timer(&mut self, cx: &mut Context<'_>) {
         let is_unfinished = !self.ready_connections.is_empty() || !self.dirty.is_empty();
         if is_unfinished || self.reactor.pending.has_failures() {

@@ -26,14 +26,15 @@ pub(crate) use pending::{
     PendingRead, ReadBatch, ReadOp,
 };
 
-/// What all calls of a reactor share. Handlers write responses into `frame`, and leave requests to other threads in `pending`.
-/// At the end of the turn [`ReactorState::hand_over`] sends all of these requests.
+/// What all calls of a reactor share. Handlers write responses into `frame`, and leave requests to
+/// other threads in `pending`. At the end of the iteration [`ReactorState::hand_over`] sends all of
+/// these requests.
 #[derive(Debug)]
 pub(crate) struct ReactorState {
     pub(crate) link: Link,
     /// Which of the member's reactors this is.
     pub(crate) number: u8,
-    /// The time at which the turn began.
+    /// The time at which the iteration began.
     pub(crate) now: Instant,
     /// The same time in milliseconds since `origin`.
     pub(crate) now_ms: u64,
@@ -41,13 +42,14 @@ pub(crate) struct ReactorState {
     origin: Instant,
     /// Whether the cluster's version is known, without which no call is served.
     is_capable: bool,
-    /// Whether an alarm was raised when the turn began.
+    /// Whether an alarm was raised when the iteration began.
     pub(crate) has_alarm: bool,
-    /// Whether the member was [superseded](crate::State::is_superseded) when the turn began.
+    /// Whether the member was [fenced](crate::State::is_superseded) when the iteration began.
     is_superseded: bool,
     /// Whether the reactor is shutting down.
     pub(crate) is_draining: bool,
-    /// Whether another thread runs this turn. It must not wait for the database's file, so even short ranges go to a worker.
+    /// Whether another thread runs this iteration inline. It must not wait for the database's file,
+    /// so even short ranges go to a worker.
     pub(crate) is_visited: bool,
     /// The buffer in which handlers write the response.
     pub(crate) frame: Frame,
@@ -90,7 +92,8 @@ impl ReactorState {
         self.observer.begin_turn(now);
     }
 
-    /// Notes whether the member is superseded. Returns whether that is new, so that open calls must end.
+    /// Records whether the member is fenced. Returns whether that is new, so that open calls must
+    /// end.
     #[inline]
     pub(crate) fn becomes_superseded(&mut self) -> bool {
         let was = std::mem::replace(&mut self.is_superseded, self.link.state.is_superseded());
@@ -137,7 +140,8 @@ impl ReactorState {
         Ok(())
     }
 
-    /// Why an open call must end now: its deadline has passed, the member is superseded, or its stream requires a leader and the leader is lost.
+    /// Why an open call must end now: its deadline has passed, the member is fenced, or its stream
+    /// requires a leader and the leader is lost.
     pub(crate) fn reason_to_end(&self, call: &CallInfo) -> Option<Status> {
         if call.is_late(self.now - deadline_grace(call.rpc)) {
             return Some(deadline_error(call.rpc).into());
@@ -150,7 +154,7 @@ impl ReactorState {
         is_lost.then(|| Error::NoLeader.into())
     }
 
-    /// Sends what the turn has produced to the other threads.
+    /// Sends what the iteration has produced to the other threads.
     pub(crate) fn hand_over(&mut self) {
         self.observer.hand_over();
         self.pending.hand_over(&self.link, self.now, &mut self.observer);

@@ -44,7 +44,7 @@ pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
 /// The result of a handler. An error is the status of the call.
 pub(crate) type Result<T> = std::result::Result<T, Status>;
 
-/// Refuses a request as etcd's learners do, which makes clients try another endpoint.
+/// Rejects a request as etcd's learners do, which makes clients try another endpoint.
 fn refuse_any_learner(reactor: &ReactorState) -> Result<()> {
     let is_learner = reactor.link.state.is_learner.load(Ordering::Relaxed);
     if is_learner { Err(Error::NotSupportedForLearner.into()) } else { Ok(()) }
@@ -160,7 +160,8 @@ fn unimplemented(rpc: Rpc) -> Status {
     Status::new(Code::Unimplemented, format!("method {} not implemented", rpc.method().name))
 }
 
-/// Refuses a request if this member is a learner, and not a standby. Learners serve only a few kinds of requests.
+/// Rejects a request if this member is a learner, and not a standby. Learners serve only a few
+/// kinds of requests.
 pub(crate) fn refuse_learner(reactor: &ReactorState) -> Result<()> {
     if reactor.link.state.is_plain_learner() {
         return Err(Error::NotSupportedForLearner.into());
@@ -244,8 +245,8 @@ fn store_error(error: &mvcc::Error) -> Status {
     }
 }
 
-/// The status of a read that has met damage. Its code makes clients try another member.
-// DIFF(etcd): etcd cannot tell, and answers with the damaged bytes.
+/// The status of a read that has met corruption. Its code makes clients try another member.
+// DIFF(etcd): etcd cannot tell, and answers with the corrupted bytes.
 pub(crate) fn damaged() -> Status {
     Status::new(
         Code::Unavailable,

@@ -1,4 +1,4 @@
-//! Requests to list or change the member's settings, for the program that has read them.
+//! Requests to list or change the member's settings, for the application that has read them.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! Work beside the turns of a reactor, on its tasks and worker threads, and the messages with which it reports back.
+//! Work that runs outside a reactor's event loop, on tasks and worker threads, and the messages
+//! that report its results.
 
 pub(crate) mod claim;
 pub(crate) mod internal_client;
@@ -46,7 +47,7 @@ impl Tasks {
 /// What tasks and worker threads of this reactor's runtime send to it.
 #[derive(Debug)]
 pub(crate) enum TaskMessage {
-    /// An HTTP page needs a linearizable read.
+    /// An HTTP request needs a linearizable read.
     PageRead(oneshot::Sender<Result<(), Error>>),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
@@ -64,7 +65,7 @@ pub(crate) enum TaskMessage {
     InternalCall(InternalCallCommand),
     /// A client has completed the TLS handshake.
     Secured(Transport, Port),
-    /// A task that answers a page request over HTTP/2 has made progress.
+    /// A task that serves an HTTP request over HTTP/2 has made progress.
     PagePart(ConnectionKey, PagePart),
     /// A task holds more or less memory for an HTTP client.
     Claim(ClaimReport),

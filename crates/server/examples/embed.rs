@@ -1,6 +1,8 @@
-//! A member inside another program: `cargo run -p server --example embed [CLIENT_URL [PEER_URL]]`.
+//! A member embedded in an application:
+//! `cargo run -p server --example embed [CLIENT_URL [PEER_URL]]`.
 //!
-//! It keeps its data in the folder `embed.etcd`, and serves any etcd client until Enter is pressed.
+//! It keeps its data in the directory `embed.etcd`, and serves any etcd client until Enter is
+//! pressed.
 
 #![expect(clippy::print_stdout, reason = "an example")]
 

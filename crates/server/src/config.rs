@@ -31,43 +31,44 @@ pub use self::feature_gates::{FeatureGates, parse_bool};
 pub use self::launch_options::LaunchOptions;
 pub use self::traces::Tracing;
 
-/// The default size at which a backend is full: 2 GiB, as in etcd.
+/// The default backend quota: 2 GiB, as in etcd.
 pub const DEFAULT_QUOTA_BYTES: i64 = settings::DEFAULT_QUOTA_BYTES;
 
 /// The configuration of a member. [`Default`] has etcd's defaults.
 ///
-/// It gains no more fields, since that would break programs. Later settings are [`ExtraSettings`](settings::ExtraSettings).
+/// It gains no more fields, since that would break applications that embed a member. Later settings
+/// are [`ExtraSettings`](settings::ExtraSettings).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Human-readable name, unique in the cluster.
     pub name: String,
     /// Data directory; `<name>.etcd` if empty.
     pub data_dir: PathBuf,
-    /// Log directory; `<data_dir>/member/wal` if `None`.
+    /// WAL directory; `<data_dir>/member/wal` if `None`.
     pub wal_dir: Option<PathBuf>,
     /// How many entries are applied between two snapshots on disk.
     pub snapshot_count: u64,
-    /// How many entries before a snapshot are kept in the log for slow followers.
+    /// How many entries before a snapshot are kept in the Raft log for slow followers.
     pub snapshot_catchup_entries: u64,
     /// How many `.snap` files are kept; 0 keeps all.
     pub max_snapshots: u64,
-    /// How many log segments are kept; 0 keeps all.
+    /// How many WAL segments are kept; 0 keeps all.
     pub max_wals: u64,
-    /// Heartbeat interval, which is one raft tick.
+    /// Heartbeat interval, which is one Raft tick.
     pub heartbeat_ms: u64,
     /// Election timeout.
     pub election_ms: u64,
     /// Whether the first election comes earlier once peers are connected.
     pub initial_election_tick_advance: bool,
-    /// Whether raft's pre-vote is used.
+    /// Whether Raft's pre-vote is used.
     pub pre_vote: bool,
     /// The URLs at which this member listens for peers.
     pub listen_peer_urls: Vec<Url>,
     /// The URLs at which this member listens for clients.
     pub listen_client_urls: Vec<Url>,
-    /// Extra listeners for clients that speak HTTP only: the JSON gateway and the pages.
+    /// Extra listeners for clients that speak HTTP only: the JSON gateway and the HTTP endpoints.
     pub listen_client_http_urls: Vec<Url>,
-    /// Extra listeners for `/metrics` and the health pages.
+    /// Extra listeners for `/metrics` and the health endpoints.
     pub listen_metrics_urls: Vec<Url>,
     /// The peer URLs that this member advertises to the cluster.
     pub advertise_peer_urls: Vec<Url>,
@@ -77,22 +78,23 @@ pub struct Config {
     pub initial_cluster: String,
     /// Where the members of the initial cluster are found. If it is set, `initial_cluster` is not used.
     pub discovery: Option<Discovery>,
-    /// Mixed into the ids of a new cluster.
+    /// Mixed into the IDs of a new cluster.
     pub initial_cluster_token: String,
     /// Whether the member joins an existing cluster.
     pub initial_cluster_existing: bool,
     /// Whether this member forms a new cluster alone, with the data that it has.
     pub force_new_cluster: bool,
-    /// Whether changes of members that would cost the quorum are refused.
+    /// Whether membership changes that would lose quorum are rejected.
     pub strict_reconfig_check: bool,
-    /// Whether this member has itself replaced when its data is damaged or gone. A start without data then blocks until the
-    /// other members answer. Damage that is found later ends the process: see [`crate::RestartToHeal`].
+    /// Whether this member has itself replaced when its data is corrupted or lost. Startup without
+    /// data then blocks until the other members respond. If corruption is found later, the process
+    /// exits: see [`crate::RestartToHeal`].
     pub self_heal: bool,
     /// How many learners the cluster may have.
     pub max_learners: usize,
-    /// How long a peer's connection may bring no data before it is given up.
+    /// The read timeout of peer connections.
     pub raft_read_timeout: Duration,
-    /// How long a write to a peer may wait for the peer to read.
+    /// The write timeout of peer connections.
     pub raft_write_timeout: Duration,
     /// `--socket-reuse-address`, which is only logged: `SO_REUSEADDR` is always set, as in Go.
     pub socket_reuse_address: bool,
@@ -110,13 +112,13 @@ pub struct Config {
     pub peer_tls: Option<TlsFiles>,
     /// The TLS options for connections between members.
     pub peer_security: tls::Options,
-    /// Whether this member makes its own certificate for peers if none is given.
+    /// Whether this member generates a self-signed certificate for peers if none is given.
     pub peer_auto_tls: bool,
     /// The TLS options for connections of clients.
     pub client_tls: tls::Options,
-    /// Whether this member makes its own certificate for clients if none is given.
+    /// Whether this member generates a self-signed certificate for clients if none is given.
     pub client_auto_tls: bool,
-    /// For how many years a certificate that this member makes is valid.
+    /// The validity of self-signed certificates, in years.
     pub self_signed_cert_validity: u32,
     /// The kind of tokens for users: `simple`, or `jwt` with its options.
     pub auth_token: String,
@@ -124,10 +126,10 @@ pub struct Config {
     pub auth_token_ttl: Duration,
     /// The bcrypt cost of password hashes, which is the logarithm of the number of rounds.
     pub bcrypt_cost: u32,
-    /// The size in bytes at which the backend is full; 0 means [`DEFAULT_QUOTA_BYTES`], a negative number means no
+    /// The backend quota in bytes; 0 means [`DEFAULT_QUOTA_BYTES`], a negative number means no
     /// limit.
     pub quota_backend_bytes: i64,
-    /// Defragment the backend's file at the start if that frees this many bytes; 0 means never.
+    /// Defragment the backend at startup if that frees this many bytes; 0 means never.
     pub bootstrap_defrag_threshold_bytes: u64,
     /// Defragment the backend's file whenever this share of it is free; the default is never.
     pub auto_defrag_ratio: DefragRatio,
@@ -148,11 +150,11 @@ pub struct Config {
     pub keepalive_min_time: Duration,
     /// The time between keep-alive pings of the server; zero means none.
     pub keepalive_interval: Duration,
-    /// How long the server waits for the answer to a ping.
+    /// The timeout of a keep-alive ping.
     pub keepalive_timeout: Duration,
     /// Automatic compaction, by time or by revisions, with how much it retains; `None` means off.
     pub auto_compaction: Option<AutoCompaction>,
-    /// Rows deleted in one step of a compaction.
+    /// The number of revisions deleted in one compaction batch.
     pub compaction_batch_limit: usize,
     /// Pause between two steps of a compaction.
     pub compaction_sleep_interval: Duration,
@@ -168,24 +170,25 @@ pub struct Config {
     pub access_log_reads: bool,
     /// Whether requests are counted for `/debug/busy`.
     pub enable_hot_spots: bool,
-    /// The time between two comparisons of all data with the other members; zero means never.
+    /// The interval of the periodic corruption check; zero disables it.
     pub corrupt_check_time: Duration,
     /// The time between two comparisons of the hashes that compactions computed, if the gate `CompactHashCheck` is on.
     pub compact_hash_check_time: Duration,
     /// `--downgrade-check-time`: how often the leader checks whether a downgrade is complete; never if 0.
     pub downgrade_check_time: Duration,
-    /// Whether the duration of each call is added to the metrics.
+    /// Whether RPC latency histograms are exported.
     pub extensive_metrics: bool,
     /// Distributed tracing; `None` means off.
     pub tracing: Option<Tracing>,
-    /// Whether log writes are not synced, for tests only.
+    /// Disables fsync of the WAL, for tests only.
     pub unsafe_no_fsync: bool,
     /// The feature gates.
     pub feature_gates: FeatureGates,
-    /// `--front-door-threads`: the number of threads that serve clients, at most [`Config::FRONT_DOOR_THREADS_MAX`]. With 0,
-    /// it follows the processors and the memory that the process may use.
+    /// `--front-door-threads`: the number of client I/O threads, at most
+    /// [`Config::FRONT_DOOR_THREADS_MAX`]. With 0, it is derived from the CPUs and the memory that
+    /// the process may use.
     pub front_door_threads: usize,
-    /// The commit that the program was built from, for the log.
+    /// The commit that the binary was built from, for the log.
     pub git_sha: String,
 }
 
@@ -196,7 +199,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The most front-door threads that a member starts.
+    /// The maximum number of client I/O threads.
     // Higher reactor numbers are reserved for the server's own requests.
     pub const FRONT_DOOR_THREADS_MAX: usize = rpc::PEER_REACTOR as usize;
 
@@ -251,8 +254,7 @@ impl Config {
         (self.election_ms / self.heartbeat_ms) as usize
     }
 
-    /// How long a request may wait before it is answered with a timeout: 5 s for the disk and the queues, and two
-    /// election timeouts.
+    /// The request timeout: 5 s for the disk and the queues, plus two election timeouts.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
         self.time_limits().request()
@@ -263,7 +265,7 @@ impl Config {
         TimeLimits::new(Duration::from_millis(self.election_ms))
     }
 
-    /// The log directory, with its default filled in.
+    /// The WAL directory, with its default filled in.
     pub(crate) fn wal_dir(&self) -> PathBuf {
         self.wal_dir.clone().unwrap_or_else(|| self.data_dir().join("member/wal"))
     }

@@ -1,4 +1,4 @@
-//! Why a member does not start.
+//! Startup errors.
 
 mod advice;
 mod start_error;
@@ -14,7 +14,7 @@ pub use start_error::StartError;
 /// The exit code of a Go program that panicked.
 const EXIT_PANIC: u8 = 2;
 
-/// Why [`crate::Member::try_launch`] failed. The texts go into the log line `discovery failed`.
+/// Why [`crate::Member::try_launch`] failed. The messages go into the log line `discovery failed`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LaunchError {
@@ -40,10 +40,10 @@ pub enum LaunchError {
         /// The error of the operating system.
         source: io::Error,
     },
-    /// The log or a snapshot file can't be used.
+    /// The WAL or a snapshot file can't be used.
     #[error(transparent)]
     Wal(#[from] wal::Error),
-    /// The log has contents that no member writes, or does not belong to this member.
+    /// The WAL has contents that no member writes, or does not belong to this member.
     #[error("{0}")]
     Log(String),
     /// The database can't be used.
@@ -55,11 +55,11 @@ pub enum LaunchError {
     /// The flags about the initial cluster contradict each other.
     #[error(transparent)]
     Initial(#[from] cluster::InitialError),
-    /// The log and the database don't belong together.
+    /// The WAL and the database do not match.
     #[error("log {} and database {}: {source}", wal_dir.display(), db.display())]
     #[non_exhaustive]
     Boot {
-        /// The log's directory.
+        /// The WAL directory.
         wal_dir: PathBuf,
         /// The database.
         db: PathBuf,
@@ -72,7 +72,7 @@ pub enum LaunchError {
     /// The running cluster has other members than the initial cluster lists.
     #[error("error validating peerURLs {0}")]
     OtherMembers(String),
-    /// The member with this id has run before, but its data directory is empty.
+    /// The member with this ID has run before, but its data directory is empty.
     #[error("member {0:x} has already been bootstrapped")]
     AlreadyBootstrapped(u64),
     /// The member can't find or join its cluster for another reason.
@@ -87,7 +87,7 @@ pub enum LaunchError {
     Bind {
         /// The operating system's reason; `None` if the address is invalid or can't be resolved.
         kind: Option<io::ErrorKind>,
-        /// Go's text, which names the address.
+        /// Go's error message, which names the address.
         text: String,
     },
     /// The URLs to listen at contradict each other.
@@ -123,8 +123,8 @@ pub enum LaunchError {
 }
 
 impl LaunchError {
-    /// The exit code of a program that could not start a member. It is 2 where etcd panics, which is for
-    /// [`LaunchError::InvalidDowngrade`], and 1 otherwise.
+    /// The exit code of a process that could not start a member. It is 2 where etcd panics, which
+    /// is for [`LaunchError::InvalidDowngrade`], and 1 otherwise.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -250,10 +250,10 @@ mod tests {
 
     #[test]
     fn a_launch_tells_apart_what_the_released_error_calls_listen() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let urls = |text: &str| vec![Url::parse(text).expect("a URL")];
         let sound = || Config {
-            data_dir: folder.path().join("data"),
+            data_dir: dir.path().join("data"),
             listen_client_urls: urls("http://127.0.0.1:0"),
             listen_peer_urls: urls("http://127.0.0.1:0"),
             ..Config::default()
@@ -271,7 +271,7 @@ mod tests {
         assert!(matches!(tls, LaunchError::Tls(_)), "{tls:?}");
         let login = launch(Config { auth_token: "other".to_owned(), ..sound() });
         assert!(matches!(login, LaunchError::Login(_)), "{login:?}");
-        let file = AccessLogFile { path: folder.path().into(), rotation: Default::default() };
+        let file = AccessLogFile { path: dir.path().into(), rotation: Default::default() };
         let access_log = launch(Config { access_log: Some(file), ..sound() });
         assert!(matches!(access_log, LaunchError::AccessLog { .. }), "{access_log:?}");
         for error in [tls, login, access_log] {

@@ -1,8 +1,9 @@
-//! `--self-heal`: carries out the decisions of [`replica::heal`] with sockets, threads and the system's disk.
+//! `--self-heal`: performs the network and disk I/O for the decisions of [`replica::heal`].
 //!
-//! [`clearance`] runs before the member starts, and [`monitor`] while it runs. A member that finds damage cannot stop in an
-//! orderly way, because that would write to the damaged database. It records the damage and ends ([`DamageExit`]), and the next
-//! start repairs or replaces it. In a dry run only the monitor runs.
+//! Startup recovery ([`clearance`]) runs before the member starts, and [`monitor`] while it runs. A
+//! member that detects corruption cannot shut down gracefully, because that would write to the
+//! corrupted database. It records the corruption and exits ([`DamageExit`]), and the next startup
+//! repairs or replaces it. In a dry run only the monitor runs.
 
 mod audit;
 mod clearance;
@@ -29,13 +30,15 @@ use crate::shared::heal_record::HealRecord;
 use crate::start::systemd_report::StartReport;
 use crate::{Config, LaunchError};
 
-/// The payload of the panic with which a member ends its process when it has found damage under [`Config::self_heal`]. The
-/// member heals at its next start, so a panic hook may restart the program, as that of the `etcd` binary does.
+/// The panic payload with which a member exits when it detects corruption under
+/// [`Config::self_heal`]. It heals at the next startup, so a panic hook may restart the process, as
+/// the `etcd` binary does.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct RestartToHeal;
 
-/// Calls `start` once the member is admitted. If that finds the data damaged, goes back to the clearance.
+/// Calls `start` once startup recovery admits the member. Runs recovery again if `start` finds
+/// corruption.
 pub(crate) fn launch<T>(
     config: &Config,
     extra: &ExtraSettings,
@@ -78,7 +81,8 @@ fn disk_error(files: &Files<OsDisk>, err: io::Error) -> LaunchError {
     LaunchError::data_dir("self-heal in", &files.member_dir, err)
 }
 
-/// Whether the contents of the files are wrong. New data would not help against a failing disk or a wrong flag.
+/// Whether the error means corrupted files. Replacing the data would not fix a failing disk or a
+/// wrong flag.
 fn is_damage(error: &LaunchError) -> bool {
     use wal::Error::{Corrupt, NoSegment, SequenceGap, SnapshotNotFound};
     match error {
@@ -94,7 +98,7 @@ fn is_damage(error: &LaunchError) -> bool {
     }
 }
 
-/// Logs pages that were mended with the rows of other members. A damaged disk can have millions.
+/// Logs the pages that were repaired with records from peers. A failing disk can have millions.
 fn log_mended(holes: &[backend::Hole]) {
     if let Some(first) = holes.first() {
         let rows = mvcc::describe_hole(first);
@@ -103,7 +107,7 @@ fn log_mended(holes: &[backend::Hole]) {
     }
 }
 
-/// Ends the process for a thread that has found damage. Without `--self-heal` this is [`fatal`].
+/// Exits the process when a thread detects corruption. Without `--self-heal` this is [`fatal`].
 pub(crate) struct DamageExit(Option<Files<OsDisk>>);
 
 impl DamageExit {
@@ -125,7 +129,8 @@ impl DamageExit {
     pub(crate) fn backend_failed(&self, what: &str, err: &backend::Error) -> ! {
         match err {
             backend::Error::Bolt(bolt::Error::Damaged(_)) => self.exit(what, err),
-            // On a volume that is too small, a commit can fail while the log is still trying to reserve its second file.
+            // On a volume that is too small, a commit can fail while the WAL is still trying to
+            // preallocate its second segment.
             backend::Error::Bolt(bolt::Error::Disk { source, .. })
                 if platform::is_disk_full(source) =>
             {
@@ -136,7 +141,7 @@ impl DamageExit {
     }
 }
 
-/// Ends the process with [`RestartToHeal`]. `recorded` is the result of writing the journal.
+/// Exits the process with [`RestartToHeal`]. `recorded` is the result of writing the journal.
 fn restart(reason: &str, recorded: io::Result<()>) -> ! {
     error!(reason, "self-heal: this member stops serving to be repaired or replaced");
     if let Err(err) = recorded {

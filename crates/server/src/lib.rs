@@ -1,8 +1,8 @@
 //! A complete member: configuration, data directory, listeners, threads and queues.
 //!
-//! [`Member::start`] takes a [`Config`] and starts all threads; [`Member::stop`] ends them. [`log`] is the log of the
-//! process. No logic that needs unit tests belongs here: the crates below make the decisions. The tests of `rpc`,
-//! `client` and `etcd` start whole members.
+//! [`Member::start`] takes a [`Config`] and starts all threads; [`Member::stop`] shuts them down.
+//! [`log`] configures logging. No logic that needs unit tests belongs here: the crates below make
+//! the decisions. The tests of `rpc`, `client` and `etcd` start whole members.
 //!
 //! ```text
 //! clients <--> front_door --proposals--> consensus --committed entries--> apply --replies--> front_door
@@ -19,17 +19,17 @@
 //! |---|---|
 //! | `member` | starts and stops everything |
 //! | `threads` | the threads, and the order in which they stop |
-//! | `standby` | `--standby`: the lag, and takeovers; the lookout of every member |
-//! | `heal` | `--self-heal`: the clearance before a start, and the audits afterwards |
+//! | `standby` | `--standby`: replication lag and failover; failover detection on every member |
+//! | `heal` | `--self-heal`: startup recovery and periodic hash checks |
 //! | `start` | discovery, joining, opening the data directory, restoring the state |
 //! | `monitors` | comparisons with the other members: hashes, versions, slots to defragment |
-//! | `peers` | questions to other members, and answers to theirs |
+//! | `peers` | requests to and from peers |
 //! | `ports` | listeners, acceptors, and the limits on connections |
-//! | `storage` | disks that measure, fail or wait for room, locked memory, defragmentation |
+//! | `storage` | disk layers (metrics, failpoints, full disks), mlock, defragmentation |
 //! | `shared` | what every thread needs: queues, state, notices, failpoints |
 //! | `config` | the settings, and the options of each part that follow from them |
-//! | `process` | the log, binding and systemd, from the crate `daemon` |
-//! | `error` | why a member does not start |
+//! | `process` | logging, listening sockets and systemd, from the crate `daemon` |
+//! | `error` | startup errors |
 //!
 //! ```no_run
 //! let config = server::Config { data_dir: "one.etcd".into(), ..server::Config::default() };
@@ -90,7 +90,8 @@ pub const ETCD_VERSION: &str = api::ETCD_VERSION;
 /// [`ETCD_VERSION`] as a number to compare.
 pub const VERSION: cluster::Version = cluster::Version::new(3, 7, 5);
 
-/// The default of [`Config::git_sha`], for programs that do not know the commit that they were built from.
+/// The default of [`Config::git_sha`], for binaries that do not know the commit that they were
+/// built from.
 pub const GIT_SHA: &str = "quorate";
 
 /// The compiler of this build, like `rust1.90.0`. It stands where etcd's metrics and `--version` have the version of

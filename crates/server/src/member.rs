@@ -1,4 +1,4 @@
-//! A member from its start to its stop.
+//! A member's lifecycle, from startup to shutdown.
 
 mod wiring;
 
@@ -60,14 +60,15 @@ struct Launch<'a> {
     settings: Option<SyncSender<SettingsRequest>>,
     /// Whether the data directory has been used before.
     is_initialized: bool,
-    /// The last takeover that the data directory has gone through.
+    /// The last failover that the data directory has gone through.
     takeover: Option<Plan>,
 }
 
 impl Member {
-    /// Opens the data directory, starts all threads and returns when the member serves: when it
-    /// has told the cluster its name, and the cluster has a version. A member with `--standby` that has done so in an earlier run does
-    /// not wait for a leader, and refuses to answer from its own data until it has caught up.
+    /// Opens the data directory, starts all threads and returns when the member serves: when it has
+    /// published its name to the cluster, and the cluster has a version. A member with `--standby`
+    /// that has done so in an earlier run does not wait for a leader, and rejects local reads until
+    /// it has caught up.
     ///
     /// # Errors
     /// If the configuration, the directory or an address can't be used. Nothing runs then.
@@ -86,9 +87,10 @@ impl Member {
         }
     }
 
-    /// Like [`Member::start`], but returns as soon as all threads run, whether or not there is a leader yet. `notify`
-    /// is called by threads of the member, and must not wait for the member. A first start with a discovery service
-    /// blocks until all founders have registered, and one with [`Config::self_heal`] until the other members answer.
+    /// Like [`Member::start`], but returns as soon as all threads run, whether or not there is a
+    /// leader yet. `notify` is called by threads of the member, and must not wait for the member. A
+    /// first startup with a discovery service blocks until all initial members have registered, and
+    /// one with [`Config::self_heal`] until the other members respond.
     ///
     /// # Errors
     /// As [`Member::start`].
@@ -99,8 +101,8 @@ impl Member {
         Self::launch_with_settings(config, notify, None)
     }
 
-    /// Like [`Member::launch`], and passes the requests that arrive at `/debug/settings` to a queue. The program answers
-    /// them, since it knows where its settings come from.
+    /// Like [`Member::launch`], and passes the requests that arrive at `/debug/settings` to a
+    /// queue. The application handles them, since it knows where its settings come from.
     ///
     /// # Errors
     /// As [`Member::start`].
@@ -162,12 +164,12 @@ impl Member {
         let pipes = StartPipes::find(&config);
         let security = Security::load(&config)?;
         let report = match options.reports_to_systemd {
-            // Self-healing restarts the program in its process.
+            // Self-healing re-executes the binary in the same process.
             true => StartReport::begin(&config, config.self_heal)?,
             false => StartReport::default(),
         };
         if options.extra.standby() {
-            // A key that has gone missing must end the start before a takeover moves any file.
+            // A missing key must fail startup before a failover moves any file.
             options::login(&config)?;
         }
         let takeover = standby::complete_takeover(&config, &report)?;
@@ -300,14 +302,16 @@ impl Member {
         &self.state
     }
 
-    /// A handle that changes settings of this member. It begins with those of the start, so make all changes with one.
+    /// A handle that changes settings of this member. It begins with the startup settings, so make
+    /// all changes through one handle.
     #[must_use]
     pub fn reconfigurer(&self) -> Reconfigurer {
         self.reconfigurer.clone()
     }
 
-    /// Stops the member: accepts no more connections, answers open calls, hands leadership over, and writes everything
-    /// that is in memory to disk. It then [flushes the log](crate::log::flush).
+    /// Stops the member: accepts no more connections, drains in-flight RPCs, transfers leadership,
+    /// and writes everything that is in memory to disk. It then [flushes the
+    /// log](crate::log::flush).
     pub fn stop(self) {
         self.start_report.end();
         announce::stop(&self.reconfigurer.config, "closing etcd server");
@@ -321,7 +325,7 @@ impl Member {
 
 fn data_check(config: &Config) -> DataCheck {
     if config.self_heal {
-        // The first audit replaces etcd's comparison, which cannot tell which member is wrong.
+        // The first hash check replaces etcd's comparison, which cannot tell which member is wrong.
         DataCheck::Pages
     } else if config.feature_gates.initial_corrupt_check {
         DataCheck::Hashes

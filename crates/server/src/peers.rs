@@ -1,4 +1,4 @@
-//! What this member and the others tell and ask each other, besides raft's messages.
+//! Peer communication other than Raft messages.
 
 mod answer;
 pub(crate) mod ask_leader;

@@ -1,4 +1,4 @@
-//! The parts of the crate `daemon` that a program with an embedded member may use for its process.
+//! The parts of `daemon` that are available to an application that embeds a member.
 
 /// The process log: lines with zap's keys, as etcd writes them. Times are in the time zone of `TZ`, or of the system.
 ///
@@ -25,7 +25,7 @@ pub mod bind {
     /// Binds the address of a URL. With `reuse_port`, other processes may bind it too (`--socket-reuse-port`).
     ///
     /// # Errors
-    /// With Go's text, if the address can't be resolved or bound.
+    /// With Go's error message, if the address can't be resolved or bound.
     pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, StartError> {
         Ok(daemon::bind::tcp(url, reuse_port).map_err(LaunchError::bind)?)
     }
@@ -33,7 +33,8 @@ pub mod bind {
     /// Binds the path of a Unix socket, and replaces a socket file that no process listens on.
     ///
     /// # Errors
-    /// With Go's text, if the socket is in use, or the path is another kind of file or can't be bound.
+    /// With Go's error message, if the socket is in use, or the path is another kind of file or
+    /// can't be bound.
     pub fn unix(path: &str) -> Result<UnixListener, StartError> {
         Ok(daemon::bind::unix(path).map_err(LaunchError::bind)?)
     }

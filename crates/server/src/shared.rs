@@ -29,9 +29,9 @@ use crate::{Config, ETCD_VERSION, GO_VERSION};
 /// What the start functions of all threads get.
 pub(crate) struct Shared<'a> {
     pub(crate) config: &'a Config,
-    /// The extra settings of the start.
+    /// The extra settings at startup.
     pub(crate) extra: &'a ExtraSettings,
-    /// What the host allowed at the start.
+    /// The host's resource limits at startup.
     pub(crate) resources: Resources,
     pub(crate) clock: OsClock,
     pub(crate) state: Arc<State>,
@@ -41,11 +41,11 @@ pub(crate) struct Shared<'a> {
     pub(crate) self_heal: Option<Arc<HealRecord>>,
     /// The queue of consensus.
     pub(crate) consensus: tokio::sync::mpsc::Sender<Event>,
-    /// Consensus itself, whose next turn a thread with an event may run.
+    /// The consensus task. A thread that queues an event may run its next iteration inline.
     pub(crate) consensus_task: SharedTask,
     /// The queue of the apply thread.
     pub(crate) apply: SyncSender<apply::Input>,
-    /// The queues of the front-door threads.
+    /// The queues of the client I/O threads.
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
     pub(crate) applied: Arc<AppliedIndex>,
     /// Whether the database needs an automatic defragmentation.

@@ -1,8 +1,9 @@
-//! `--standby`: carries out the decisions of [`cluster::standby`] with sockets and the system's disk.
+//! `--standby`: performs the network and disk I/O for the decisions of [`cluster::standby`].
 //!
-//! Its tasks run on the thread `peers`: [`startup`] lets clients in, [`lag`] measures how far the member is behind, and [`calls`] answers
-//! `/standby`. A member that accepts a takeover records it and restarts, and [`complete_takeover`] then changes its files. Every
-//! member, also without the flag, runs the [`lookout`] for a takeover that has left it behind.
+//! Its tasks run on the `peers` thread: [`startup`] admits clients, [`lag`] measures replication
+//! lag, and [`calls`] serves `/standby`. A member that accepts a failover records it and restarts,
+//! and [`complete_takeover`] then rewrites its files. Every member, even without the flag, runs
+//! failover detection ([`lookout`]) to learn whether it has been fenced.
 
 mod calls;
 mod lag;
@@ -36,14 +37,14 @@ use crate::{Config, LaunchError};
 /// The copy of the database is logged after each so many bytes.
 const PROGRESS_BYTES: u64 = 256 << 20;
 
-/// The payload of the panic with which a standby ends its process when it has accepted a takeover. Its next start is in the new
-/// cluster, so a panic hook may restart the program, as that of the `etcd` binary does.
+/// The panic payload with which a standby exits after accepting a failover. It next starts in the
+/// new cluster, so a panic hook may restart the process, as the `etcd` binary does.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct RestartToTakeOver;
 
-/// Carries out a takeover that the member has accepted, and returns the last one. This does not depend on `--standby`, because the files
-/// may be half changed.
+/// Completes a failover that the member has accepted, and returns the last one. This does not
+/// depend on `--standby`, because the files may be half changed.
 pub(crate) fn complete_takeover(
     config: &Config,
     report: &StartReport,
@@ -70,12 +71,12 @@ pub(crate) struct Role {
     pub(crate) standby: Arc<Standby>,
     files: StandbyFiles<OsDisk>,
     cluster_id: u64,
-    /// The takeover that has made this cluster.
+    /// The failover that created this cluster.
     takeover: Option<Plan>,
     /// See [`Contact::Busy`].
     is_busy: AtomicBool,
-    /// Whether the disk has had no room for a snapshot since the member was last current.
-    pub(crate) lacks_room_for_snapshot: AtomicBool,
+    /// Whether the disk has had no space for a snapshot since the member was last up to date.
+    pub(crate) lacks_space_for_snapshot: AtomicBool,
     /// Held while a request to `/standby` uses the disk.
     disk_turn: Arc<Mutex<()>>,
     limits: TimeLimits,
@@ -83,7 +84,7 @@ pub(crate) struct Role {
 }
 
 impl Role {
-    /// Notes a message of another member, and returns whether raft gets it.
+    /// Records a peer's message, and returns whether to pass it to Raft.
     pub(crate) fn takes(&self, message: &raft::Message, state: &State) -> bool {
         let is_taken = self.lookout.admits(message, state.is_learner.load(Ordering::Relaxed));
         if is_taken {
@@ -129,7 +130,7 @@ impl Tasks {
             cluster_id,
             takeover,
             is_busy,
-            lacks_room_for_snapshot: AtomicBool::new(false),
+            lacks_space_for_snapshot: AtomicBool::new(false),
             disk_turn,
             limits,
             lookout,

@@ -1,5 +1,5 @@
-//! The start of a member up to the point where its threads can run: finds the cluster, opens the data directory, and
-//! restores the state.
+//! Member startup, up to the point where its threads can run: finds the cluster, opens the data
+//! directory, and restores the state.
 
 pub(crate) mod announce;
 pub(crate) mod data_dir;

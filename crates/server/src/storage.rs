@@ -1,5 +1,6 @@
-//! What the server adds to the storage crates: disks that measure, fail or wait for room, locked memory, sealing with progress, defragmentation in steps,
-//! and the files with the progress of periodic duties.
+//! The server's additions to the storage crates: disk layers for metrics, failpoints and full
+//! disks; mlock; adding checksums; incremental defragmentation; and progress files for periodic
+//! tasks.
 
 pub(crate) mod defrag;
 pub(crate) mod disk_guard;

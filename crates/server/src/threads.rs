@@ -72,7 +72,7 @@ impl Reporters {
 }
 
 impl Threads {
-    /// Answers open calls, hands leadership over, and writes everything that is in memory to disk.
+    /// Drains in-flight RPCs, transfers leadership, and flushes all buffered state to disk.
     pub(crate) fn stop(self) {
         self.disk_guard.stop();
         self.scrub.stop();

@@ -1,12 +1,13 @@
-//! The last line of a process that SIGBUS ends.
+//! Logs a fatal message on SIGBUS.
 
 use std::{io, thread};
 
 use platform::{BusError, BusErrors};
 use tracing::error;
 
-/// Makes SIGBUS write a line to the log before it ends the process. A member gets that signal if its database is
-/// shortened or cannot be read. This replaces the process's handler of the signal, so no member calls it by itself.
+/// Makes SIGBUS write a line to the log before it terminates the process. A member gets that signal
+/// if its database is truncated or cannot be read. This replaces the process's handler of the
+/// signal, so no member calls it by itself.
 ///
 /// # Errors
 /// If no thread or descriptor is left, or this was called before.

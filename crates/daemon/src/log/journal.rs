@@ -54,7 +54,7 @@ impl Journal {
         };
         let fields = [
             ("PRIORITY", priority),
-            ("PACKAGE", line.caller.rsplit_once('/').map_or(".", |(folder, _)| folder)),
+            ("PACKAGE", line.caller.rsplit_once('/').map_or(".", |(dir, _)| dir)),
             ("SYSLOG_IDENTIFIER", &self.identifier),
             ("MESSAGE", &line.text),
         ];

@@ -27,7 +27,7 @@ impl Line {
         Arc::new(Self { text: format!("{text}\n").into(), level: "info", caller: String::new() })
     }
 
-    /// Whether the line says why the process ends.
+    /// Whether the line says why the process exits.
     pub(super) fn is_fatal(&self) -> bool {
         matches!(self.level, "fatal" | "panic")
     }
@@ -36,7 +36,7 @@ impl Line {
 /// How long a flush waits.
 #[derive(Clone, Copy)]
 pub(super) struct Timeouts {
-    /// For an output that takes nothing.
+    /// For a blocked output.
     pub(super) stall: Duration,
     /// For an output that keeps taking lines; `None` waits until it has them all.
     pub(super) total: Option<Duration>,
@@ -75,7 +75,7 @@ impl Queue {
         }
     }
 
-    /// Queues a line, or drops it if the queue is full. A fatal line always has room.
+    /// Queues a line, or drops it if the queue is full. A fatal line is never dropped.
     pub(super) fn push(&self, line: &Arc<Line>) {
         let mut state = self.state.lock();
         if state.bytes >= QUEUE_BYTES_MAX && !line.is_fatal() {
@@ -112,7 +112,7 @@ impl Queue {
         Some(state.lines.drain(..count).collect())
     }
 
-    /// Notes that the writer is done with `count` lines, of which the output has taken `written`.
+    /// Records that the writer has processed `count` lines, and written `written` of them.
     pub(super) fn finish(&self, count: usize, written: usize) {
         self.dropped.fetch_add((count - written) as u64, Ordering::Relaxed);
         let mut state = self.state.lock();

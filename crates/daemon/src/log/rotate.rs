@@ -1,7 +1,7 @@
-//! A log file that is replaced by a new one when it is full, as lumberjack does it for etcd.
+//! Size-based log rotation, compatible with lumberjack, which etcd uses.
 //!
-//! A full `etcd.log` is renamed to `etcd-2026-11-21T11-35-00.123.log`. Such files are compressed and removed on a
-//! thread of their own, so that a line never waits for that.
+//! A full `etcd.log` is renamed to `etcd-2026-11-21T11-35-00.123.log`. These backups are compressed
+//! and removed on a background thread, so that logging never waits.
 
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Write as _};
@@ -19,25 +19,25 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
-/// The format of the time in the name of a full file.
+/// The format of the time in the name of a backup.
 const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 const COMPRESSED: &str = ".gz";
-/// The permissions of a file that has no predecessor, and of new folders.
+/// The permissions of a file that has no predecessor, and of new directories.
 const FILE_MODE: u32 = 0o600;
-const FOLDER_MODE: u32 = 0o755;
+const DIR_MODE: u32 = 0o755;
 
-/// When a log file is full, and what happens to the full ones.
+/// When a log file is rotated, and how long its backups are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rotation {
     /// The largest size of a file, in MiB; 0 means 100.
     pub max_megabytes: u64,
-    /// The number of days after which a full file is removed; 0 means never.
+    /// The number of days after which a backup is removed; 0 means never.
     pub max_days: u64,
-    /// How many full files are kept; 0 means all.
+    /// How many backups are kept; 0 means all.
     pub max_backups: u64,
     /// Whether the times in file names are local instead of UTC.
     pub is_local_time: bool,
-    /// Whether full files are compressed with gzip.
+    /// Whether backups are compressed with gzip.
     pub compresses: bool,
 }
 
@@ -49,7 +49,7 @@ pub struct RotatedFile {
     len: u64,
     max: u64,
     zone: TimeZone,
-    /// Wakes the thread that compresses and removes full files.
+    /// Wakes the thread that compresses and removes backups.
     full: SyncSender<()>,
 }
 
@@ -72,7 +72,7 @@ impl RotatedFile {
         let cleaner =
             Cleaner { path: path.to_owned(), rotation: rotation.clone(), zone: zone.clone() };
         thread::Builder::new().name("log-files".to_owned()).spawn(move || {
-            // An earlier process may have left full files.
+            // An earlier process may have left backups.
             cleaner.clean_up();
             while wakes.recv().is_ok() {
                 cleaner.clean_up();
@@ -81,15 +81,15 @@ impl RotatedFile {
         Ok(Self { path: path.to_owned(), file, len, max, zone, full })
     }
 
-    /// Writes whole lines, or nothing. If this file has no room for them, a new file is begun.
+    /// Writes whole lines, or nothing. Rotates the file first if they do not fit.
     ///
     /// # Errors
     /// If the lines were not written.
     pub fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         let is_full = self.len > 0 && self.len + lines.len() as u64 > self.max;
         if is_full && let Err(err) = self.rotate() {
-            // A file that can't be replaced keeps growing, which is better than losing lines. A removed one would only
-            // fill the disk.
+            // A file that can't be rotated keeps growing, which is better than losing lines. A
+            // removed one would only fill the disk.
             if self.file.metadata()?.nlink() == 0 {
                 return Err(err);
             }
@@ -142,10 +142,10 @@ impl RotatedFile {
     }
 }
 
-/// Opens a file. Creates it with the permissions `mode`, and its folder, if they are missing.
+/// Opens a file. Creates it with the permissions `mode`, and its directory, if they are missing.
 fn open_to_append(path: &Path, mode: u32) -> io::Result<File> {
-    if let Some(folder) = path.parent() {
-        DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder)?;
+    if let Some(dir) = path.parent() {
+        DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)?;
     }
     OpenOptions::new().create(true).append(true).mode(mode).open(path)
 }
@@ -168,7 +168,7 @@ fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
     (a.dev(), a.ino()) == (b.dev(), b.ino())
 }
 
-/// The parts of the names of full files before and after the time.
+/// The parts of the names of backups before and after the time.
 fn name_parts(path: &Path) -> (String, String) {
     let text = |part: Option<&std::ffi::OsStr>| {
         part.map(|part| part.to_string_lossy().into_owned()).unwrap_or_default()
@@ -185,7 +185,7 @@ fn backup_path(path: &Path, zone: &TimeZone, now: Timestamp) -> PathBuf {
     path.with_file_name(format!("{before}{time}{after}"))
 }
 
-/// Compresses and removes full files.
+/// Compresses and removes backups.
 struct Cleaner {
     path: PathBuf,
     rotation: Rotation,
@@ -193,7 +193,7 @@ struct Cleaner {
 }
 
 impl Cleaner {
-    /// Compresses and removes files. What fails is tried again after the next full file.
+    /// Compresses and removes backups. Failures are retried after the next rotation.
     fn clean_up(&self) {
         let Ok(mut backups) = self.backups() else { return };
         // The newest first.
@@ -226,21 +226,21 @@ impl Cleaner {
         u64::try_from(seconds).unwrap_or(0).div_ceil(DAY.unsigned_abs())
     }
 
-    /// The full files, with the times in their names.
+    /// The backups, with the times in their names.
     fn backups(&self) -> io::Result<Vec<(DateTime, PathBuf)>> {
         let (before, after) = name_parts(&self.path);
-        let folder = match self.path.parent() {
-            Some(folder) if !folder.as_os_str().is_empty() => folder,
+        let dir = match self.path.parent() {
+            Some(dir) if !dir.as_os_str().is_empty() => dir,
             _ => Path::new("."),
         };
         let mut backups = Vec::new();
-        for entry in fs::read_dir(folder)? {
+        for entry in fs::read_dir(dir)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             let time = name.strip_suffix(COMPRESSED).unwrap_or(&name);
             let time = time.strip_prefix(&before).and_then(|rest| rest.strip_suffix(&after));
             let time = time.and_then(|time| DateTime::strptime("%Y-%m-%dT%H-%M-%S%.f", time).ok());
             if let Some(time) = time {
-                backups.push((time, folder.join(name)));
+                backups.push((time, dir.join(name)));
             }
         }
         Ok(backups)
@@ -273,18 +273,18 @@ mod tests {
 
     use super::*;
 
-    /// A folder that is deleted at the end of the test.
-    struct Folder(PathBuf);
+    /// A directory that is deleted at the end of the test.
+    struct TestDir(PathBuf);
 
-    impl Folder {
+    impl TestDir {
         fn new(name: &str) -> Self {
             let path = std::env::temp_dir().join(format!("log-{name}-{}", std::process::id()));
-            fs::create_dir_all(&path).expect("a folder");
+            fs::create_dir_all(&path).expect("a directory");
             Self(path)
         }
 
         fn names(&self) -> Vec<String> {
-            let entries = fs::read_dir(&self.0).expect("a folder");
+            let entries = fs::read_dir(&self.0).expect("a directory");
             let mut names: Vec<String> = entries
                 .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned())
                 .collect();
@@ -299,14 +299,14 @@ mod tests {
         }
     }
 
-    impl Drop for Folder {
+    impl Drop for TestDir {
         fn drop(&mut self) {
             let _ = fs::remove_dir_all(&self.0);
         }
     }
 
-    fn cleaner(folder: &Folder, rotation: Rotation) -> Cleaner {
-        Cleaner { path: folder.0.join("etcd.log"), rotation, zone: TimeZone::UTC }
+    fn cleaner(dir: &TestDir, rotation: Rotation) -> Cleaner {
+        Cleaner { path: dir.0.join("etcd.log"), rotation, zone: TimeZone::UTC }
     }
 
     #[test]
@@ -324,24 +324,24 @@ mod tests {
 
     #[test]
     fn a_full_file_makes_room_and_no_line_is_lost() {
-        let folder = Folder::new("full");
-        let path = folder.0.join("new/etcd.log");
+        let dir = TestDir::new("full");
+        let path = dir.0.join("new/etcd.log");
         let rotation = Rotation::default();
         let mut file = RotatedFile::with_max(&path, &rotation, 10).expect("a file");
         for line in ["one\n", "two\n", "three\n", "longer than a file\n", "four\n"] {
             file.write(line.as_bytes()).expect("written");
         }
-        let folder = Folder(folder.0.join("new"));
-        let names = folder.names();
+        let dir = TestDir(dir.0.join("new"));
+        let names = dir.names();
         // The current file has the last line. Its name has no time, and is sorted after the others.
-        let texts = folder.texts();
+        let texts = dir.texts();
         assert_eq!(texts, ["one\ntwo\n", "three\n", "longer than a file\n", "four\n"], "{names:?}");
         // When it is opened again, the file is continued.
         drop(file);
         let mut file = RotatedFile::with_max(&path, &rotation, 10).expect("a file");
         file.write(b"five\n").expect("written");
         assert_eq!(fs::read_to_string(&path).expect("a text"), "four\nfive\n");
-        fs::remove_dir_all(folder.0.parent().expect("a parent")).expect("removed");
+        fs::remove_dir_all(dir.0.parent().expect("a parent")).expect("removed");
     }
 
     /// Opens a file with room for two lines, and writes the first.
@@ -365,8 +365,8 @@ mod tests {
         let changes: [(&str, Change, &[&str]); 6] = [
             ("removed", |file, _, _| fs::remove_file(file), lost),
             ("moved", |file, _, away| fs::rename(file, away), lost),
-            ("folder removed", |_, folder, _| fs::remove_dir_all(folder), lost),
-            ("folder moved", |_, folder, away| fs::rename(folder, away), lost),
+            ("dir removed", |_, dir, _| fs::remove_dir_all(dir), lost),
+            ("dir moved", |_, dir, away| fs::rename(dir, away), lost),
             (
                 "replaced",
                 |file, _, away| fs::rename(file, away).and_then(|()| fs::write(file, "other")),
@@ -379,56 +379,56 @@ mod tests {
             ),
         ];
         for (name, change, expected) in changes {
-            let outer = Folder::new("changed");
-            let folder = Folder(outer.0.join("logs"));
-            let path = folder.0.join("etcd.log");
+            let outer = TestDir::new("changed");
+            let dir = TestDir(outer.0.join("logs"));
+            let path = dir.0.join("etcd.log");
             let mut file = begin(&path);
-            change(&path, &folder.0, &outer.0.join("away")).expect(name);
+            change(&path, &dir.0, &outer.0.join("away")).expect(name);
             write(&mut file, "2345");
-            assert_eq!(folder.texts(), expected, "{name}");
+            assert_eq!(dir.texts(), expected, "{name}");
         }
     }
 
     #[test]
     fn a_removed_file_does_not_grow_while_no_new_one_can_be_created() {
-        let outer = Folder::new("blocked");
-        let folder = Folder(outer.0.join("logs"));
-        let mut file = begin(&folder.0.join("etcd.log"));
-        fs::remove_dir_all(&folder.0).expect("removed");
-        fs::write(&folder.0, "").expect("a file in the folder's place");
+        let outer = TestDir::new("blocked");
+        let dir = TestDir(outer.0.join("logs"));
+        let mut file = begin(&dir.0.join("etcd.log"));
+        fs::remove_dir_all(&dir.0).expect("removed");
+        fs::write(&dir.0, "").expect("a file in the dir's place");
         write(&mut file, "2");
         assert!(file.write(b"3\n").is_err());
-        fs::remove_file(&folder.0).expect("removed");
+        fs::remove_file(&dir.0).expect("removed");
         write(&mut file, "4");
-        assert_eq!(folder.texts(), ["4\n"]);
+        assert_eq!(dir.texts(), ["4\n"]);
     }
 
     #[test]
     fn a_link_is_renamed_and_the_new_file_has_the_permissions_of_its_target() {
-        let folder = Folder::new("link");
-        let path = folder.0.join("etcd.log");
-        let target = folder.0.join("target");
+        let dir = TestDir::new("link");
+        let path = dir.0.join("etcd.log");
+        let target = dir.0.join("target");
         fs::write(&target, "").expect("a file");
         fs::set_permissions(&target, fs::Permissions::from_mode(0o700)).expect("permissions");
         symlink(&target, &path).expect("a link");
         write(&mut begin(&path), "23");
-        assert_eq!(folder.texts(), ["1\n2\n", "3\n", "1\n2\n"]);
-        assert!(folder.0.join(&folder.names()[0]).is_symlink() && !path.is_symlink());
+        assert_eq!(dir.texts(), ["1\n2\n", "3\n", "1\n2\n"]);
+        assert!(dir.0.join(&dir.names()[0]).is_symlink() && !path.is_symlink());
         assert_eq!(fs::metadata(&path).expect("a file").mode() & 0o777, 0o700);
     }
 
     #[test]
     fn a_link_to_a_device_keeps_its_name() {
-        let folder = Folder::new("device");
-        let path = folder.0.join("etcd.log");
+        let dir = TestDir::new("device");
+        let path = dir.0.join("etcd.log");
         symlink("/dev/null", &path).expect("a link");
         write(&mut begin(&path), "2345");
-        assert!(folder.names() == ["etcd.log"] && path.is_symlink());
+        assert!(dir.names() == ["etcd.log"] && path.is_symlink());
     }
 
     #[test]
     fn old_and_supernumerary_files_are_removed_and_others_stay() {
-        let folder = Folder::new("old");
+        let dir = TestDir::new("old");
         let all = [
             "etcd-2020-01-01T00-00-00.000.log",
             "etcd-2020-01-02T00-00-00.000.log.gz",
@@ -439,26 +439,26 @@ mod tests {
             "other-2020-01-01T00-00-00.000.log",
         ];
         for name in all {
-            fs::write(folder.0.join(name), "x").expect("a file");
+            fs::write(dir.0.join(name), "x").expect("a file");
         }
-        cleaner(&folder, Rotation::default()).clean_up();
-        assert_eq!(folder.names(), all);
-        cleaner(&folder, Rotation { max_backups: 2, ..Rotation::default() }).clean_up();
-        assert_eq!(folder.names(), all[1..]);
-        cleaner(&folder, Rotation { max_days: 1, ..Rotation::default() }).clean_up();
-        assert_eq!(folder.names(), all[4..]);
+        cleaner(&dir, Rotation::default()).clean_up();
+        assert_eq!(dir.names(), all);
+        cleaner(&dir, Rotation { max_backups: 2, ..Rotation::default() }).clean_up();
+        assert_eq!(dir.names(), all[1..]);
+        cleaner(&dir, Rotation { max_days: 1, ..Rotation::default() }).clean_up();
+        assert_eq!(dir.names(), all[4..]);
     }
 
     #[test]
     fn full_files_are_compressed() {
-        let folder = Folder::new("compress");
+        let dir = TestDir::new("compress");
         let name = "etcd-2020-01-01T00-00-00.000.log";
-        fs::write(folder.0.join(name), "a line\n").expect("a file");
+        fs::write(dir.0.join(name), "a line\n").expect("a file");
         // Left over from an attempt that was interrupted.
-        fs::write(folder.0.join(format!("{name}.gz")), "half").expect("a file");
-        cleaner(&folder, Rotation { compresses: true, ..Rotation::default() }).clean_up();
-        assert_eq!(folder.names(), [format!("{name}.gz")]);
-        let file = File::open(folder.0.join(format!("{name}.gz"))).expect("a file");
+        fs::write(dir.0.join(format!("{name}.gz")), "half").expect("a file");
+        cleaner(&dir, Rotation { compresses: true, ..Rotation::default() }).clean_up();
+        assert_eq!(dir.names(), [format!("{name}.gz")]);
+        let file = File::open(dir.0.join(format!("{name}.gz"))).expect("a file");
         let mut text = String::new();
         GzDecoder::new(file).read_to_string(&mut text).expect("gzip");
         assert_eq!(text, "a line\n");

@@ -1,4 +1,5 @@
-//! The threads that write the log. Each output has its own, so one that blocks delays neither the program nor another output.
+//! The threads that write the log. Each output has its own, so one that blocks delays neither the
+//! application nor another output.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc};
@@ -100,7 +101,8 @@ fn start_output(output: Output, queue: Arc<Queue>, fallback: Option<Arc<Queue>>)
             queue.finish(batch.len(), written);
         }
     })?;
-    // A wrong path is the user's mistake. A full or stalled disk may recover, and must not keep the program from starting.
+    // A wrong path is the user's mistake. A full or stalled disk may recover, and must not prevent
+    // startup.
     match opened.recv_timeout(STALL_TIMEOUT) {
         Ok(Err(err)) if !is_out_of_space(&err) => Err(err),
         _ => Ok(()),

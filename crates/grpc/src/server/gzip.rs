@@ -9,8 +9,9 @@ use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 
-/// Compresses the message that consists of these pieces, and returns it in its frame. `None` if the message must be sent
-/// as it is: it is empty, which grpc-go does not compress either, or too long for a frame.
+/// Compresses the message that consists of these chunks, and returns it in its frame. `None` if the
+/// message must be sent as it is: it is empty, which grpc-go does not compress either, or too long
+/// for a frame.
 #[must_use]
 pub fn compress<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
     let mut pieces = pieces.into_iter().skip_while(|piece| piece.is_empty()).peekable();

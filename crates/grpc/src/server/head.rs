@@ -1,4 +1,4 @@
-//! Checks the head of a request as grpc-go does.
+//! Validates request headers as grpc-go does.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use http2::{HeaderList, Name};
 
 use super::metadata;
 
-/// What a call needs from the head of its request.
+/// The parsed request headers of an RPC.
 #[derive(Clone, Copy, Debug)]
 pub struct Head {
     /// The requested method.
@@ -25,7 +25,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// The head of a call without any options.
+    /// The headers of an RPC without options.
     #[inline]
     #[must_use]
     pub fn new(rpc: Rpc) -> Self {
@@ -39,7 +39,7 @@ impl Head {
     }
 }
 
-/// Why a request is refused because of its head.
+/// Why a request's headers were rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The `:status` of the response.
@@ -61,8 +61,9 @@ impl Refusal {
 /// The path of the reflection service before it was declared stable. Its messages are the same.
 const REFLECTION_ALPHA: &[u8] = b"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo";
 
-/// Checks a head in grpc-go's order: host, content type, timeout and metadata, verb, time left, path, encoding.
-/// A method for which `is_served` is false is refused as one of an unknown service.
+/// Validates headers in grpc-go's order: host, content type, timeout and metadata, verb, time left,
+/// path, encoding. A method for which `is_served` is false is rejected as one of an unknown
+/// service.
 ///
 /// # Errors
 /// The response to a request that must not become a call.
@@ -140,7 +141,7 @@ fn content_subtype(content_type: &[u8]) -> Option<&[u8]> {
 /// Parses a `grpc-timeout`: up to eight digits and a unit.
 ///
 /// # Errors
-/// grpc-go's text for a malformed value.
+/// grpc-go's error message for a malformed value.
 #[inline]
 fn decode_timeout(value: &[u8]) -> Result<Duration, String> {
     const HOURS_MAX: u64 = i64::MAX.unsigned_abs() / 3_600_000_000_000;

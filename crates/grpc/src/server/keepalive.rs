@@ -26,7 +26,7 @@ pub struct Keepalive<Time> {
     last_read: Time,
     /// When the server's own PING was sent, if no byte of the client has arrived since.
     pinged_at: Option<Time>,
-    /// Whether the caller has asked since that PING.
+    /// Whether the caller has polled since that PING.
     has_waited: bool,
     last_client_ping: Option<Time>,
     strikes: u32,
@@ -59,18 +59,19 @@ impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
         }
     }
 
-    /// Notes that bytes have arrived.
+    /// Records that bytes have arrived.
     pub fn on_read(&mut self, now: Time) {
         self.last_read = now;
         self.pinged_at = None;
     }
 
-    /// Notes that a head or data was sent.
+    /// Records that headers or data were sent.
     pub fn on_send(&mut self) {
         self.has_sent = true;
     }
 
-    /// Notes a PING of the client. Returns whether too many came too early, so that the client must be disconnected.
+    /// Records a PING from the client. Returns whether too many came too early, so that the client
+    /// must be disconnected.
     pub fn on_ping(&mut self, now: Time, has_calls: bool, policy: &KeepalivePolicy) -> bool {
         let last = self.last_client_ping.replace(now);
         if std::mem::take(&mut self.has_sent) {
@@ -84,7 +85,7 @@ impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
         self.strikes > STRIKES_MAX
     }
 
-    /// What to do now. The caller asks at regular intervals.
+    /// Returns the next action. The caller polls this periodically.
     pub fn next_action(&mut self, now: Time, policy: &KeepalivePolicy) -> KeepaliveAction {
         if policy.interval.is_zero() {
             return KeepaliveAction::None;
@@ -93,7 +94,8 @@ impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
             Some(pinged_at) if self.has_waited && now >= pinged_at + policy.timeout => {
                 KeepaliveAction::Close
             }
-            // The first check never closes: the server itself may have stood still, and not have read the answer yet.
+            // The first check never closes: the server itself may have stalled, and not have read
+            // the ack yet.
             Some(_) => {
                 self.has_waited = true;
                 KeepaliveAction::None

@@ -5,7 +5,7 @@ use api::error::transport;
 use gotext::base64::{self, Alphabet};
 use http2::{HeaderList, Name};
 
-/// Refuses a head with invalid base64, as grpc-go does before it looks up the method.
+/// Rejects headers with invalid base64, as grpc-go does before it looks up the method.
 #[inline]
 pub(super) fn check(head: &HeaderList) -> Result<(), Status> {
     for (name, text, value) in head.fields() {

@@ -1,4 +1,4 @@
-//! Reads messages from their gRPC frames, which arrive in pieces.
+//! Reads messages from their gRPC frames, which arrive in chunks.
 
 use api::error::transport;
 use api::frame::PREFIX_BYTES;
@@ -15,7 +15,7 @@ const SPARE_MAX: usize = 64 << 10;
 const PLAIN: u8 = 0;
 const COMPRESSED: u8 = 1;
 
-/// Cuts a request's body into messages. A message that arrives in one piece is not copied.
+/// Splits a request's body into messages. A message that arrives in one chunk is not copied.
 #[derive(Debug, Default)]
 pub struct MessageReader {
     /// The frame that has not arrived in full, with its prefix.
@@ -29,7 +29,7 @@ pub struct MessageReader {
 }
 
 impl MessageReader {
-    /// A reader for a call whose head has this [`Head::allows_gzip`](super::Head::allows_gzip).
+    /// A reader for an RPC with this [`Head::allows_gzip`](super::Head::allows_gzip).
     #[inline]
     #[must_use]
     pub fn new(allows_gzip: bool) -> Self {
@@ -118,7 +118,7 @@ impl ReceivedFrame {
         Ok(Some(Self { format, payload: body.split_to(len).freeze() }))
     }
 
-    /// Returns the message, for a call whose head has this [`Head::allows_gzip`](super::Head::allows_gzip).
+    /// Returns the message, for an RPC with this [`Head::allows_gzip`](super::Head::allows_gzip).
     ///
     /// # Errors
     /// The status with which the call must end: the message is longer than `max` bytes, or malformed.

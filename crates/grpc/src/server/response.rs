@@ -20,7 +20,7 @@ pub const fn content_type(proto_subtype: bool) -> Field<'static> {
     if proto_subtype { GRPC_PROTO } else { GRPC }
 }
 
-/// The head of a response that has messages. `compresses` announces that they may be compressed.
+/// The headers of a response that has messages. `compresses` announces that they may be compressed.
 #[inline]
 #[must_use]
 pub const fn head_fields(proto_subtype: bool, compresses: bool) -> &'static [Field<'static>] {

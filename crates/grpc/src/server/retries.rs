@@ -14,7 +14,7 @@ pub fn is_context_error(code: Code) -> bool {
     matches!(code, Code::Canceled | Code::DeadlineExceeded)
 }
 
-/// Whether a call of this method may change something, so that it must not be carried out twice.
+/// Whether this method may mutate state, and so must not execute twice.
 #[must_use]
 pub fn may_write(rpc: Rpc) -> bool {
     match rpc {
@@ -48,8 +48,8 @@ pub fn deadline_error(rpc: Rpc) -> Error {
     if may_write(rpc) { Error::Timeout } else { Error::ContextDeadlineExceeded }
 }
 
-/// How long after its deadline a call gets the [`deadline_error`]. Programs expect their own context
-/// error from a lock or a write that times out, so their timer should fire first.
+/// How long after its deadline a call gets the [`deadline_error`]. Applications expect their own
+/// context error from a lock or a write that times out, so their timer should fire first.
 #[must_use]
 pub fn deadline_grace(rpc: Rpc) -> Duration {
     if may_write(rpc) { CLIENT_TIMER_DELAY } else { Duration::ZERO }

@@ -1,8 +1,9 @@
-//! Reads a page line by line. Nothing is copied, so help texts and the values of labels keep their escapes.
+//! Parses a scrape line by line. Nothing is copied, so help texts and the values of labels keep
+//! their escapes.
 
 use std::ops::Range;
 
-/// A line of a page.
+/// A line of a scrape.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Line<'a> {
     /// `# HELP name text`.
@@ -30,12 +31,12 @@ pub enum Line<'a> {
     Other(&'a str),
 }
 
-/// The lines of a page. After a last line end follows an empty line.
+/// The lines of a scrape. A trailing newline yields a final empty line.
 pub fn lines(page: &str) -> impl Iterator<Item = Line<'_>> {
     page.split('\n').map(Line::parse)
 }
 
-/// The series of a page, each with its value.
+/// The series of a scrape, each with its value.
 pub fn samples(page: &str) -> impl Iterator<Item = (Series<'_>, f64)> {
     lines(page).filter_map(|line| match line {
         Line::Sample { series, value } => Some((series, value)),
@@ -67,7 +68,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// A name with its labels, as it is written on a page.
+/// A name with its labels, as it is written in a scrape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Series<'a>(pub &'a str);
 

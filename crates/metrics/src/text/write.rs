@@ -1,5 +1,5 @@
-//! Writes a page as Go's library does. Dashboards and recording rules select buckets by the text of
-//! their label, `le="1e+06"` or `le="0.1"`, so numbers must have Go's spelling.
+//! Encodes metrics as Go's library does. Dashboards and recording rules select buckets by the text
+//! of their label, `le="1e+06"` or `le="0.1"`, so numbers must have Go's formatting.
 
 use std::fmt::{self, Display, Write as _};
 

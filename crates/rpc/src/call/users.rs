@@ -1,9 +1,10 @@
-//! The users on whose behalf the calls of a reactor are made, and their permissions.
+//! Authenticates a reactor's RPCs, and checks their permissions.
 //!
-//! A call has a [`CredentialsId`], which refers to the credentials that its client has sent. The user is looked up when
-//! it is needed, as in etcd: a watch that is created an hour after its stream was opened is made for the user whom the
-//! token identifies by then. The result is cached with the id for a short time, and calls with the same token share an
-//! id, so that a check costs a few comparisons.
+//! A call has a [`CredentialsId`], which refers to the credentials that its client has sent. The
+//! user is looked up when it is needed, as in etcd: a watch that is created an hour after its
+//! stream was opened is made for the user whom the token identifies by then. The result is cached
+//! with the ID for a short time, and calls with the same token share an ID, so that a check costs a
+//! few comparisons.
 //!
 //! While authentication is off, nothing is checked. The credentials are kept all the same, because a call may still
 //! be open when authentication is enabled.
@@ -25,8 +26,8 @@ use crate::member::pool::Reservation;
 use credentials::ProvenUser;
 pub(crate) use credentials::{ConnectionCredentials, Credentials, CredentialsId, without_scheme};
 
-/// How long the user of an id is cached. Simple tokens must be looked up while they are used, because they
-/// expire otherwise.
+/// How long the user of an ID is cached. Simple tokens must be looked up while they are used,
+/// because they expire otherwise.
 const CACHE_TIME: Duration = Duration::from_millis(500);
 /// The most bytes of credentials that all open calls of the member may hold.
 const BYTES_MAX: usize = 64 << 20;
@@ -61,7 +62,7 @@ struct CachedIdentity {
     version: u64,
 }
 
-/// The credentials of all calls of a reactor, with the current users and roles.
+/// The credentials of all calls of a reactor, with the current RBAC state.
 #[derive(Debug)]
 pub(crate) struct Users {
     state: Arc<State>,
@@ -85,7 +86,7 @@ impl Users {
         }
     }
 
-    /// Takes over changes of users and roles. Must be called when a turn begins.
+    /// Picks up RBAC changes. Must be called at the start of each event loop iteration.
     pub(crate) fn refresh(&mut self, now: Instant) {
         self.now = now;
         let version = self.state.auth_version.load(Ordering::Acquire);
@@ -100,7 +101,7 @@ impl Users {
         self.reader.is_enabled()
     }
 
-    /// The revision of users and roles.
+    /// The auth revision.
     pub(crate) fn revision(&self) -> u64 {
         self.reader.revision()
     }
@@ -115,11 +116,12 @@ impl Users {
         self.reader.password_hash(name)
     }
 
-    /// Stores credentials and returns their id. [`Users::release`] takes it back.
+    /// Stores credentials and returns their ID. [`Users::release`] takes it back.
     pub(crate) fn add(&mut self, credentials: Arc<Credentials>) -> CredentialsId {
         let memory = self.state.credentials_memory.reserve(credentials.len(), BYTES_MAX);
         if memory.is_none() {
-            // There is no room for these credentials, so the call is treated as if its token were not valid.
+            // These credentials exceed the memory limit, so the call is treated as if its token
+            // were not valid.
             return self.add(Arc::new(Credentials::Token(Box::default())));
         }
         let entry = |generation| Entry { generation, uses: 1, credentials, cached: None, memory };
@@ -140,7 +142,7 @@ impl Users {
         (entry.generation == id.generation && entry.uses > 0).then_some(entry)
     }
 
-    /// Notes that another call uses these credentials.
+    /// Records that another call uses these credentials.
     pub(crate) fn share(&mut self, id: CredentialsId) -> CredentialsId {
         if let Some(entry) = self.entry(id) {
             entry.uses += 1;
@@ -148,7 +150,7 @@ impl Users {
         id
     }
 
-    /// Notes that a call with these credentials has ended.
+    /// Records that a call with these credentials has ended.
     pub(crate) fn release(&mut self, id: CredentialsId) {
         if id == CredentialsId::NONE {
             return;
@@ -163,13 +165,13 @@ impl Users {
         }
     }
 
-    /// The credentials with this id.
+    /// The credentials with this ID.
     pub(crate) fn credentials(&self, id: CredentialsId) -> Option<Arc<Credentials>> {
         let entry = self.entries.get(id.index as usize)?;
         (entry.generation == id.generation).then(|| Arc::clone(&entry.credentials))
     }
 
-    /// The token with this id, for a request to another member.
+    /// The token with this ID, for a request to another member.
     pub(crate) fn token(&self, id: CredentialsId) -> Option<auth::Token> {
         match &*self.credentials(id)? {
             Credentials::Token(token) => std::str::from_utf8(token).ok().map(auth::Token::new),
@@ -212,7 +214,7 @@ impl Users {
         self.user(id).cloned()
     }
 
-    /// Refuses a call without a user while authentication is on.
+    /// Rejects a call without a user while authentication is on.
     pub(crate) fn check_identified(&mut self, id: CredentialsId) -> Result<(), Error> {
         if self.is_enabled() && self.user(id)?.is_nobody() {
             return Err(Error::UserEmpty);
@@ -220,7 +222,7 @@ impl Users {
         Ok(())
     }
 
-    /// Refuses a call unless its user has the role root.
+    /// Rejects a call unless its user has the role root.
     pub(crate) fn check_admin(&mut self, id: CredentialsId) -> Result<(), Error> {
         if !self.is_enabled() {
             return Ok(());
@@ -234,7 +236,8 @@ impl Users {
         self.is_enabled() && (self.check_admin(id).is_err() || self.check_unchanged(id).is_err())
     }
 
-    /// Refuses a call whose user may not read these keys. What is read then must also pass [`Users::check_unchanged`].
+    /// Rejects a call whose user may not read these keys. What is read then must also pass
+    /// [`Users::check_unchanged`].
     #[inline]
     pub(crate) fn check_range(
         &mut self,
@@ -248,7 +251,7 @@ impl Users {
         self.check_with(id, |reader, user| reader.check_range(user, key, range_end))
     }
 
-    /// Refuses a call whose user may not read everything that this read-only transaction reads.
+    /// Rejects a call whose user may not read everything that this read-only transaction reads.
     pub(crate) fn check_txn(&mut self, id: CredentialsId, txn: &TxnRequest) -> Result<(), Error> {
         if !self.is_enabled() {
             return Ok(());
@@ -256,7 +259,8 @@ impl Users {
         self.check_with(id, |reader, user| reader.check_txn(user, txn))
     }
 
-    /// Refuses a call whose user may not write this key. For a call that is proposed, apply decides that.
+    /// Rejects a call whose user may not write this key. For a call that is proposed, apply decides
+    /// that.
     #[inline]
     pub(crate) fn check_write(&mut self, id: CredentialsId, key: &[u8]) -> Result<(), Error> {
         if !self.is_enabled() {
@@ -272,27 +276,27 @@ impl Users {
     ) -> Result<(), Error> {
         self.user(id)?;
         // The call of `user` has cached the identity here.
-        let entry = self.entries.get(id.index as usize);
-        let known =
-            entry.filter(|_| id != CredentialsId::NONE).and_then(|entry| entry.cached.as_ref());
+        let entry =
+            if id == CredentialsId::NONE { None } else { self.entries.get(id.index as usize) };
+        let known = entry.and_then(|entry| entry.cached.as_ref());
         match known.map(|known| &known.identity) {
             Some(Ok(user)) => check(&self.reader, user),
             _ => check(&self.reader, &Identity::default()),
         }
     }
 
-    /// Refuses to return what was read while users or roles have changed: a key may have been written after the
-    /// permission to read it was revoked. Clients repeat the request.
+    /// Rejects a read during which the auth revision changed: a key may have been written after the
+    /// permission to read it was revoked. Clients retry the request.
     #[inline]
     pub(crate) fn check_unchanged(&mut self, id: CredentialsId) -> Result<(), Error> {
         if !self.reader.is_latest() {
-            // This reactor has not taken over the latest change yet.
+            // This reactor has not picked up the latest change yet.
             return self.check_changed();
         }
         if !self.is_enabled() {
             return Ok(());
         }
-        // A signed token names the revision of users and roles at which its user has logged in.
+        // A signed token names the auth revision at which its user has logged in.
         let revision = self.revision();
         let user = self.user(id)?;
         if user.revision != 0 && user.revision != revision {
@@ -342,7 +346,7 @@ fn look_up_for_step(
         return (Ok(Identity::new(Arc::clone(&user.name), revision)), CACHE_TIME);
     }
     let (identity, kept) = look_up_token(token, state, revision);
-    // A signed token of another revision may have been given out for another password.
+    // A signed token of another revision may have been issued for another password.
     if let Ok(user) = &identity
         && user.revision == revision
         && let Ok(password_hash) = reader.password_hash(&user.name)

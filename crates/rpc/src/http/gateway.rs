@@ -1,4 +1,4 @@
-//! The JSON gateway: turns requests under `/v3/` into calls, and answers like etcd's grpc-gateway.
+//! The JSON gateway: translates requests under `/v3/` into RPCs, like etcd's grpc-gateway.
 
 mod body;
 mod head;
@@ -28,10 +28,11 @@ pub(crate) use reader::Source;
 
 /// The prefix of all paths of the gateway.
 pub(crate) const PREFIX: &str = "/v3/";
-/// How many times longer than the largest message a JSON value may be, because JSON takes more room.
+/// How many times longer than the largest message a JSON value may be, because JSON is less
+/// compact.
 const JSON_FACTOR: usize = 4;
 
-/// A long list is converted in parts of this size, as fast as its client reads.
+/// A long list is converted in chunks of this size, as fast as its client reads.
 const PART_BYTES: usize = 128 << 10;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -108,7 +109,8 @@ impl Gateway {
             }
         };
         let body = if response.len() > 1 {
-            Body::Parts(Box::new(json::Parts::new(route.output, response, PART_BYTES)), false)
+            let parts = Box::new(json::Parts::new(route.output, response, PART_BYTES));
+            Body::Parts { parts, must_yield: false }
         } else {
             let mut text = String::new();
             json::encode(route.output, &response[0], false, &mut text)
@@ -131,23 +133,23 @@ impl Gateway {
         permits: &Permits,
     ) -> Result<VecDeque<Bytes>, Status> {
         let request_bytes = request.len();
-        let (first, is_trial) = wait_queued(body, permits.take(rpc, false)).await?;
-        let mut permit = Some(first);
-        let mut call = self.client.pausing(origin, request, is_trial);
+        let first = wait_queued(body, permits.take(rpc, false)).await?;
+        let mut permit = Some(first.permit);
+        let mut call = self.client.pausing(origin, request, first.is_trial);
         while let Some(pause) = call.next_pause().await {
             permit = None;
             if pause == Pause::Consensus {
                 continue;
             }
             body.claim().add(request_bytes);
-            let (next, is_trial) = tokio::select! {
+            let next = tokio::select! {
                 biased;
                 taken = wait_queued(body, permits.take(rpc, pause == Pause::Large)) => taken?,
                 // The call has ended, for example at its deadline.
                 _ = call.next_pause() => break,
             };
-            permit = Some(next);
-            call.resume(is_trial);
+            permit = Some(next.permit);
+            call.resume(next.is_trial);
         }
         if let Some(permit) = permit.or_else(|| permits.try_ordinary()) {
             body.hand_over(permit);
@@ -160,7 +162,7 @@ impl Gateway {
         self.limits.max_receive_bytes().saturating_mul(JSON_FACTOR)
     }
 
-    /// Serves a call with many requests and many responses.
+    /// Serves a bidirectional streaming RPC.
     async fn bidi(
         &self,
         route: &'static Route,

@@ -1,8 +1,8 @@
-//! Pages and the gateway over HTTP/2: each stream is a request, which a task answers.
+//! Serves the HTTP endpoints and the gateway over HTTP/2, with one task per stream.
 //!
-//! The task receives the body in pieces, and the client gets flow-control window back as the task takes them. The task
-//! sends the response to the reactor in parts. It produces the next part when the client has read enough of the earlier
-//! ones.
+//! The task receives the body in chunks, and the client gets flow-control window back as the task
+//! takes them. The task sends the response to the reactor in chunks. It produces the next chunk
+//! when the client has read enough of the earlier ones.
 //!
 //! What a task holds of a request or a response counts in the reactor's load (`claim`).
 
@@ -31,11 +31,12 @@ use crate::transport::Remote;
 
 /// With more unsent bytes of a response than this, its task produces no more of it.
 const UNSENT_MAX: usize = 64 << 10;
-/// The largest piece of a response that goes to the connection at once.
+/// The largest chunk of a response that goes to the connection at once.
 const PIECE_BYTES_MAX: usize = 256 << 10;
-/// Parts of an answer that may be on their way to the reactor.
+/// The most response chunks in flight to the reactor.
 const PARTS_MAX: usize = 2;
-/// The part of a head that does not count as an incomplete request. The limit on calls bounds it.
+/// The part of the headers that does not count as an incomplete request. The limit on calls bounds
+/// it.
 const HEAD_FREE_BYTES: usize = 4 << 10;
 /// The memory of a header field besides its name and value.
 const FIELD_BYTES: usize = 128;
@@ -51,7 +52,8 @@ pub(crate) struct PageStreams {
     permits: Permits,
     /// The sum of `held_bytes` of the open streams.
     held_bytes: usize,
-    /// The permits of requests that are answered. They are returned when there is room for more responses.
+    /// The permits of requests that are answered. They are returned when there is capacity for more
+    /// responses.
     used_permits: Vec<OwnedSemaphorePermit>,
 }
 
@@ -67,7 +69,7 @@ struct PageStream {
     held_bytes: usize,
     /// The task needs one permit for each part of the response's body.
     part_permits: Arc<Semaphore>,
-    /// Permits that the task gets back when there is room for more output.
+    /// Permits that the task gets back when there is capacity for more output.
     withheld_permits: usize,
     #[expect(dead_code, reason = "dropping it cancels the task")]
     task: AbortOnDrop,
@@ -98,14 +100,14 @@ impl PartSender {
 }
 
 impl Pieces {
-    /// The next piece; `None` at the end.
+    /// The next chunk; `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<Bytes> {
         let piece = self.pieces.recv().await?;
         self.sender.send(PartContent::Taken(piece.len()));
         Some(piece)
     }
 
-    /// Leaves a permit with the connection, which returns it when it has room for the response.
+    /// Leaves a permit with the connection, which returns it when it has capacity for the response.
     pub(crate) fn hand_over(&self, permit: OwnedSemaphorePermit) {
         self.sender.send(PartContent::Permit(permit));
     }
@@ -118,7 +120,7 @@ impl PageStreams {
         Self { pages, port, key, remote, open, permits, held_bytes: 0, used_permits: Vec::new() }
     }
 
-    /// Whether a request is for a page or the gateway. etcd decides it in the same way.
+    /// Whether a request is for an endpoint or the gateway. etcd decides it in the same way.
     pub(crate) fn wants(&self, head: &HeaderList) -> bool {
         const GRPC: &[u8] = b"application/grpc";
         let kind = head.get(Name::ContentType).unwrap_or_default();
@@ -129,7 +131,8 @@ impl PageStreams {
         self.open.contains_key(&stream)
     }
 
-    /// Starts a task that answers a request. Returns `false` if the head does not make a valid HTTP request.
+    /// Starts a task that answers a request. Returns `false` if the headers do not make a valid
+    /// HTTP request.
     pub(crate) fn open(
         &mut self,
         engine: &mut Server,
@@ -172,7 +175,7 @@ impl PageStreams {
         true
     }
 
-    /// Passes a piece of a request's body to its task; with `end`, the last one.
+    /// Passes a chunk of a request's body to its task; with `end`, the last one.
     pub(crate) fn data(&mut self, stream: StreamId, data: &[u8], end: bool) {
         let Some(page) = self.open.get_mut(&stream) else { return };
         if let Some(body) = &page.body
@@ -189,8 +192,9 @@ impl PageStreams {
 
     /// Sends what a task has produced. Returns whether its stream has ended.
     ///
-    /// A response returns its permit with its head if the connection's unread responses stay within `unread_max`, because
-    /// a client may wait for all heads before it reads a body. Otherwise it keeps the permit until its end.
+    /// A response returns its permit with its headers if the connection's unread responses stay
+    /// within `unread_max`, because a client may wait for all headers before it reads a body.
+    /// Otherwise it keeps the permit until its end.
     pub(crate) fn on_part(
         &mut self,
         engine: &mut Server,
@@ -213,8 +217,9 @@ impl PageStreams {
                 true
             }
             PartContent::Head { head, end, held_bytes } => {
-                let has_room = engine.unsent_total() + self.held_bytes + held_bytes <= unread_max;
-                if page.permit.take_if(|_| has_room).is_some() {
+                let has_capacity =
+                    engine.unsent_total() + self.held_bytes + held_bytes <= unread_max;
+                if page.permit.take_if(|_| has_capacity).is_some() {
                     page.held_bytes = held_bytes;
                     self.held_bytes += held_bytes;
                 }
@@ -240,7 +245,7 @@ impl PageStreams {
         is_over
     }
 
-    /// Lets the task continue its response if there is room for more output.
+    /// Lets the task continue its response if there is capacity for more output.
     pub(crate) fn on_writable(&mut self, engine: &Server, stream: StreamId) {
         if let Some(page) = self.open.get_mut(&stream)
             && engine.unsent(stream) <= UNSENT_MAX
@@ -270,13 +275,13 @@ impl PageStreams {
     }
 }
 
-/// The memory that the head of a request takes.
+/// The memory used by a request's headers.
 fn head_bytes(head: &HeaderList) -> usize {
     let fields = head.fields().map(|(_, name, value)| name.len() + value.len() + FIELD_BYTES);
     head.path().len() + head.authority().len() + fields.sum::<usize>()
 }
 
-/// Converts the head of a request into what hyper would return for it.
+/// Converts the headers of a request into what hyper would return for it.
 fn request(head: &HeaderList) -> Option<Request<()>> {
     let mut request = Request::new(());
     *request.method_mut() = Method::from_bytes(head.method()).ok()?;

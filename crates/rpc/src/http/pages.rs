@@ -1,4 +1,5 @@
-//! HTTP pages for version, health, metrics, hot spots, settings and self-healing, and the way to the JSON gateway, as far as a port serves them.
+//! Serves the HTTP endpoints (version, health, metrics, hot spots, settings and self-healing) and
+//! routes to the JSON gateway, depending on the port.
 //!
 //! HTTP/1 requests come from hyper, HTTP/2 requests from the connection's own engine (`connection::page_streams`).
 
@@ -42,10 +43,10 @@ use route::{Route, Target};
 
 type Page = Response<Body>;
 
-/// The largest head of a request in bytes, as in Go.
+/// The maximum size of request headers in bytes, as in Go.
 const HEAD_BYTES_MAX: usize = (1 << 20) + 4096;
-/// The most header fields of a request. Memory for this many is reserved for each head that is read.
-// DIFF(etcd): etcd accepts as many as fit into the head.
+/// The most header fields of a request. Memory for this many is reserved for each request.
+// DIFF(etcd): etcd accepts as many as fit into the size limit.
 const FIELDS_MAX: usize = 10_000;
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -56,13 +57,13 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 #[derive(Clone, Copy, Debug)]
 struct IsSecure(bool);
 
-/// Serves pages and the gateway.
+/// Serves endpoints and the gateway.
 #[derive(Clone, Debug)]
 pub(crate) struct Pages {
     shared: Arc<Shared>,
 }
 
-/// What all pages use.
+/// What all endpoints use.
 #[derive(Debug)]
 struct Shared {
     state: Arc<State>,
@@ -148,7 +149,7 @@ impl Pages {
 }
 
 impl Shared {
-    /// Makes the checks that come before any page, in etcd's order, and answers the request.
+    /// Makes the checks that come before any endpoint, in etcd's order, and answers the request.
     async fn answer(&self, mut request: Request<RequestBody>, port: Port) -> Page {
         request.extensions_mut().insert(port);
         let uri = request.uri().clone();
@@ -194,8 +195,8 @@ impl Shared {
         page
     }
 
-    /// Refuses a gateway request whose client may expect the name in its certificate to be its user name. The gateway
-    /// ignores that name.
+    /// Rejects a gateway request whose client may expect the name in its certificate to be its user
+    /// name. The gateway ignores that name.
     fn refuse_name(&self, request: &Request<RequestBody>, target: &Target<'_>) -> Option<Page> {
         let name = request.extensions().get().and_then(Remote::common_name);
         let is_ignored = name.is_some_and(|name| !name.is_empty())
@@ -208,7 +209,7 @@ impl Shared {
         })
     }
 
-    /// Answers with a page, the gateway's response or a redirect.
+    /// Routes to an endpoint, the gateway or a redirect.
     async fn find(&self, request: Request<RequestBody>, target: Target<'_>) -> Page {
         let remote = request.extensions().get().cloned().unwrap_or_default();
         match target.route(request.method()) {
@@ -266,7 +267,8 @@ impl Shared {
         page(StatusCode::OK, JSON, text)
     }
 
-    /// Waits until the member's [gate](cluster::standby::Gate) lets a page pass, or says why it does not.
+    /// Waits until the member's [gate](cluster::standby::Gate) admits the request, or says why it
+    /// does not.
     async fn pass_gate(&self, need: Need) -> Result<(), String> {
         match self.state.gate().judge(need) {
             Passage::Now => Ok(()),
@@ -285,7 +287,8 @@ impl Shared {
     }
 }
 
-/// What a page needs of a standby. `/health` passes the gate itself, since its failures have a format of their own.
+/// What an endpoint needs of a standby. `/health` passes the gate itself, since its failures have a
+/// format of their own.
 fn need_of(page: ClientPage, method: &Method) -> Need {
     match page {
         ClientPage::Busy => Need::LocalData,
@@ -319,7 +322,7 @@ fn json_page(value: &impl serde::Serialize) -> Page {
     nosniff(page(StatusCode::OK, JSON, text + "\n"))
 }
 
-/// An error page in the format of Go's `http.Error`.
+/// An error response in the format of Go's `http.Error`.
 fn error(status: StatusCode, text: &str) -> Page {
     nosniff(page(status, TEXT, format!("{text}\n")))
 }

@@ -4,8 +4,9 @@ use std::sync::mpsc::SyncSender;
 
 use crate::SettingsCall;
 
-/// Whether a member serves `/debug/busy` and `/debug/settings`, and what clients may change there. The options are fixed
-/// when the member starts. By default the pages are served, and `/debug/settings` answers that nothing can be changed.
+/// Whether a member serves `/debug/busy` and `/debug/settings`, and what clients may change there.
+/// The options are fixed when the member starts. By default the endpoints are served, and
+/// `/debug/settings` answers that nothing can be changed.
 #[derive(Clone, Debug, Default)]
 pub struct DebugPages {
     pub(crate) is_disabled: bool,
@@ -14,7 +15,8 @@ pub struct DebugPages {
 }
 
 impl DebugPages {
-    /// `--enable-debug-pages`: with `false`, both pages and `/debug/self-heal` answer 404, as in etcd.
+    /// `--enable-debug-endpoints`: with `false`, both endpoints and `/debug/self-heal` answer 404,
+    /// as in etcd.
     #[must_use]
     pub fn enabled(self, is_enabled: bool) -> Self {
         Self { is_disabled: !is_enabled, ..self }
@@ -26,8 +28,8 @@ impl DebugPages {
         Self { allows_tls_path_changes: is_allowed, ..self }
     }
 
-    /// Passes the requests that arrive at `/debug/settings` to this queue. The program answers them, since it knows where
-    /// its settings come from.
+    /// Passes the requests that arrive at `/debug/settings` to this queue. The application answers
+    /// them, since it knows where its settings come from.
     #[must_use]
     pub fn with_settings(self, queue: SyncSender<SettingsCall>) -> Self {
         Self { settings: Some(queue), ..self }

@@ -1,4 +1,4 @@
-//! Request ids, read ids and command tokens. Each names the reactor that waits for it.
+//! Request IDs, read IDs and command tokens. Each names the reactor that waits for it.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ const MEMBER_SHIFT: u32 = 48;
 const REACTOR_SHIFT: u32 = 42;
 const COUNTER_BITS: u32 = 42;
 
-/// Generates request ids that are unique across members, reactors and restarts.
+/// Generates request IDs that are unique across members, reactors and restarts.
 ///
-/// The bits from the top: 16 of the member id, 6 of the reactor, 34 of the start time in milliseconds since the Unix
-/// epoch, and 8 of a counter. The lower 42 bits simply count up from the start, so ids stay unique as long as fewer
-/// than 256 per millisecond are taken on average. The time repeats after 198 days, long after any request has ended.
+/// The bits from the top: 16 of the member ID, 6 of the reactor, 34 of the start time in
+/// milliseconds since the Unix epoch, and 8 of a counter. The lower 42 bits simply count up from
+/// the start, so IDs stay unique as long as fewer than 256 per millisecond are taken on average.
+/// The time repeats after 198 days, long after any request has ended.
 #[derive(Clone, Debug)]
 pub struct RequestIds {
     high: u64,
@@ -24,7 +25,7 @@ pub struct RequestIds {
 }
 
 impl RequestIds {
-    /// Creates the ids of `reactor` (0 to 63) of a member. `wall` is the time since the Unix epoch.
+    /// Creates the IDs of `reactor` (0 to 63) of a member. `wall` is the time since the Unix epoch.
     ///
     /// # Panics
     /// If `reactor` does not fit into six bits.
@@ -38,28 +39,29 @@ impl RequestIds {
         }
     }
 
-    /// The next id; never 0.
+    /// The next ID; never 0.
     pub fn next_id(&mut self) -> u64 {
         self.low = self.low.wrapping_add(1) & low_mask();
         let id = self.high | self.low;
         if id == 0 { self.next_id() } else { id }
     }
 
-    /// The reactor these ids belong to.
+    /// The reactor these IDs belong to.
     #[must_use]
     pub fn reactor(&self) -> u8 {
         reactor_of(self.high)
     }
 }
 
-/// The reactor that waits for this request id.
+/// The reactor that waits for this request ID.
 #[must_use]
 pub fn reactor_of(id: u64) -> u8 {
     u8::try_from((id >> REACTOR_SHIFT) & 0x3f).unwrap_or(SERVER_REACTOR)
 }
 
-/// Identifies what a reactor waits for: a read index, the answer to a command or to a question for the leader, or the
-/// responses of a watch stream. The high 16 bits name the reactor, and the others count up.
+/// Identifies what a reactor waits for: a read index, the answer to a command or to a request for
+/// the leader, or the responses of a watch stream. The high 16 bits name the reactor, and the
+/// others count up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token(pub u64);
 

@@ -9,9 +9,9 @@ use super::sync::Mutex;
 /// A message to a reactor.
 #[derive(Debug)]
 pub enum ReactorMessage {
-    /// Outcomes of proposals whose ids name this reactor.
+    /// Outcomes of proposals whose IDs name this reactor.
     Replies(Vec<apply::Reply>),
-    /// Proposals that did not enter the log, and why.
+    /// Proposals that were not appended to the Raft log, and why.
     Refused(Vec<u64>, api::Error),
     /// Proposals that a former leader has lost. They have had no effect, and may be proposed again.
     Lost(Vec<u64>),
@@ -19,7 +19,7 @@ pub enum ReactorMessage {
     InDoubt(Vec<u64>),
     /// The result of a linearizable read index that this reactor has asked for.
     ReadReady {
-        /// The id in [`replica::Event::Read`].
+        /// The ID in [`replica::Event::Read`].
         id: u64,
         /// `Ok` if the state is now fresh enough for the reads.
         result: Result<(), api::Error>,
@@ -39,7 +39,7 @@ pub enum ReactorMessage {
     Limits(Arc<crate::Limits>),
     /// The leader's answer to an [`crate::AskLeader`] of this reactor, or why the leader gave no answer.
     Leader {
-        /// The token in the question.
+        /// The token in the request.
         token: u64,
         /// The answer.
         result: Result<crate::LeaderAnswer, api::Error>,
@@ -120,13 +120,14 @@ impl Inbox {
         }
     }
 
-    /// Takes the reactor if it waits. The caller's thread then handles the messages that it pushes, when the visit ends.
+    /// Acquires the reactor if it is idle. The caller's thread then handles the messages that it
+    /// pushes inline, when it drops the guard.
     #[must_use]
     pub fn visit(&self) -> Option<Visit> {
         self.reactor.visit()
     }
 
-    /// Makes the reactor take a turn.
+    /// Wakes the reactor's event loop.
     pub fn wake(&self) {
         let reactor = self.queue.lock().reactor.take();
         if let Some(reactor) = reactor {

@@ -15,14 +15,14 @@ use crate::{Activity, Limits, Metrics, SettingsRequest, SharedTask, State, Trace
 pub struct Link {
     /// To consensus. If this queue is full, requests are refused with "too many requests".
     pub consensus: tokio::sync::mpsc::Sender<replica::Event>,
-    /// The task behind that queue. A reactor with few requests runs its next turn.
+    /// The task behind that queue. A lightly loaded reactor runs it inline.
     pub consensus_task: SharedTask,
     /// To the apply thread. If this queue is full, a limited number of commands waits in the reactor.
     pub apply: SyncSender<apply::Input>,
     /// To the watch hub. If this queue is full, watch requests wait in the reactor.
     pub watch: SyncSender<WatchInput>,
-    /// To the task that asks the leader, which may be this member. If this queue is full, requests are refused with "too
-    /// many requests".
+    /// To the task that forwards requests to the leader, which may be this member. If this queue is
+    /// full, requests are refused with "too many requests".
     pub leader: tokio::sync::mpsc::Sender<AskLeader>,
     /// Reads the key space with everything that was applied.
     pub reader: mvcc::Reader,
@@ -43,7 +43,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Sends an event to consensus, without waiting for room in its queue.
+    /// Sends an event to consensus, without waiting for capacity in its queue.
     pub(crate) fn tell_consensus(&self, event: replica::Event) -> Result<(), Error> {
         self.consensus.try_send(event).map_err(|err| match err {
             TrySendError::Full(_) => Error::TooManyRequests,
@@ -59,9 +59,10 @@ pub enum WatchInput {
     Events(Vec<Arc<mvcc::EventBatch>>),
     /// The state was replaced by a snapshot. Watchers continue with this reader.
     Restored(mvcc::Reader),
-    /// Requests of one turn of a reactor, in order. A stream's id is a [`crate::Token`], which names the reactor.
+    /// Requests of one iteration of a reactor, in order. A stream's ID is a [`crate::Token`], which
+    /// names the reactor.
     Commands(Vec<mvcc::watch::Command>),
-    /// A question for the keys of some watchers; see [`mvcc::watch::Hub::watched_keys`].
+    /// A request for the keys of some watchers; see [`mvcc::watch::Hub::watched_keys`].
     WatchedKeys {
         /// The position of the first watcher.
         from: usize,
@@ -72,16 +73,16 @@ pub enum WatchInput {
     },
 }
 
-/// A question for the leader. The answer always comes back as [`crate::ReactorMessage::Leader`].
+/// A request for the leader. The answer always comes back as [`crate::ReactorMessage::Leader`].
 #[derive(Debug)]
 pub struct AskLeader {
-    /// Identifies the question; a [`crate::Token`], which names the reactor.
+    /// Identifies the request; a [`crate::Token`], which names the reactor.
     pub token: u64,
-    /// Identifies the client's connection. If questions must wait, connections take turns.
+    /// Identifies the client's connection, for fair queueing.
     pub client: u64,
     /// When the call that needs the answer times out.
     pub deadline: Instant,
-    /// The question.
+    /// The request.
     pub request: LeaderRequest,
     /// The token of the user on whose behalf the leader is asked, if the leader checks that.
     pub auth_token: Option<auth::Token>,
@@ -92,7 +93,7 @@ pub struct AskLeader {
 pub enum LeaderRequest {
     /// Renew a lease.
     LeaseRenew(i64),
-    /// Return the remaining time to live of a lease.
+    /// Return the remaining TTL of a lease.
     LeaseTimeToLive {
         /// The lease.
         id: i64,
@@ -106,9 +107,9 @@ pub enum LeaderRequest {
 /// The answer to a [`LeaderRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderAnswer {
-    /// The new time to live in seconds; `None` if the lease does not exist.
+    /// The new TTL in seconds; `None` if the lease does not exist.
     Renewed(Option<i64>),
-    /// The lease's time to live; `None` if the lease does not exist.
+    /// The lease's TTL; `None` if the lease does not exist.
     LeaseTtl(Option<apply::LeaseTtl>),
     /// The leases of a [`replica::LeaseQuestion::Sort`], the next to expire first.
     Leases(Vec<i64>),

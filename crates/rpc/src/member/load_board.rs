@@ -1,5 +1,5 @@
-//! Tells each reactor what the others use, so that the [`Limits`] hold for the whole member, and one connection gets as much
-//! with many reactors as with one.
+//! Shares resource usage between reactors, so that the [`Limits`] hold for the whole member, and
+//! one connection gets as much with many reactors as with one.
 //!
 //! A reactor reports its usage when it has changed by a step, and once a second. Ordinary requests stay below a step, so they
 //! write to no shared memory. The steps of all reactors together are a sixteenth of a limit.
@@ -61,7 +61,7 @@ pub(crate) struct LoadBoard {
     entries: Mutex<Vec<Entry>>,
     /// Counts the changes of `entries`, so that a reactor needs the lock only after one.
     version: AtomicU64,
-    /// Each open question to the leader holds a clone, so the count of references is their number.
+    /// Each open request to the leader holds a clone, so the count of references is their number.
     pub(crate) leader_questions: Arc<()>,
 }
 

@@ -1,4 +1,4 @@
-//! How clients of this member log in: what tokens they get, and how much work it is to hash a password.
+//! Client authentication: token providers and the cost of password hashing.
 
 mod options;
 mod passwords;
@@ -59,12 +59,12 @@ impl Default for Login {
 /// The result of looking up a token.
 #[derive(Debug)]
 pub(crate) enum TokenOwner {
-    /// The token is valid for this user, with the current users and roles.
+    /// The token is valid for this user, with the current RBAC state.
     User(Arc<str>),
-    /// The token was signed for this user at an earlier revision of users and roles. `remaining` is `None` if it
+    /// The token was signed for this user at an earlier auth revision. `remaining` is `None` if it
     /// never expires.
     Signed { identity: auth::Identity, remaining: Option<Duration> },
-    /// The token may have been given out by a log entry that this member has not applied yet.
+    /// The token may have been issued by a log entry that this member has not applied yet.
     NotYetKnown,
     /// The token is not valid.
     Invalid,
@@ -147,8 +147,8 @@ impl Login {
         Ok(prefix)
     }
 
-    /// The token of a user who has logged in at this revision. `simple` is the simple token that the log entry has
-    /// given out.
+    /// The token of a user who has logged in at this revision. `simple` is the simple token that
+    /// the log entry has issued.
     pub(crate) fn token(
         &self,
         user: &str,

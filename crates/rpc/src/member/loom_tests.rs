@@ -1,7 +1,8 @@
 //! Checks with loom that no message stays in an inbox while all threads sleep.
 //!
-//! The files of `Inbox` and `SharedTask` are compiled a second time here, where `super::sync` has loom's types. Each task ends only
-//! when it has got all its news, so loom reports a lost wake-up as a deadlock.
+//! The files of `Inbox` and `SharedTask` are compiled a second time here, where `super::sync` has
+//! loom's types. Each task ends only when it has got all its messages, so loom reports a lost
+//! wake-up as a deadlock.
 
 #![expect(clippy::duplicate_mod, reason = "loom must run the product's own source")]
 
@@ -30,7 +31,8 @@ fn model(preemptions: usize, test: impl Fn() + Send + Sync + 'static) {
     model.check(test);
 }
 
-/// Starts the task of an inbox on a home thread of its own. Each turn gets the number of new messages.
+/// Starts the task of an inbox on a home thread of its own. Each iteration gets the number of new
+/// messages.
 fn start(
     inbox: &Arc<Inbox>,
     mut turn: impl FnMut(usize, &Context<'_>) -> Poll<()> + Send + 'static,
@@ -47,7 +49,7 @@ fn start(
     });
 }
 
-/// The turn of a task that ends when it has got so many messages.
+/// The iteration of a task that ends when it has got so many messages.
 fn receive(mut missing: usize) -> impl FnMut(usize, &Context<'_>) -> Poll<()> {
     move |new, _| {
         missing -= new;
@@ -90,7 +92,8 @@ fn no_message_is_lost_beside_a_visit_without_news() {
     check_pair(1, |inbox| drop(inbox.visit()), push);
 }
 
-/// Consensus does this to end a turn, and a reactor if a connection has more to read.
+/// Consensus does this to end an event loop iteration, and a reactor if a connection has more to
+/// read.
 #[test]
 fn a_task_that_wakes_itself_gets_another_turn() {
     model(4, || {
@@ -135,7 +138,7 @@ fn a_wake_up_without_a_message_is_not_lost() {
     }
 }
 
-/// Apply visits a reactor, whose turn visits consensus, whose turn answers the reactor.
+/// Apply runs a reactor inline, which runs consensus inline, which responds to the reactor.
 #[test]
 fn no_message_is_lost_in_a_visit_within_a_visit() {
     model(2, || {

@@ -1,4 +1,5 @@
-//! What the other members run. A task of the server asks them; requests read the answers, and can have them renewed.
+//! The releases that the peers run. A server task queries them; requests read the results, and can
+//! trigger a refresh.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,7 +9,7 @@ use cluster::{PeerRelease, Version};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
-/// The releases of the other members, by id.
+/// The releases of the other members, by ID.
 #[derive(Debug, Default)]
 pub struct PeerReleases {
     known: RwLock<BTreeMap<u64, PeerRelease>>,
@@ -17,7 +18,7 @@ pub struct PeerReleases {
     given: AtomicU64,
     has_nested_transactions: AtomicBool,
     changed: Notify,
-    /// The same news for the lookout.
+    /// The same notification for failover detection.
     changed_for_lookout: Notify,
 }
 
@@ -28,7 +29,8 @@ impl PeerReleases {
         self.known.read().clone()
     }
 
-    /// The id and the release of a member of etcd that is safe only as long as the cluster does not meet `condition`.
+    /// The ID and the release of a member of etcd that is safe only as long as the cluster does not
+    /// meet `condition`.
     pub(crate) fn first_depending_on(&self, condition: Condition) -> Option<(u64, Version)> {
         self.known.read().iter().find_map(|(id, release)| match *release {
             PeerRelease::Other(version) if Verdict::depends_on(version, condition) => {
@@ -53,18 +55,18 @@ impl PeerReleases {
         }
     }
 
-    /// Has the releases judged again, because the cluster meets other conditions.
+    /// Triggers a new check of the releases, because the cluster's conditions have changed.
     pub(crate) fn judge_again(&self) {
         self.changed.notify_one();
     }
 
-    /// Has all members asked again.
+    /// Triggers a new query of all members.
     pub(crate) fn renew(&self) {
         self.wanted.fetch_add(1, Ordering::SeqCst);
         self.notify();
     }
 
-    /// The number of the last renewal that a request has wanted, unless it is done.
+    /// The number of the last requested refresh, unless it is complete.
     #[must_use]
     pub fn pending_renewal(&self) -> Option<u64> {
         Some(self.wanted.load(Ordering::SeqCst))
@@ -88,7 +90,8 @@ impl PeerReleases {
         self.changed.notified().await;
     }
 
-    /// Like [`PeerReleases::notified`], for the task that looks out for a takeover. Only the server calls this.
+    /// Like [`PeerReleases::notified`], for the failover detection task. Only the server calls
+    /// this.
     #[doc(hidden)]
     pub async fn members_changed(&self) {
         self.changed_for_lookout.notified().await;

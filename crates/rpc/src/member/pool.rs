@@ -1,4 +1,4 @@
-//! Memory that all reactors take from one amount.
+//! A memory budget shared by all reactors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

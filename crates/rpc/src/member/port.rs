@@ -3,12 +3,12 @@
 /// The kind of port that accepted a connection. It decides what the client may ask for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Port {
-    /// gRPC, and over HTTP/1 the JSON gateway and all pages: `--listen-client-urls`.
+    /// gRPC, and over HTTP/1 the JSON gateway and all endpoints: `--listen-client-urls`.
     #[default]
     Client,
     /// gRPC only: `--listen-client-urls` if there are `--listen-client-http-urls`, too.
     Grpc,
-    /// The JSON gateway and all pages: `--listen-client-http-urls`.
+    /// The JSON gateway and all endpoints: `--listen-client-http-urls`.
     Http,
     /// Metrics and health, without checks of hosts and origins: `--listen-metrics-urls`.
     Metrics,

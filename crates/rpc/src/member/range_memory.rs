@@ -1,9 +1,11 @@
-//! Bounds the memory of large ranges under a memory limit, from their first row until their client has read them.
+//! Bounds the memory of large ranges under a memory limit, from their first key-value pair until
+//! their client has read them.
 //!
 //! Only its response shows the size of a range. So a range takes memory while it is read. If none is left, the range gives
 //! back what it has and only measures the rest. Then it waits until its whole response fits, and is read again.
 //!
-//! One slow client can hold all of that memory. So pages and single keys have a spare amount, which long lists cannot use.
+//! One slow client can hold all of that memory. So paginated and single-key ranges have a spare
+//! budget, which long lists cannot use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +51,7 @@ pub(crate) struct Share {
     permit: OwnedSemaphorePermit,
 }
 
-/// A piece of a response that frees its part of a share when it is dropped.
+/// A chunk of a response that frees its part of a share when it is dropped.
 struct CountedPiece {
     bytes: Bytes,
     #[expect(dead_code, reason = "held only for its `Drop`")]
@@ -146,8 +148,8 @@ impl Share {
         self.memory.try_take(more).map(|permit| self.permit.merge(permit)).is_some()
     }
 
-    /// Returns a function that passes this share on to the pieces of a response, which have `bytes` in all. So the memory
-    /// becomes free as fast as the client reads.
+    /// Returns a function that passes this share on to the chunks of a response, which have `bytes`
+    /// in all. So the memory becomes free as fast as the client reads.
     pub(crate) fn spread_over(mut self, mut bytes: usize) -> impl FnMut(Bytes) -> Bytes {
         move |piece| {
             bytes = bytes.saturating_sub(piece.len());

@@ -1,7 +1,9 @@
-//! A task whose next turn is run by the thread that has news for it, because waking a thread costs more than a short turn.
+//! A task that is polled inline by the thread that sends it a message, because waking another
+//! thread costs more than a short poll.
 //!
-//! The task has a home thread, which runs it whenever it is woken in the usual way. Another thread may *visit* it while it waits:
-//! the visitor takes the task, puts its news into the task's queue, and polls it once. No thread ever waits for the task.
+//! The task has a home thread, which polls it after an ordinary wake-up. While the task is idle,
+//! another thread may run it inline ([`SharedTask::visit`]): that thread acquires the task, pushes
+//! to its queue, and polls it once. No thread ever blocks on the task.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -12,14 +14,16 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use super::sync::{AtomicBool, Handle, Mutex};
 
-/// The place of a task that other threads may visit. Like a queue, it exists before the threads that use it.
+/// A handle to a task that other threads may run inline. Like a queue, it exists before the threads
+/// that use it.
 #[derive(Clone, Default)]
 pub struct SharedTask(Arc<Place>);
 
 #[derive(Default)]
 struct Place {
     state: Mutex<State>,
-    /// Whether a visitor runs the present turn. Only the thread that has the task uses this.
+    /// Whether the current poll runs inline on another thread. Only the thread that holds the task
+    /// uses this.
     is_visited: AtomicBool,
 }
 
@@ -40,9 +44,10 @@ struct Task {
     runtime: Handle,
 }
 
-/// The right to a task's next turn. If the task has been woken meanwhile, dropping this runs that turn.
+/// A guard with the exclusive right to poll a task. Dropping it polls the task if that was woken
+/// meanwhile.
 ///
-/// The task cannot run until then, so its visitor must do nothing that can take long.
+/// The task cannot run until then, so the holder must not do anything slow.
 pub struct Visit {
     place: Arc<Place>,
     task: Option<Task>,
@@ -51,7 +56,8 @@ pub struct Visit {
 impl SharedTask {
     /// Runs `future` to its end, with the calling thread as its home.
     ///
-    /// The future must not use tokio's `yield_now`, which would leave it with the runtime of a visitor.
+    /// The future must not use tokio's `yield_now`, which would leave it with the runtime of the
+    /// thread that runs it inline.
     pub async fn run(self, future: impl Future<Output = ()> + Send + 'static) {
         let home = Home(&self.0);
         let future = Box::pin(tokio::task::coop::unconstrained(future));
@@ -59,14 +65,15 @@ impl SharedTask {
         let mut next = Some(Task { future, waker, runtime: Handle::current() });
         while let Some(task) = next {
             if self.0.run_turn(task, false) {
-                // The sockets get their turn, however busy the task is.
+                // Let the runtime poll the sockets, however busy the task is.
                 tokio::task::yield_now().await;
             }
             next = poll_fn(|cx| home.poll_woken(cx)).await;
         }
     }
 
-    /// Takes the task. `None` if it is running or is about to: news reaches it without a wake-up then.
+    /// Acquires the task to run it inline. `None` if it is running or about to, in which case it
+    /// sees new messages without a wake-up.
     #[must_use]
     pub fn visit(&self) -> Option<Visit> {
         let mut state = self.0.state.lock();
@@ -74,14 +81,14 @@ impl SharedTask {
         Some(Visit { place: Arc::clone(&self.0), task: Some(task) })
     }
 
-    /// Tells the task whether a visitor runs its present turn.
+    /// Whether the task is currently being run inline by another thread.
     #[inline]
     #[must_use]
     pub fn is_visited(&self) -> bool {
         self.0.is_visited.load(Ordering::Relaxed)
     }
 
-    /// Makes the task take a turn.
+    /// Schedules a poll of the task.
     pub fn wake(&self) {
         self.0.wake_by_ref();
     }

@@ -1,4 +1,4 @@
-//! What the front door knows about a member with `--standby`.
+//! What the RPC layer knows about a member with `--standby`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,8 @@ const CALLS_MAX: usize = 16;
 pub enum StandbyCall {
     /// Asks for the member's state.
     Report(oneshot::Sender<Report>),
-    /// Asks the member to store the announcement of a move. An error says why it has not.
+    /// Asks the member to store the announcement of a planned switchover. An error says why it has
+    /// not.
     Announce(Announcement, oneshot::Sender<Result<(), String>>),
     /// Asks the member to leave its cluster for a new one.
     Takeover(Plan, oneshot::Sender<Result<(), Refusal>>),
@@ -33,7 +34,7 @@ pub struct Standby {
     launched: Duration,
     has_started: AtomicBool,
     pub(crate) calls: mpsc::Sender<StandbyCall>,
-    /// The page compares one password at a time, so that guesses cannot take all processors.
+    /// The endpoint compares one password at a time, so that guesses cannot take all CPUs.
     pub(crate) password_permit: Arc<Semaphore>,
 }
 
@@ -59,7 +60,7 @@ impl Standby {
         self.lag.lock()
     }
 
-    /// Locks the note of the space that the member lacks.
+    /// Locks the record of the member's space shortage.
     pub fn shortage(&self) -> MutexGuard<'_, Option<Shortage>> {
         self.shortage.lock()
     }

@@ -28,19 +28,19 @@ pub enum Redundancy {
     Reached,
 }
 
-/// The member's state as its front door sees it. Single values are atomics that are read without any order between
-/// them; the lists are small and change rarely.
+/// The member's state as its RPC layer sees it. Single values are atomics that are read without any
+/// order between them; the lists are small and change rarely.
 #[derive(Debug)]
 pub struct State {
-    /// The cluster's id.
+    /// The cluster's ID.
     pub cluster_id: u64,
-    /// This member's id.
+    /// This member's ID.
     pub member_id: u64,
     /// The version that clients are told, such as `3.7.5`.
     pub version: &'static str,
     /// Raft's current term.
     pub term: AtomicU64,
-    /// The leader's member id; 0: none known.
+    /// The leader's member ID; 0: none known.
     pub leader: AtomicU64,
     /// Whether this member is a learner.
     pub is_learner: AtomicBool,
@@ -74,7 +74,7 @@ pub struct State {
     pub auth: RwLock<auth::Reader>,
     /// Incremented when [`State::auth`] has changed, or when tokens have become invalid.
     pub(crate) auth_version: AtomicU64,
-    /// How clients log in.
+    /// The authentication settings and tokens.
     pub login: Login,
     /// The options of `/debug/busy` and `/debug/settings`.
     pub debug_pages: DebugPages,
@@ -149,7 +149,8 @@ impl State {
         self.standby.as_deref()
     }
 
-    /// Whether the member serves no client, because another cluster has taken over from its own.
+    /// Whether the member is fenced: it serves no clients, because of a failover to another
+    /// cluster.
     #[must_use]
     pub fn is_superseded(&self) -> bool {
         self.is_superseded.load(Ordering::Acquire)
@@ -220,8 +221,8 @@ impl State {
         self.peer_releases.judge_again();
     }
 
-    /// Publishes that tokens were given out or revoked. This must happen before any client can learn of the log entry
-    /// that caused it.
+    /// Publishes that tokens were issued or revoked. This must happen before any client can learn
+    /// of the log entry that caused it.
     pub fn change_tokens(&self, changes: Vec<auth::TokenChange>) {
         let is_new =
             |change: &auth::TokenChange| matches!(change, auth::TokenChange::Assigned { .. });

@@ -67,7 +67,7 @@ impl Observer {
         self.activity.logger.as_ref()?.task(parent)
     }
 
-    /// Begins and ends a call whose head is not valid.
+    /// Records an RPC with invalid headers.
     pub(crate) fn refuse_call(&self, rpc: Rpc, code: Code) {
         self.counters.started(rpc);
         self.counters.handled(rpc, code);
@@ -83,8 +83,8 @@ impl Observer {
         self.versions.count(kind, version)
     }
 
-    /// Takes a message that a client has sent. The renewal of a lease and the creation of a watcher are recorded at once,
-    /// because their streams last long.
+    /// Takes a message that a client has sent. The keep-alive of a lease and the creation of a
+    /// watcher are recorded at once, because their streams last long.
     #[inline]
     pub(crate) fn on_received(
         &mut self,
@@ -127,7 +127,7 @@ impl Observer {
         }
     }
 
-    /// Notes the client of a call whose task has just been started.
+    /// Records the client of a call whose task has just been started.
     pub(crate) fn on_task_started(&mut self, call: &CallInfo, remote: &Remote) {
         if let Some(logger) = &mut self.activity.logger {
             logger.note_task(call, remote);

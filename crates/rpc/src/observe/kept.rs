@@ -23,9 +23,9 @@ pub(crate) enum Kept {
 /// be most of their cost. The owner of the call keeps the place instead, and gets the request together with the outcome.
 #[derive(Debug)]
 pub(crate) enum RequestPlace {
-    /// In the log entry of the proposal with this id.
+    /// In the log entry of the proposal with this ID.
     Proposal(u64),
-    /// In this part of the arena of the batch of reads with this id.
+    /// In this part of the arena of the batch of reads with this ID.
     Reads(u64, Range<usize>),
 }
 
@@ -41,7 +41,8 @@ impl Kept {
         match self {
             Self::Request(request) => request,
             Self::Place(place, bytes) => {
-                // The request is gone if the call has failed earlier in this turn. The call then counts without its key.
+                // The request is gone if the call has failed earlier in this iteration. The call
+                // then counts without its key.
                 let message = waiting.request_at(place).unwrap_or(KeptMessage::copy_of(b""));
                 KeptRequest::counted(message, bytes)
             }
@@ -121,7 +122,7 @@ impl Observer {
         }
     }
 
-    /// Notes where a call's request waits, until its owner asks what to keep.
+    /// Records where a call's request waits, until its owner asks what to keep.
     #[inline]
     pub(super) fn note_place(&mut self, call: &CallInfo, place: RequestPlace) {
         if self.activity.is_on(&self.limits) {

@@ -1,4 +1,5 @@
-//! Logs why calls get "too many requests". Their clients cannot be told, because clientv3 knows the error by its text.
+//! Logs why RPCs fail with "too many requests". The error cannot include the cause, because
+//! clientv3 matches its message.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

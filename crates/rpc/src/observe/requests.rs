@@ -19,7 +19,7 @@ use crate::message::Frame;
 /// How a range or a read-only transaction has come to its end.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadEnd {
-    /// The reactor has read the store in this turn, which took so long.
+    /// The reactor has read the store in this iteration, which took so long.
     InTurn(Duration),
     /// A worker thread has read the store. The request may have failed after that.
     OnWorker { took: Duration, is_success: bool },
@@ -30,7 +30,7 @@ pub(crate) enum ReadEnd {
 }
 
 impl ReadEnd {
-    /// The time that has passed since the turn began.
+    /// The time that has passed since the iteration began.
     #[inline]
     fn in_turn(self) -> Duration {
         if let Self::InTurn(took) = self { took } else { Duration::ZERO }
@@ -50,7 +50,8 @@ pub(crate) struct Reply {
 /// Why a proposal ends without a reply from apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProposalFailure {
-    /// It has waited too long in the queue of writes, the queue to consensus had no room, or the member stops.
+    /// It has waited too long in the queue of writes, the queue to consensus was full, or the
+    /// member stops.
     NotSent,
     /// Consensus has refused it.
     Refused,
@@ -58,7 +59,7 @@ pub(crate) enum ProposalFailure {
     Withdrawn,
     /// It has timed out while it waited for one of these.
     ExpiredUnsent,
-    /// It has timed out after it was handed to consensus under this id, so it may still be applied.
+    /// It has timed out after it was handed to consensus under this ID, so it may still be applied.
     Expired(u64),
 }
 
@@ -70,7 +71,7 @@ impl Observer {
         self.traces.begin(call.key, operation);
     }
 
-    /// Notes that a request waits in this part of the arena of a batch of reads.
+    /// Records that a request waits in this part of the arena of a batch of reads.
     #[inline]
     pub(crate) fn on_read_batched(&mut self, call: &CallInfo, batch_id: u64, part: Range<usize>) {
         if call.rpc == Rpc::KvRange {
@@ -78,7 +79,7 @@ impl Observer {
         }
     }
 
-    /// Notes that a request has become the log entry with this id.
+    /// Records that a request has become the log entry with this ID.
     #[inline]
     pub(crate) fn on_proposed(&mut self, call: &CallInfo, id: u64, users: &mut Users) {
         // Other entries differ from their requests.
@@ -89,7 +90,8 @@ impl Observer {
         self.traces.add_event(call.key, "Send raft proposal");
     }
 
-    /// Notes that a request has asked another part of the member for a change, which goes on if the call ends.
+    /// Records that a request has asked another part of the member for a change, which goes on if
+    /// the call ends.
     #[inline]
     pub(crate) fn on_change_requested(&mut self, call: &CallInfo, users: &mut Users) {
         if let Some(logger) = &mut self.activity.logger {
@@ -103,7 +105,8 @@ impl Observer {
         self.age(call) > LONG_STEP
     }
 
-    /// Notes that the read index of a range or a read-only transaction has come. The call must not have ended.
+    /// Records that the read index of a range or a read-only transaction has come. The call must
+    /// not have ended.
     pub(crate) fn on_late_read_index(&mut self, call: &CallInfo) {
         let waited = self.age(call);
         self.slow_steps.on_agreement(call.key, waited);
@@ -218,7 +221,7 @@ impl Observer {
         logger.on_late_result(proposal_id, applied, &status, self.now);
     }
 
-    /// Ends the oldest renewal of a LeaseKeepAlive stream.
+    /// Ends the oldest keep-alive of a LeaseKeepAlive stream.
     #[inline]
     pub(crate) fn end_renewal(&mut self, call: CallKey) {
         self.traces.end_operation(call);

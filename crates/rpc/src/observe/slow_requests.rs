@@ -45,7 +45,7 @@ struct SlowRead<'a> {
 pub(super) struct SlowRequests {
     state: Arc<State>,
     metrics: Arc<Metrics>,
-    /// The statistics of calls that end in this turn.
+    /// The statistics of calls that end in this iteration.
     stats: FxHashMap<CallKey, RequestStats>,
 }
 

@@ -177,7 +177,7 @@ fn shown(steps: &[Step]) -> Vec<String> {
 
 fn log(operation: &str, detail: &str, took: Duration, steps: &[Step]) {
     let mut id = [0; 4];
-    // The id only tells lines apart, so a line without one is still of use.
+    // The ID only tells lines apart, so a line without one is still of use.
     let _ = platform::random(&mut id);
     let end = Timestamp::now();
     let start = end.checked_sub(took).unwrap_or_default();

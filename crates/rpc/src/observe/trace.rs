@@ -47,7 +47,7 @@ struct CallSpans {
     call: Option<Span>,
     /// Operations that wait for their answer, the oldest first.
     operations: VecDeque<Span>,
-    /// Watchers by their ids, which clients choose.
+    /// Watchers by their IDs, which clients choose.
     watchers: HashMap<i64, Span>,
 }
 

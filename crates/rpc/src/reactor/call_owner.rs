@@ -83,10 +83,11 @@ pub(crate) trait CallOwner {
         self.on_result(id, result, reactor);
     }
 
-    /// Starts the job that computes a call's response, now or when there is room for the response.
+    /// Starts the job that computes a call's response, now or when there is capacity for the
+    /// response.
     fn start_job(&mut self, id: Self::Id, job: Job, reactor: &mut ReactorState);
 
-    /// Resumes a [paused](StreamProgress::Paused) stream when there is room. Only streams with
+    /// Resumes a [paused](StreamProgress::Paused) stream when there is capacity. Only streams with
     /// [`CallInfo::is_congested`] pause, which internal ones never have.
     fn on_stream_paused(&mut self, _id: Self::Id, _reactor: &mut ReactorState) {}
 
@@ -144,7 +145,8 @@ pub(crate) trait CallOwner {
         }
     }
 
-    /// Takes the position and the result of a renewal, or else the end of a pause, and sends the responses that are next in order.
+    /// Takes the position and the result of a keep-alive, or else the end of a pause, and sends the
+    /// responses that are next in order.
     fn continue_renewals(
         &mut self,
         id: Self::Id,

@@ -24,18 +24,19 @@ const FIRST_LINE_MAX: usize = 4096;
 /// How long a connection is read after its end. The kernel would drop the last output if the socket were closed with
 /// unread input.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often one connection is read in one turn.
+/// How often one connection is read in one iteration.
 const READS_MAX: usize = 16;
-/// How often one connection is written and refilled with output in one turn.
+/// How often one connection is written and refilled with output in one iteration.
 const WRITES_MAX: usize = 64;
-/// After this many bytes a connection continues in the next turn, so that a long response does not hold up other ones.
+/// After this many bytes a connection continues in the next iteration, so that a long response does
+/// not hold up other ones.
 const TURN_BYTES_MAX: usize = 256 << 10;
 
 /// Whether the first line is that of an HTTP/1 request; `None` while it is incomplete. A connection that begins
 /// otherwise is closed without an answer, as in etcd.
 fn speaks_http1(prefix: &[u8]) -> Option<bool> {
     let Some(end) = prefix.iter().position(|byte| *byte == b'\n') else {
-        return (prefix.len() >= FIRST_LINE_MAX).then_some(false);
+        return if prefix.len() < FIRST_LINE_MAX { None } else { Some(false) };
     };
     let line = prefix.get(..end).unwrap_or_default().trim_ascii_end();
     let mut words = line.splitn(3, |byte| *byte == b' ');
@@ -78,13 +79,14 @@ pub(crate) enum Phase {
 pub(crate) enum NextAction {
     /// The connection continues when its waker is called.
     Wait,
-    /// The connection continues in the next turn.
+    /// The connection continues in the next iteration.
     Continue,
-    /// Its output is written at the end of the next turn.
+    /// Its output is written at the end of the next iteration.
     WriteNextTurn,
     /// The connection has ended.
     Close,
-    /// The client speaks HTTP/1: the pages take over the socket and these bytes, which were read already.
+    /// The client speaks HTTP/1: the HTTP server takes over the socket and these bytes, which were
+    /// read already.
     ServeHttp1(Vec<u8>),
 }
 
@@ -194,7 +196,7 @@ impl Connection {
         NextAction::Continue
     }
 
-    /// Writes the output, and lets streams that wait for room produce more.
+    /// Writes the output, and lets streams that wait for capacity produce more.
     pub(crate) fn write(&mut self, reactor: &mut ReactorState) -> NextAction {
         let action = if let Phase::Http2(http2) = &mut self.phase
             && http2.may_write_later(reactor)

@@ -44,14 +44,14 @@ struct InternalCall {
     kept: Option<Kept>,
     /// Bytes of responses that the task has not taken.
     untaken: usize,
-    /// Tells the task that there is room for another request.
-    room: Option<oneshot::Sender<()>>,
-    /// Reports to a task that must make room for the response before the store is read.
+    /// Tells the task that there is capacity for another request.
+    ready_for_more: Option<oneshot::Sender<()>>,
+    /// Reports to a task that must reserve capacity for the response before the store is read.
     pauses: Option<mpsc::UnboundedSender<Pause>>,
     paused: Option<Paused>,
 }
 
-/// What a call continues with when its task has room for the response.
+/// What a call continues with when its task has capacity for the response.
 #[derive(Debug)]
 enum Paused {
     /// A linearizable read that may be served, and its request.
@@ -134,9 +134,9 @@ impl InternalCalls {
                 self.on_request(key, &request, reactor);
             }
             InternalCallCommand::Resume { call, is_trial } => self.resume(call, is_trial, reactor),
-            InternalCallCommand::Request { call: key, request, room } => {
+            InternalCallCommand::Request { call: key, request, ready_for_more } => {
                 let Some(call) = self.calls.get_mut(&key) else { return };
-                call.room = Some(room);
+                call.ready_for_more = Some(ready_for_more);
                 self.on_request(key, &request, reactor);
                 self.allow_requests(key, reactor);
             }
@@ -185,7 +185,7 @@ impl InternalCalls {
             step_of,
             kept: None,
             untaken: 0,
-            room: None,
+            ready_for_more: None,
             pauses: None,
             paused: None,
         };
@@ -269,8 +269,9 @@ impl InternalCalls {
         self.calls.get_mut(&key)?.watch()
     }
 
-    /// Encodes the responses of the watch hub that have waited, as far as the task has room. Until then all watchers
-    /// share their events, so a client that does not read costs little memory.
+    /// Encodes the responses of the watch hub that have waited, as far as the task has capacity.
+    /// Until then all watchers share their events, so a client that does not read costs little
+    /// memory.
     fn send_waiting_events(&mut self, key: CallKey, reactor: &mut ReactorState) {
         while let Some((watch, unsent)) = self.watch(key)
             && let Some(response) = watch.outbox.pop(unsent)
@@ -384,16 +385,16 @@ impl CallOwner for InternalCalls {
 
     fn allow_requests(&mut self, key: CallKey, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&key) else { return };
-        let has_room = match &call.state {
-            CallState::Stream(CallStream::Watch(_)) => reactor.pending.watches.has_room(),
+        let has_capacity = match &call.state {
+            CallState::Stream(CallStream::Watch(_)) => reactor.pending.watches.has_capacity(),
             CallState::Stream(CallStream::LeaseKeepAlive(keep_alive)) => !keep_alive.is_behind(),
             _ => true,
         };
-        if has_room
+        if has_capacity
             && call.untaken <= UNTAKEN_MAX
-            && let Some(room) = call.room.take()
+            && let Some(ready_for_more) = call.ready_for_more.take()
         {
-            let _ = room.send(());
+            let _ = ready_for_more.send(());
         }
     }
 

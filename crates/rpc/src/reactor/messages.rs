@@ -1,4 +1,4 @@
-//! What other threads and tasks answer to this reactor, and the calls that continue with it.
+//! Handles results from other threads and tasks, and resumes the RPCs that wait for them.
 
 use api::service::Rpc;
 use api::{Error, Status};
@@ -160,7 +160,7 @@ impl EventLoop {
         http2.is_some_and(|http2| http2.call(call.stream).is_some())
     }
 
-    /// Ends the calls whose proposals did not enter the log.
+    /// Ends the calls whose proposals did not enter the Raft log.
     fn on_refused(&mut self, ids: &[u64], error: Error) {
         let cause = "the writes that consensus holds back have reached their limit";
         let error = self.reactor.observer.explain(error, cause);

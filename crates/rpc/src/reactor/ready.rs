@@ -1,4 +1,4 @@
-//! The list of connections that have something to read or room to write.
+//! The list of connections that are readable or writable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

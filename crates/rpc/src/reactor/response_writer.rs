@@ -1,4 +1,5 @@
-//! How the response of a call is written: its head, its messages, and its trailers if the call succeeds.
+//! How the response of a call is written: its headers, its messages, and its trailers if the call
+//! succeeds.
 
 use grpc::server::{Head, TRAILERS_OK};
 use http2::{Field, Server, StreamId};
@@ -7,7 +8,7 @@ use crate::message::Frame;
 #[cfg(feature = "interop")]
 use crate::service::interop::Echo;
 
-/// Writes the response of a call in the form that the head of its request demands.
+/// Writes an RPC's response in the encoding that its request headers ask for.
 #[derive(Clone, Debug)]
 pub(crate) struct ResponseWriter {
     proto_subtype: bool,
@@ -36,7 +37,7 @@ impl ResponseWriter {
         self.compresses
     }
 
-    /// Sends the head of a response that has messages.
+    /// Sends the headers of a response that has messages.
     pub(crate) fn send_head(&self, engine: &mut Server, stream: StreamId) {
         let fields = grpc::server::head_fields(self.proto_subtype, self.compresses);
         #[cfg(feature = "interop")]
@@ -55,7 +56,7 @@ impl ResponseWriter {
         }
     }
 
-    /// Sends the trailers of a successful call whose head was sent.
+    /// Sends the trailers of a successful call whose headers were sent.
     pub(crate) fn send_end(&self, engine: &mut Server, stream: StreamId) {
         let fields = TRAILERS_OK.as_slice();
         #[cfg(feature = "interop")]

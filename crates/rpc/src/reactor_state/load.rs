@@ -1,4 +1,5 @@
-//! What the connections of a reactor use, and how much each may use when the total of all reactors is too high.
+//! Tracks the resource usage of a reactor's connections, and limits each to its fair share under
+//! overload.
 
 mod claims;
 
@@ -12,8 +13,8 @@ use crate::Limits;
 use crate::call::CallKey;
 use crate::member::load_board::{Others, Reporter, Usage};
 
-/// Totals over the connections of a reactor. Each connection may always use its even share, so that clients that stay within
-/// theirs are served whatever others do.
+/// Totals over the connections of a reactor. Each connection may always use its fair share, so that
+/// clients that stay within theirs are served whatever others do.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     /// Open HTTP/2 connections.
@@ -30,7 +31,7 @@ pub(crate) struct Load {
     incomplete: VecDeque<(Instant, Holder)>,
     /// The length at which complete requests are removed from that list.
     prune_at: usize,
-    /// The claims of tasks, by their ids. Their bytes are part of the totals above.
+    /// The memory reservations of tasks, by their IDs. Their bytes are part of the totals above.
     request_claims: FxHashMap<usize, claims::Counted>,
     buffer_claims: FxHashMap<usize, claims::Counted>,
     response_claims: FxHashMap<usize, claims::Counted>,
@@ -107,8 +108,9 @@ impl Load {
         self.buffer_bytes + self.others.total.buffer_bytes > limits.incomplete_bytes_max / 2
     }
 
-    /// Whether this reactor must free memory even if another reactor should be first. That reactor may be slow, so the total is bounded
-    /// here: at one and a half times the limit, no reactor keeps more than its even share.
+    /// Whether this reactor must free memory even if another reactor should be first. That reactor
+    /// may be slow, so the total is bounded here: at one and a half times the limit, no reactor
+    /// keeps more than its fair share.
     fn cannot_wait(&self, limits: &Limits) -> bool {
         let own = self.incomplete_bytes;
         let max = limits.incomplete_bytes_max;

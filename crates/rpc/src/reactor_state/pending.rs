@@ -1,6 +1,7 @@
 //! The requests of a reactor to the other threads, and the calls that wait for the answers.
 //!
-//! Each part collects the requests of a turn, hands them over at its end, and finds the waiting call by the id of an answer.
+//! Each component batches the requests of an event loop iteration, submits them at its end, and
+//! matches results to waiting RPCs by ID.
 
 mod commands;
 mod held;
@@ -27,7 +28,8 @@ use reads::Reads;
 pub(crate) use reads::{Downgrade, PendingRead, ReadBatch, ReadOp};
 use watches::Watches;
 
-/// With up to so many requests, a reactor runs the turn of consensus for them. A busier one leaves it to the thread `peers`.
+/// With up to this many requests, a reactor runs consensus inline. A busier one leaves it to the
+/// `peers` thread.
 const VISIT_REQUESTS_MAX: usize = 4;
 
 /// The cause of a refusal by [`Link::tell_consensus`].
@@ -58,7 +60,7 @@ pub(crate) struct Pending {
     pub(crate) watches: Watches,
     pub(crate) leader: Leader,
     pub(crate) no_space: NoSpace,
-    /// The streams of renewals that go on in the next turn.
+    /// The streams of keep-alives that go on in the next iteration.
     pub(crate) paused: Vec<CallKey>,
     failures: Vec<Failure>,
 }
@@ -79,7 +81,8 @@ impl Pending {
         }
     }
 
-    /// Sends the turn's requests to the other threads. Proposals, reads and watch requests each go as one batch.
+    /// Sends the iteration's requests to the other threads. Proposals, reads and watch requests
+    /// each go as one batch.
     #[inline]
     pub(super) fn hand_over(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
         if self.proposals.has_waiting() {
@@ -121,7 +124,8 @@ impl Pending {
         !self.is_waiting() && !self.commands.is_waiting()
     }
 
-    /// Notes whether the leader has changed, and fails the calls that have timed out or have got their alarm.
+    /// Records whether the leader has changed, and fails the calls that have timed out or have got
+    /// their alarm.
     pub(crate) fn tick(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
         self.leader.refresh(&link.state, now);
         self.proposals.expire(&self.leader, link, now, observer, &mut self.failures);

@@ -84,12 +84,13 @@ pub(crate) const fn required_access(rpc: Rpc) -> RequiredAccess {
     }
 }
 
-/// Refuses a call that the user may not make. Returns `Some` if the user is not known yet, and the call must wait.
-/// `is_fresh` says that this member has applied everything that was committed when the request came.
+/// Rejects a call that the user may not make. Returns `Some` if the user is not known yet, and the
+/// call must wait. `is_fresh` says that this member has applied everything that was committed when
+/// the request came.
 ///
-/// Another member may have given out a token a moment ago that this member does not know yet. Then the request is
-/// handled again when this member has caught up. This happens only once, so that no client can make it wait for an
-/// entry that does not come.
+/// Another member may have issued a token a moment ago that this member does not know yet. Then the
+/// request is handled again when this member has caught up. This happens only once, so that no
+/// client can make it wait for an entry that does not come.
 pub(crate) fn authorize(
     reactor: &mut ReactorState,
     call: &CallInfo,

@@ -1,4 +1,4 @@
-//! How handlers ask other threads. Each function makes the call wait for the answer.
+//! How handlers send requests to other threads. Each function makes the RPC wait for the result.
 
 use std::ops::Range;
 
@@ -40,7 +40,7 @@ pub(super) fn propose_with(
     propose_as(reactor, call, &user, op, attachment)
 }
 
-/// As [`propose_with`], for a change that needs [`precautions`] first.
+/// As [`propose_with`], for a change that needs compatibility checks ([`precautions`]) first.
 #[cold]
 pub(super) fn prepare(
     reactor: &mut ReactorState,
@@ -52,7 +52,7 @@ pub(super) fn prepare(
     read_holding(reactor, call, bytes, ReadOp::Prepare(Box::new(Draft::new(op)), attachment))
 }
 
-/// Sends a change to the apply thread for its precautions, once the state is fresh enough.
+/// Sends a change to the apply thread for its compatibility checks, once the state is fresh enough.
 pub(super) fn prepare_now(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -94,7 +94,7 @@ fn propose_as(
     Ok(Next::Wait)
 }
 
-/// Proposes a change of the members. The outcome arrives as a reply.
+/// Proposes a membership change. The outcome arrives as a reply.
 pub(super) fn propose_conf_change(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -157,12 +157,12 @@ fn command_for(
     Ok(Next::Wait)
 }
 
-/// Whether a call that can wait should send a question to the leader now.
-pub(super) fn has_room_for_leader(reactor: &ReactorState, call: &CallInfo) -> bool {
-    reactor.pending.commands.has_room(call, &reactor.link, reactor.load.others.reactors + 1)
+/// Whether a call that can wait should send a request to the leader now.
+pub(super) fn can_forward_to_leader(reactor: &ReactorState, call: &CallInfo) -> bool {
+    reactor.pending.commands.has_capacity(call, &reactor.link, reactor.load.others.reactors + 1)
 }
 
-/// Sends a question to the leader.
+/// Sends a request to the leader.
 pub(super) fn leader(
     reactor: &mut ReactorState,
     waiter: PendingCommand,

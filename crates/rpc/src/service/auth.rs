@@ -1,4 +1,4 @@
-//! `etcdserverpb.Auth`: users, roles and logins.
+//! `etcdserverpb.Auth`: RBAC and authentication.
 //!
 //! ```text
 //! Authenticate -> read index -> password compared by a thread -> entry, which gives out the token -> response
@@ -34,9 +34,10 @@ const PASSWORD_BYTES_MAX: usize = 72;
 /// The user that must exist while authentication is on.
 const ROOT: &str = "root";
 
-/// Proposes a change of users and roles, or a question about them. Permissions are checked when the entry is applied.
+/// Proposes a change of users and roles, or a query about them. Permissions are checked when the
+/// entry is applied.
 pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    /// Refuses a request that is not a message of this type.
+    /// Rejects a request that is not a message of this type.
     fn op<'r, M: Message + Default>(
         request: &'r [u8],
         kind: fn(&'r [u8]) -> OpRef<'r>,
@@ -75,9 +76,9 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
     ask::propose(reactor, call, op)
 }
 
-/// Refuses to turn authentication on beside a member of etcd that is safe only without it.
+/// Refuses to enable authentication while a peer runs an etcd release that is safe only without it.
 ///
-/// DIFF(etcd): etcd turns it on beside any release.
+/// DIFF(etcd): etcd enables it whatever its peers run.
 fn check_releases(reactor: &ReactorState) -> Result<()> {
     let releases = reactor.link.state.peer_releases();
     let Some((id, release)) = releases.first_depending_on(Condition::Users) else { return Ok(()) };
@@ -88,7 +89,7 @@ fn check_releases(reactor: &ReactorState) -> Result<()> {
     Err(Status::new(Code::FailedPrecondition, text))
 }
 
-/// Refuses a name that is too long for a new user or role.
+/// Rejects a name that is too long for a new user or role.
 ///
 /// DIFF(etcd): etcd proposes it, and the entry stops every member of etcd.
 fn check_length(name: &str) -> Result<()> {
@@ -100,7 +101,8 @@ fn check_length(name: &str) -> Result<()> {
     Err(Status::new(Code::InvalidArgument, text))
 }
 
-/// `UserAdd`: the log gets the hash of the password. A hash that the client sends is ignored, as in etcd.
+/// `UserAdd`: the Raft log gets the hash of the password. A hash that the client sends is ignored,
+/// as in etcd.
 pub(crate) fn user_add(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -119,8 +121,8 @@ pub(crate) fn user_add(
     })
 }
 
-/// `UserChangePassword`: the log gets the hash of the password. A hash that the client sends is used if there is no
-/// password.
+/// `UserChangePassword`: the Raft log gets the hash of the password. A hash that the client sends
+/// is used if there is no password.
 pub(crate) fn change_password(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -147,7 +149,7 @@ fn unambiguous(hashed: &str) -> String {
     text
 }
 
-/// Hashes a password on another thread. `finish` makes the request for the log from the hash.
+/// Hashes a password on another thread. `finish` makes the request for the Raft log from the hash.
 fn hash(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -171,7 +173,7 @@ fn hash(
         encode_base64(hash.format_for_version(bcrypt::Version::TwoA).as_bytes(), &mut text);
         Ok(CheckedPassword::Hashed(Zeroizing::new(finish(text))))
     })?;
-    // A hash that is under way is proposed even if the call ends.
+    // A hash that is in progress is proposed even if the call ends.
     reactor.observer.on_change_requested(call, &mut reactor.users);
     Ok(next)
 }
@@ -186,7 +188,7 @@ pub(crate) fn authenticate(
     let pb::AuthenticateRequest { name, password } = decode(request)?;
     let login = LoginAttempt { name, password: Zeroizing::new(password), checked: 0 };
     if !reactor.link.state.has_leader() {
-        // A learner that is cut off sends the client to its other endpoints at once.
+        // A partitioned learner sends the client to its other endpoints at once.
         super::refuse_any_learner(reactor)?;
     }
     ask::read_holding(reactor, call, request.len(), ReadOp::Authenticate(Box::new(login)))

@@ -20,9 +20,9 @@ pub(crate) enum Next {
     Answer,
     /// The response comes later, through the reactor.
     Wait,
-    /// The renewal at this position of a LeaseKeepAlive stream has its result.
+    /// The keep-alive at this position of a LeaseKeepAlive stream has its result.
     Renewed(u64, Renewed),
-    /// A LeaseKeepAlive stream that has paused may begin further renewals.
+    /// A LeaseKeepAlive stream that has paused may begin further keep-alives.
     Resumed,
     /// The call goes on as a stream of responses.
     Stream(CallStream),
@@ -77,7 +77,7 @@ impl CallState {
     }
 }
 
-/// A call with many responses.
+/// An RPC with streaming responses.
 #[derive(Debug)]
 pub(crate) enum CallStream {
     Watch(watch::WatchStream),

@@ -1,4 +1,4 @@
-//! `etcdserverpb.Cluster`: the members, and changes of them.
+//! `etcdserverpb.Cluster`: lists and changes the membership.
 //!
 //! Before a change is proposed, it is checked against what this member knows, in etcd's order. Every member checks it
 //! again when it is applied.
@@ -29,7 +29,8 @@ pub(crate) fn member_list(
 ) -> Result<Next> {
     let request: pb::MemberListRequest = decode_for_voter(reactor, request)?;
     if request.linearizable {
-        // Clients sync their endpoints with this call and keep only the voters, so they would leave a standby for the first site.
+        // Clients sync their endpoints with this call and keep only the voters, so they would leave
+        // a standby for the primary site.
         super::refuse_any_learner(reactor)?;
         return Ok(ask::read(reactor, call, ReadOp::MemberList));
     }
@@ -43,7 +44,7 @@ pub(crate) fn serve_member_list(reactor: &mut ReactorState) -> Result<Next> {
     answer(reactor, &pb::MemberListResponse { header, members })
 }
 
-/// `MemberAdd`: the new member's id is made from its URLs and the time.
+/// `MemberAdd`: the new member's ID is made from its URLs and the time.
 pub(crate) fn member_add(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -165,7 +166,7 @@ pub(crate) fn propose_if_safe(
     })
 }
 
-/// Why a change of the members is refused, for the log.
+/// Why a membership change is refused, for the log.
 fn why(error: Error, peers: &str) -> String {
     match error {
         Error::Unhealthy => format!(
@@ -196,7 +197,8 @@ pub(crate) fn member_update(
     propose(reactor, call, change, Attachment::None)
 }
 
-/// `MemberPromote`: a request for the leader, which alone knows how much of the log the learner has.
+/// `MemberPromote`: a request for the leader, which alone knows how much of the Raft log the
+/// learner has.
 pub(crate) fn member_promote(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -266,7 +268,7 @@ pub(crate) fn on_changed(reactor: &mut ReactorState, proposed: &PendingProposal)
 /// Whether the leader may propose to promote a learner.
 ///
 /// # Errors
-/// etcd's errors, except for those that depend on raft's progress.
+/// etcd's errors, except for those that depend on Raft's progress.
 pub fn may_promote(state: &State, is_strict: bool, id: u64) -> std::result::Result<(), Error> {
     let cluster = state.cluster();
     if cluster.member(id).is_none() {
@@ -285,7 +287,7 @@ pub fn may_promote(state: &State, is_strict: bool, id: u64) -> std::result::Resu
     Ok(())
 }
 
-/// Refuses a change that would cost the quorum.
+/// Rejects a change that would lose quorum.
 fn check(state: &State, change: &ConfChange) -> std::result::Result<(), Error> {
     let now = Instant::now();
     let since = state.active_since.read();

@@ -28,7 +28,7 @@ pub(super) struct Client {
     calls: InternalClient,
 }
 
-/// The first row of a range, and the header of the response.
+/// The first key-value pair of a range, and the header of the response.
 #[derive(Debug)]
 pub(super) struct FirstRow {
     pub(super) header: pb::ResponseHeader,
@@ -40,7 +40,7 @@ impl Client {
         Self { calls }
     }
 
-    /// The client with which a contender that has failed or given up leaves the line.
+    /// The client with which a contender that has failed or given up leaves the wait queue.
     pub(super) fn for_leaving(&self) -> Self {
         Self::new(self.calls.for_undoing())
     }
@@ -214,7 +214,7 @@ pub(super) fn delete_op(key: &Bytes) -> pb::RequestOp {
     pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) }
 }
 
-/// The first row that one operation of a transaction has read.
+/// The first key-value pair that one operation of a transaction has read.
 pub(super) fn first_row(response: &pb::TxnResponse, op: usize) -> Option<&KeyValue> {
     match &response.responses.get(op)?.response {
         Some(Response::ResponseRange(range)) => range.kvs.first(),

@@ -1,7 +1,7 @@
 //! `grpc.testing.TestService`, with which implementations of gRPC test each other; only in builds for tests.
 //!
-//! Its calls use the same connections, heads, frames, windows and statuses as those of etcd. Calls with many requests
-//! are handled by a task each.
+//! Its calls use the same connections, headers, frames, windows and statuses as those of etcd.
+//! Calls with many requests are handled by a task each.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,7 +21,7 @@ use crate::reactor_state::ReactorState;
 const INITIAL: &str = "x-grpc-test-echo-initial";
 const TRAILING: &str = "x-grpc-test-echo-trailing-bin";
 
-/// Metadata that the response must repeat: a text in its head, and bytes in its trailers.
+/// Metadata that the response must echo: a string in its headers, and bytes in its trailers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Echo {
     initial: Option<Vec<u8>>,
@@ -30,7 +30,7 @@ pub(crate) struct Echo {
 }
 
 impl Echo {
-    /// Reads from the head of a request what the response must repeat.
+    /// Reads from the headers of a request what the response must repeat.
     pub(crate) fn of(head: &HeaderList) -> Self {
         let trailing = head.find(TRAILING).and_then(|value| {
             let mut bytes = Vec::new();
@@ -43,7 +43,7 @@ impl Echo {
         Self { initial: head.find(INITIAL).map(<[u8]>::to_vec), trailing }
     }
 
-    /// Adds the text to the fields of the response's head.
+    /// Adds the text to the fields of the response's headers.
     pub(crate) fn head<'a>(&'a self, fields: &[Field<'a>]) -> Vec<Field<'a>> {
         let initial = self.initial.iter().map(|value| Field::literal(INITIAL, value));
         fields.iter().copied().chain(initial).collect()

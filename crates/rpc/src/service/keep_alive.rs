@@ -1,4 +1,5 @@
-//! `LeaseKeepAlive`: the renewals of a stream go to the leader side by side, and are answered in their order.
+//! `LeaseKeepAlive`: forwards a stream's keep-alives to the leader concurrently, and responds in
+//! request order.
 
 use std::collections::VecDeque;
 
@@ -14,22 +15,25 @@ use crate::call::CallInfo;
 use crate::observe::operation;
 use crate::reactor_state::{PendingCommand, ReactorState, ReadOp};
 
-/// The most renewals of one stream that are under way after they were refused at first. They wait for apply, where nothing else
-/// limits their memory. This member is up to date after the first of them, so further ones that are permitted are not refused.
+/// The most in-flight keep-alives of one stream that failed their first check. They wait for apply,
+/// where nothing else bounds their memory. After the first of them this member is up to date, so
+/// later permitted ones pass immediately.
 const RECHECKS_MAX: usize = 256;
-/// After so many renewals a stream pauses until the reactor's next turn, so that a flood leaves processor time for other clients.
-const RENEWALS_PER_TURN_MAX: usize = 256;
-/// The queues of a stream keep room for this many renewals after a burst.
-const KEPT_RENEWALS_MAX: usize = 256;
+/// After so many keep-alives a stream pauses until the reactor's next iteration, so that a flood
+/// leaves CPU time for other clients.
+const REQUESTS_PER_ITERATION_MAX: usize = 256;
+/// The queues of a stream keep capacity for this many keep-alives after a burst.
+const RETAINED_CAPACITY_MAX: usize = 256;
 
-/// The result of a renewal: the TTL in seconds, or `None` if the lease does not exist.
+/// The result of a keep-alive: the TTL in seconds, or `None` if the lease does not exist.
 pub(crate) type Renewed = std::result::Result<Option<i64>, Error>;
 
-/// A renewal that has begun, and has no response yet.
+/// A keep-alive that has begun, and has no response yet.
 #[derive(Debug)]
 struct Renewal {
     id: i64,
-    /// The revision for the response. It is from before the renewal, as in etcd, so the lease did exist at that revision.
+    /// The revision for the response. It is from before the keep-alive, as in etcd, so the lease
+    /// did exist at that revision.
     revision: i64,
     /// Whether it was refused at first.
     is_rechecked: bool,
@@ -39,20 +43,20 @@ struct Renewal {
 /// The state of a LeaseKeepAlive stream.
 #[derive(Debug, Default)]
 pub(crate) struct KeepAlive {
-    /// In the order of the requests. Results wait here behind a slow renewal, at most until that times out. They hold up no
-    /// further renewals, whose leases must not expire meanwhile.
+    /// In the order of the requests. Results wait here behind a slow keep-alive, at most until that
+    /// times out. They hold up no further keep-alives, whose leases must not expire meanwhile.
     begun: VecDeque<Renewal>,
     /// The number of responses that were sent, which is the position of the first of `begun`.
     responses: u64,
-    /// The number of renewals in `begun` without a result.
-    under_way: usize,
+    /// The number of keep-alives in `begun` without a result.
+    in_flight: usize,
     /// The number of those that were refused at first.
     rechecks: usize,
-    /// The number of renewals that have begun since the last pause.
+    /// The number of keep-alives that have begun since the last pause.
     since_pause: usize,
-    /// The leases whose renewals have not begun; see [`KeepAlive::may_begin`].
+    /// The leases whose keep-alives have not begun; see [`KeepAlive::may_begin`].
     waiting: VecDeque<i64>,
-    /// Whether the client has sent its last renewal.
+    /// Whether the client has sent its last keep-alive.
     is_half_closed: bool,
 }
 
@@ -74,31 +78,34 @@ impl KeepAlive {
         self.begin(reactor, call, id)
     }
 
-    /// Whether there are processor time and memory for another renewal. One always has memory, because its result lets the next ones begin.
+    /// Whether the CPU and memory budgets allow another keep-alive. One may always be in flight,
+    /// because its result starts the next ones.
     fn may_begin(&self, reactor: &ReactorState, call: &CallInfo) -> bool {
-        if self.since_pause >= RENEWALS_PER_TURN_MAX {
+        if self.since_pause >= REQUESTS_PER_ITERATION_MAX {
             return false;
         }
-        let is_held =
-            self.rechecks >= RECHECKS_MAX || (self.under_way >= 256 && known_bug!("few-renewals"));
-        self.under_way == 0 || (!is_held && ask::has_room_for_leader(reactor, call))
+        if self.in_flight >= 256 && known_bug!("keep-alives-capped") {
+            return false;
+        }
+        self.in_flight == 0
+            || (self.rechecks < RECHECKS_MAX && ask::can_forward_to_leader(reactor, call))
     }
 
-    /// Begins a renewal. Its result always comes from another thread.
+    /// Begins a keep-alive. Its result always comes from another thread.
     fn begin(&mut self, reactor: &mut ReactorState, call: &CallInfo, id: i64) -> Result<Next> {
         let must_catch_up = standby::must_catch_up(reactor, call.rpc, &[])?;
         reactor.observer.begin_request(call, || operation::lease_renew(id));
         let position = self.responses + self.begun.len() as u64;
         let revision = reactor.link.reader.current_revision();
-        // A permitted renewal must not wait for apply. A refusal does, because this member may not know the token or a new
-        // permission yet.
+        // A permitted keep-alive must not wait for apply. A refusal does, because this member may
+        // not know the token or a new permission yet.
         let is_rechecked = must_catch_up
             || (lease::is_check_due(reactor, call)
                 && lease::check(reactor, call, id, Access::Write).is_err());
         self.begun.push_back(Renewal { id, revision, is_rechecked, result: None });
-        self.under_way += 1;
+        self.in_flight += 1;
         self.since_pause += 1;
-        if self.since_pause == RENEWALS_PER_TURN_MAX {
+        if self.since_pause == REQUESTS_PER_ITERATION_MAX {
             reactor.pending.paused.push(call.key);
         }
         if is_rechecked {
@@ -108,12 +115,12 @@ impl KeepAlive {
         ask_leader(reactor, call, id, position)
     }
 
-    /// Notes the result of a renewal.
+    /// Records the result of a keep-alive.
     pub(crate) fn on_result(&mut self, position: u64, result: Renewed) {
         let renewal = &mut self.begun[(position - self.responses) as usize];
         renewal.result = Some(result);
         self.rechecks -= usize::from(renewal.is_rechecked);
-        self.under_way -= 1;
+        self.in_flight -= 1;
     }
 
     /// Ends the pause.
@@ -121,7 +128,7 @@ impl KeepAlive {
         self.since_pause = 0;
     }
 
-    /// Begins the renewals that wait, as far as there is room.
+    /// Begins the keep-alives that wait, as far as there is capacity.
     pub(crate) fn begin_waiting(
         &mut self,
         reactor: &mut ReactorState,
@@ -134,14 +141,14 @@ impl KeepAlive {
             self.waiting.pop_front();
             self.begin(reactor, call, id)?;
         }
-        self.waiting.shrink_to(KEPT_RENEWALS_MAX);
+        self.waiting.shrink_to(RETAINED_CAPACITY_MAX);
         Ok(())
     }
 
     /// Writes the next response into the reactor's frame. Returns whether there is one yet.
     pub(crate) fn respond(&mut self, reactor: &mut ReactorState, call: &CallInfo) -> Result<bool> {
         let Some(&Renewal { id, revision, result: Some(result), .. }) = self.begun.front() else {
-            let needed = self.begun.len().max(KEPT_RENEWALS_MAX);
+            let needed = self.begun.len().max(RETAINED_CAPACITY_MAX);
             if self.begun.capacity() > 4 * needed {
                 self.begun.shrink_to(2 * needed);
             }
@@ -159,13 +166,13 @@ impl KeepAlive {
         Ok(true)
     }
 
-    /// Notes that no more renewals will come. Returns whether the call is over.
+    /// Records that no more keep-alives will come. Returns whether the call is over.
     pub(crate) fn on_half_close(&mut self) -> bool {
         self.is_half_closed = true;
         self.is_over()
     }
 
-    /// Whether renewals wait, so that the client must not send more.
+    /// Whether keep-alives wait, so that the client must not send more.
     pub(crate) fn is_behind(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -175,7 +182,7 @@ impl KeepAlive {
     }
 }
 
-/// Continues a renewal that was refused at first, now that this member is up to date.
+/// Continues a keep-alive that was refused at first, now that this member is up to date.
 pub(super) fn check_again(
     reactor: &mut ReactorState,
     call: &CallInfo,

@@ -92,7 +92,8 @@ fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: Bytes) -> N
     })
 }
 
-/// Reads a range of at least `bytes` again when its connection and the memory have room. Only that reading is recorded.
+/// Reads a range of at least `bytes` again when its connection and the memory have capacity. Only
+/// that reading is recorded.
 #[cold]
 pub(crate) fn put_off(
     reactor: &ReactorState,
@@ -131,8 +132,9 @@ fn check_permission_again(
     Ok(reactor.users.check_range(call.credentials, range.key, range.range_end)?)
 }
 
-/// Reads a range and writes the response in its frame. A worker thread copies the rows of the
-/// file, because the reactor would otherwise have to copy all those that the socket does not take at once.
+/// Reads a range and writes the response in its frame. A worker thread copies the key-value pairs
+/// of the file, because the reactor would otherwise have to copy all those that the socket does not
+/// take at once.
 fn read(
     reader: &mvcc::Reader,
     frame: &mut Frame,
@@ -189,7 +191,7 @@ pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     } else {
         Attachment::None
     };
-    if !quota::has_room(reactor, apply::quota::put_cost(put.key, put.value)) {
+    if !quota::has_space(reactor, apply::quota::put_cost(put.key, put.value)) {
         return quota::refuse(reactor, call);
     }
     check_put(&put)?;

@@ -1,4 +1,4 @@
-//! `etcdserverpb.Lease`, without its stream of renewals.
+//! `etcdserverpb.Lease`, without its stream of keep-alives.
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -15,12 +15,13 @@ use crate::reactor_state::{CONSENSUS_IS_FULL, PendingCommand, ReactorState, Read
 /// The revocation of a lease with more keys is assumed to take time, like the deletion of a long range.
 const SHORT_LEASE_KEYS_MAX: usize = 128;
 
-/// `LeaseGrant`: this member chooses the id if the client has not. A time to live that is too long is refused only
-/// when the entry is applied, as in etcd, so that the raft index grows in the same way.
+/// `LeaseGrant`: this member chooses the ID if the client has not. A TTL that is too long is
+/// refused only when the entry is applied, as in etcd, so that the Raft index grows in the same
+/// way.
 pub(crate) fn grant(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let mut grant: pb::LeaseGrantRequest = decode_for_voter(reactor, request)?;
     quota::check_lease(reactor, call)?;
-    if !quota::has_room(reactor, apply::quota::LEASE_COST) {
+    if !quota::has_space(reactor, apply::quota::LEASE_COST) {
         return quota::refuse(reactor, call);
     }
     while grant.id == 0 {

@@ -20,7 +20,7 @@ use crate::reactor_state::ReactorState;
 use crate::task::TaskMessage;
 use crate::task::snapshot::SnapshotCursor;
 
-/// `Alarm`: all actions go through the log, even the one that only lists alarms.
+/// `Alarm`: all actions go through the Raft log, even the one that only lists alarms.
 pub(crate) fn alarm(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let alarm: pb::AlarmRequest = decode_for_voter(reactor, request)?;
     if alarm.action == i32::from(AlarmAction::Get) {
@@ -143,7 +143,7 @@ pub(crate) fn hash(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) 
     ask::command(reactor, call, apply::Command::View)
 }
 
-/// `HashKV`: computed on another thread, because it reads every row.
+/// `HashKV`: computed on another thread, because it reads every key-value pair.
 pub(crate) fn hash_kv(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: pb::HashKvRequest = decode_for_voter(reactor, request)?;
     let reader = reactor.link.reader.clone();

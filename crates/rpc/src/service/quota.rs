@@ -1,4 +1,4 @@
-//! Refuses writes for which the backend's quota, or that of a prefix, has no room.
+//! Rejects writes that would exceed the backend quota or a prefix quota.
 
 use std::sync::atomic::Ordering;
 
@@ -13,16 +13,17 @@ use super::{Next, Result};
 use crate::call::CallInfo;
 use crate::reactor_state::{NoSpace, ReactorState};
 
-/// Whether the backend has room for so many more bytes. A learner passes writes on, and leaves that to the voters.
+/// Whether this many more bytes fit the backend quota. A learner forwards writes, and leaves the
+/// check to the voters.
 #[inline]
-pub(super) fn has_room(reactor: &ReactorState, cost: u64) -> bool {
+pub(super) fn has_space(reactor: &ReactorState, cost: u64) -> bool {
     let quota = u64::try_from(reactor.link.limits.quota_bytes).ok().filter(|quota| *quota > 0);
     let size = reactor.link.state.db_size.load(Ordering::Relaxed);
     apply::quota::has_room(quota, u64::try_from(size).unwrap_or(0), cost)
         || reactor.link.state.is_learner.load(Ordering::Relaxed)
 }
 
-/// Raises the alarm that this member has no space left, unless it is raised already, and then fails the call.
+/// Raises NOSPACE for this member, unless it is already raised, and then fails the RPC.
 #[cold]
 pub(super) fn refuse(reactor: &mut ReactorState, call: &CallInfo) -> Result<Next> {
     if !NoSpace::is_alarm_due(&reactor.link.state) {
@@ -38,7 +39,7 @@ pub(super) fn refuse(reactor: &mut ReactorState, call: &CallInfo) -> Result<Next
     Ok(Next::Wait)
 }
 
-/// Judges a request that may make these puts by the quotas of their prefixes. A refusal raises no alarm.
+/// Checks these puts against their prefix quotas. A rejection raises no alarm.
 #[inline]
 pub(super) fn judge(
     reactor: &mut ReactorState,

@@ -50,20 +50,21 @@ struct Cursor {
     count_only: bool,
     /// The field by which each chunk is sorted.
     sort_target: SortTarget,
-    /// The number of rows that may still be sent.
+    /// The number of key-value pairs that may still be sent.
     left: usize,
     chunk_rows: usize,
-    /// The number of rows that were sent.
+    /// The number of key-value pairs that were sent.
     count: usize,
     /// The store's current revision when the first chunk was read.
     header_revision: Option<i64>,
-    /// The bytes of rows that may still be sent. This is a limit only for a stream that began on a congested connection.
+    /// The bytes of key-value pairs that may still be sent. This is a limit only for a stream that
+    /// began on a congested connection.
     bytes_left: usize,
 }
 
-/// The number of rows in the first chunk.
+/// The number of key-value pairs in the first chunk.
 const CHUNK_ROWS: usize = 10;
-/// After this many rows, other threads get a chance to run.
+/// After this many key-value pairs, other threads get a chance to run.
 const YIELD_ROWS: usize = 200;
 
 /// `RangeStream`: sorting, except by key in ascending order, and filters by revision are refused.
@@ -197,8 +198,8 @@ impl Cursor {
             limit: i64::try_from(self.chunk_rows.min(self.left)).unwrap_or(i64::MAX),
             revision: self.revision,
             keys_only: self.keys_only,
-            // DIFF(etcd): in etcd, the next chunk begins after the row that is last by the sort order, so that rows
-            // are left out or sent twice.
+            // DIFF(etcd): in etcd, the next chunk begins after the key-value pair that is last by
+            // the sort order, so that key-value pairs are left out or sent twice.
             sort_target: self.sort_target,
             ..RangeArgs::default()
         }

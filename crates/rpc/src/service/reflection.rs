@@ -9,7 +9,7 @@ use pb::server_reflection_response::MessageResponse as Answer;
 use super::{Next, Result, answer, decode};
 use crate::reactor_state::ReactorState;
 
-/// The state of a stream of questions.
+/// The state of a stream of requests.
 #[derive(Debug, Default)]
 pub(crate) struct Reflection {
     /// Which of the [`FILES`] the client has.
@@ -17,7 +17,7 @@ pub(crate) struct Reflection {
 }
 
 impl Reflection {
-    /// Writes the response to a question into the reactor's frame.
+    /// Writes the response to a request into the reactor's frame.
     pub(crate) fn request(&mut self, reactor: &mut ReactorState, message: &[u8]) -> Result<Next> {
         let request: pb::ServerReflectionRequest = decode(message)?;
         let response = match &request.message_request {

@@ -34,7 +34,7 @@ impl ResponseSender {
         let _ = self.frames.send(Err(status)).await;
     }
 
-    /// Sends a response as soon as there is room for it. Returns whether the call still exists.
+    /// Sends a response as soon as there is capacity for it. Returns whether the call still exists.
     pub(crate) async fn send(&self, message: &impl prost::Message) -> bool {
         let sent = self.frames.send(frame(message)).await.is_ok();
         let _ = self.to_reactor.send(TaskMessage::StreamReady(self.call));

@@ -1,4 +1,5 @@
-//! Asks the [gate](cluster::standby::Gate) whether a member that has `--standby` or is superseded serves a call.
+//! Asks the [gate](cluster::standby::Gate) whether a member that has `--standby` or is fenced
+//! serves a call.
 
 use api::request::RangeRequestRef;
 use api::service::Rpc;

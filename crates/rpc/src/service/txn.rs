@@ -43,7 +43,7 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
             Verdict::Wait(place) => return quota::hold(reactor, call, request, place),
         }
     }
-    if !quota::has_room(reactor, apply::quota::txn_cost(&txn)) {
+    if !quota::has_space(reactor, apply::quota::txn_cost(&txn)) {
         return quota::refuse(reactor, call);
     }
     checked?;

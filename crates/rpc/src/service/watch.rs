@@ -38,7 +38,7 @@ impl WatchStream {
     }
 }
 
-/// Handles a request on a watch stream. `stream` is the stream's id at the hub.
+/// Handles a request on a watch stream. `stream` is the stream's ID at the hub.
 pub(crate) fn request(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -241,7 +241,7 @@ impl<'a> Iterator for EventRefs<'a> {
                 EventKind::Delete => EventType::Delete,
             },
             kv: &event.kv,
-            prev_kv: event.prev_kv.as_ref().filter(|_| self.prev_kv),
+            prev_kv: if self.prev_kv { event.prev_kv.as_ref() } else { None },
         })
     }
 }

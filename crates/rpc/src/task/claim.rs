@@ -1,5 +1,5 @@
-//! Memory that a task holds for an HTTP client. The task reports it to its reactor, which applies the same limits as to
-//! gRPC calls, and ends the claim if they are exceeded.
+//! Memory reservations of tasks that serve HTTP clients. A task reports its usage to the reactor,
+//! which applies the same limits as for gRPC, and revokes the reservation if they are exceeded.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::task::TaskMessage;
 pub(crate) const TOO_MANY_INCOMPLETE: Status =
     Status::fixed(Code::ResourceExhausted, "too many incomplete requests");
 
-/// What the memory of a claim is used for. This decides which limit applies.
+/// What the memory of a reservation is used for. This decides which limit applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// A request that has not arrived in full, or is queued.
@@ -31,14 +31,15 @@ pub(crate) struct Claim(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     purpose: Purpose,
-    /// A claim of at most this size is not reported, so that ordinary requests cost the reactor no messages.
+    /// A reservation of at most this size is not reported, so that ordinary requests cost the
+    /// reactor no messages.
     free_bytes: usize,
     bytes: Mutex<usize>,
     end: ClaimEnd,
     to_reactor: mpsc::UnboundedSender<TaskMessage>,
 }
 
-/// The new size of a claim, for the reactor.
+/// The new size of a reservation, for the reactor.
 #[derive(Debug)]
 pub(crate) struct ClaimReport {
     pub(crate) purpose: Purpose,
@@ -46,12 +47,12 @@ pub(crate) struct ClaimReport {
     pub(crate) end: ClaimEnd,
 }
 
-/// Lets the reactor tell a task to free the memory of its claim.
+/// Lets the reactor tell a task to free the memory of its reservation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClaimEnd(Arc<watch::Sender<bool>>);
 
 impl ClaimEnd {
-    /// A number that no other claim has while this value exists.
+    /// A number that no other reservation has while this value exists.
     pub(crate) fn id(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
     }
@@ -93,18 +94,19 @@ impl Claim {
         self.0.update(change);
     }
 
-    /// Whether the reactor has ended the claim. Its memory must then be freed without waiting for the client.
+    /// Whether the reactor has revoked the reservation. Its memory must then be freed without
+    /// waiting for the client.
     pub(crate) fn is_ended(&self) -> bool {
         self.0.end.is_signalled()
     }
 
-    /// Waits until the reactor ends the claim.
+    /// Waits until the reactor revokes the reservation.
     pub(crate) async fn ended(&self) {
         // This cannot fail, because `self` has the sender.
         let _ = self.0.end.0.subscribe().wait_for(|is_ended| *is_ended).await;
     }
 
-    /// Runs `work`; `None` if the claim is ended first.
+    /// Runs `work`; `None` if the reservation is revoked first.
     pub(crate) async fn unless_ended<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;

@@ -71,12 +71,13 @@ pub(crate) enum InternalCallCommand {
         request: Option<Bytes>,
         responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
     },
-    /// Send the request of a call that reports each [`Pause`]. A trial has room only for a small response.
+    /// Send the request of a call that reports each [`Pause`]. A trial has capacity only for a
+    /// small response.
     Begin { call: CallKey, request: Bytes, is_trial: bool, pauses: mpsc::UnboundedSender<Pause> },
-    /// There is room for the response of a call that has paused.
+    /// There is capacity for the response of a call that has paused.
     Resume { call: CallKey, is_trial: bool },
-    /// Send a further request. `room` is signalled when there is room for another.
-    Request { call: CallKey, request: Bytes, room: oneshot::Sender<()> },
+    /// Send another request. `ready_for_more` is signalled when the next may follow.
+    Request { call: CallKey, request: Bytes, ready_for_more: oneshot::Sender<()> },
     /// There will be no more requests.
     HalfClose { call: CallKey },
     /// End the call with this error, because a request cannot be received.
@@ -87,7 +88,7 @@ pub(crate) enum InternalCallCommand {
     Close { call: CallKey },
 }
 
-/// Why a [`PausingCall`] needs no room for its response for now.
+/// Why a [`PausingCall`] needs no capacity for its response for now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
     /// It waits for consensus. A change is answered without a further pause.
@@ -131,8 +132,9 @@ impl InternalClient {
         responses.next().await.unwrap_or(Err(Error::Stopped.into()))
     }
 
-    /// Makes a client's `Range`. Its response comes in pieces, because joining them would double the memory of a long list.
-    /// A transaction would gain nothing from pieces: its lists are nested in one field, which is converted as a whole.
+    /// Makes a client's `Range`. Its response comes in chunks, because joining them would double
+    /// the memory of a long list. A transaction would gain nothing from chunks: its lists are
+    /// nested in one field, which is converted as a whole.
     pub(crate) async fn range(
         &self,
         origin: Origin,
@@ -141,7 +143,8 @@ impl InternalClient {
         self.open(origin, Some(request)).pieces().await
     }
 
-    /// Makes a unary call that reads the store only when the task has room for the response, as it must have now.
+    /// Makes a unary call that reads the store only when the task has capacity for the response, as
+    /// it must have now.
     pub(crate) fn pausing(&self, origin: Origin, request: Bytes, is_trial: bool) -> PausingCall {
         let responses = self.open(origin, None);
         let (pauses, reported) = mpsc::unbounded_channel();
@@ -149,12 +152,12 @@ impl InternalClient {
         PausingCall { responses, pauses: reported }
     }
 
-    /// Makes a call with one request and many responses.
+    /// Makes a server-streaming RPC.
     pub(crate) fn server_stream(&self, origin: Origin, request: Bytes) -> Responses {
         self.open(origin, Some(request))
     }
 
-    /// Makes a call with many requests and many responses.
+    /// Makes a bidirectional streaming RPC.
     pub(crate) fn bidi(&self, origin: Origin) -> (Requests, Responses) {
         let responses = self.open(origin, None);
         (Requests { call: responses.call, client: self.clone() }, responses)
@@ -204,7 +207,7 @@ impl PausingCall {
         client.send(InternalCallCommand::Resume { call: *call, is_trial });
     }
 
-    /// The response, in pieces as for [`InternalClient::range`].
+    /// The response, in chunks as for [`InternalClient::range`].
     pub(crate) async fn pieces(self) -> Result<VecDeque<Bytes>, Status> {
         self.responses.pieces().await
     }
@@ -218,12 +221,12 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// Sends a request, and waits until there is room for another.
+    /// Sends a request, and waits until there is capacity for another.
     pub(crate) async fn send(&self, request: Bytes) {
-        let (room, has_room) = oneshot::channel();
-        self.client.send(InternalCallCommand::Request { call: self.call, request, room });
+        let (ready_for_more, is_ready) = oneshot::channel();
+        self.client.send(InternalCallCommand::Request { call: self.call, request, ready_for_more });
         // An error means that the call is over, which its responses tell.
-        let _ = has_room.await;
+        let _ = is_ready.await;
     }
 
     /// Ends the call with an error, which is its last response.
@@ -252,7 +255,7 @@ impl Responses {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// All pieces of the response to a unary call. Only a client's `Range` has several.
+    /// All chunks of the response to a unary call. Only a client's `Range` has several.
     async fn pieces(mut self) -> Result<VecDeque<Bytes>, Status> {
         let mut pieces = VecDeque::new();
         while let Some(piece) = self.next().await {

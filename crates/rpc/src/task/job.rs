@@ -28,8 +28,9 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Prepares to compute a response, whose rows count in `memory`. When the [`Demand`] is over, `compute` should return
-    /// [`cancelled`]. It does not start at all if the call ends while the job still waits.
+    /// Prepares to compute a response, whose key-value pairs count in `memory`. When the [`Demand`]
+    /// is over, `compute` should return [`cancelled`]. It does not start at all if the call ends
+    /// while the job still waits.
     pub(crate) fn new(
         to_reactor: mpsc::UnboundedSender<TaskMessage>,
         call: CallInfo,
@@ -50,7 +51,7 @@ impl Job {
                     let took = begun.elapsed();
                     TaskMessage::WorkerResult(WorkerResult { call, request, took, result })
                 }
-                Outcome::NoRoom(bytes) => TaskMessage::LargeRange { call, request, bytes },
+                Outcome::NeedsMemory(bytes) => TaskMessage::LargeRange { call, request, bytes },
             };
             // The reactor may be gone.
             let _ = to_reactor.send(message);
@@ -73,8 +74,8 @@ impl Job {
         });
     }
 
-    /// Starts the job with room only for a small response. A range that needs more ends with [`TaskMessage::LargeRange`];
-    /// the responses of all other jobs are small.
+    /// Starts the job with capacity only for a small response. A range that needs more ends with
+    /// [`TaskMessage::LargeRange`]; the responses of all other jobs are small.
     pub(crate) fn start_trial(self) {
         self.run(Account::SMALL_BYTES_MAX, Ok(None));
     }
@@ -85,7 +86,7 @@ impl Job {
             cancellation,
             bytes: Cell::new(0),
             bytes_max,
-            memory: memory.filter(|_| share.is_some()),
+            memory: if share.is_some() { memory } else { None },
             share: RefCell::new(share),
         });
         spawn_blocking(move || work(demand));
@@ -100,8 +101,8 @@ impl std::fmt::Debug for Job {
 
 enum Outcome {
     Done(Result<Frame, Status>),
-    /// The response needs at least this many bytes, and there was no room for them.
-    NoRoom(usize),
+    /// The response needs at least this many bytes, and there was no capacity for them.
+    NeedsMemory(usize),
 }
 
 /// Tells a running job whether the rest of its response is still wanted.
@@ -118,7 +119,8 @@ pub(crate) struct Demand {
 }
 
 impl Demand {
-    /// Counts a part of the response, and returns whether there is room for it. If not, the job should drop the earlier parts.
+    /// Counts a part of the response, and returns whether there is capacity for it. If not, the job
+    /// should drop the earlier parts.
     pub(crate) fn takes(&self, bytes: usize) -> bool {
         let bytes = self.bytes.get() + bytes;
         self.bytes.set(bytes);
@@ -152,7 +154,7 @@ impl Demand {
         match self.share.into_inner() {
             Some(share) => frame.wrap_rows(|bytes| share.spread_over(bytes)),
             None if self.memory.is_some() || bytes > self.bytes_max => {
-                return Outcome::NoRoom(bytes);
+                return Outcome::NeedsMemory(bytes);
             }
             None => {}
         }
@@ -200,7 +202,7 @@ mod tests {
         flag
     }
 
-    /// Waits for the next result. Returns the call's stream id, and whether the work succeeded.
+    /// Waits for the next result. Returns the call's stream ID, and whether the work succeeded.
     async fn outcome(worked: &mut mpsc::UnboundedReceiver<TaskMessage>) -> (u32, bool) {
         match worked.recv().await.expect("an outcome") {
             TaskMessage::WorkerResult(WorkerResult { call, result, .. }) => {

@@ -1,4 +1,4 @@
-//! The progress of a task that answers a page request over HTTP/2.
+//! The progress of a task that serves an HTTP request over HTTP/2.
 
 use bytes::Bytes;
 use http::response;
@@ -18,7 +18,8 @@ pub(crate) enum PartContent {
     Taken(usize),
     /// The task has got one of the connection's permits.
     Permit(OwnedSemaphorePermit),
-    /// The response's head, whether the response ends with it, and the bytes that the task holds for its body.
+    /// The response headers, whether they end the response, and the bytes that the task holds for
+    /// the body.
     Head {
         head: Box<response::Parts>,
         end: bool,

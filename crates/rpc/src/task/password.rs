@@ -9,7 +9,7 @@ use crate::call::CallInfo;
 pub(crate) struct LoginAttempt {
     pub(crate) name: String,
     pub(crate) password: Zeroizing<String>,
-    /// The revision of users and roles at which the password was compared.
+    /// The auth revision at which the password was compared.
     pub(crate) checked: u64,
 }
 

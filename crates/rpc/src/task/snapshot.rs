@@ -1,4 +1,5 @@
-//! Reads a snapshot of the backend in pieces. The cursor goes back and forth between a worker thread and the reactor.
+//! Reads a snapshot of the backend in chunks. The cursor goes back and forth between a worker
+//! thread and the reactor.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,11 +20,11 @@ const BLOBS_AHEAD: usize = 8;
 pub(crate) struct SnapshotCursor {
     image: bolt::Image,
     offset: u64,
-    /// On a processor without instructions for SHA-256, aws-lc hashes twice as fast as the crate `sha2`.
+    /// On a CPU without instructions for SHA-256, aws-lc hashes twice as fast as the crate `sha2`.
     sha: Context,
     version: String,
     begun: Instant,
-    /// Pieces that were read but not sent, each with the number of bytes that remain after it.
+    /// Chunks that were read but not sent, each with the number of bytes that remain after it.
     blobs: Vec<(Bytes, u64)>,
     is_done: bool,
 }
@@ -48,7 +49,7 @@ impl SnapshotCursor {
         })
     }
 
-    /// Reads the next pieces, which blocks the thread.
+    /// Reads the next chunks, which blocks the thread.
     pub(crate) fn read(&mut self) -> Result<(), Status> {
         let size = self.image.size();
         let yielder = Yielder::default();
@@ -92,7 +93,7 @@ impl SnapshotCursor {
             .collect()
     }
 
-    /// How long the whole snapshot took; `None` before its last piece, the hash, was read.
+    /// How long the whole snapshot took; `None` before its last chunk, the hash, was read.
     pub(crate) fn took(&self) -> Option<Duration> {
         self.is_done.then(|| self.begun.elapsed())
     }

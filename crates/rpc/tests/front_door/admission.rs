@@ -19,7 +19,8 @@ fn put(bytes: usize) -> pb::PutRequest {
     pb::PutRequest { key: "k".into(), value: vec![b'x'; bytes].into(), ..Default::default() }
 }
 
-/// Limits under which time changes nothing: no write times out, and the memory leaves the window no room to stretch.
+/// Limits that make a test independent of timing: no write times out, and the memory limit keeps
+/// the window from growing.
 fn patient() -> Limits {
     let disk_timeout = Duration::from_secs(600);
     Limits { disk_timeout, proposal_bytes_max: 8 << 20, ..Limits::default() }
@@ -49,7 +50,8 @@ async fn send(
 
 /// The proposals that consensus has got and not answered.
 fn in_flight(member: &Member) -> usize {
-    // The turn that has served the first page has handed over its proposals before the second.
+    // The event loop iteration that served the first HTTP request has submitted its proposals
+    // before the second.
     sum(member, "etcd_server_proposals_pending");
     sum(member, "etcd_server_proposals_pending") as usize
 }
@@ -250,7 +252,7 @@ async fn the_bytes_of_waiting_reads_are_limited_and_small_ones_keep_room() {
     assert_eq!(client.call(RANGE, &large).await.error(), BUSY);
     assert_eq!(client.call(TXN, &txn).await.error(), BUSY);
     waiting.extend(send(&member, &client, RANGE, &get(), 1).await);
-    // Each of these has a turn of its own.
+    // Each of these gets its own event loop iteration.
     let mut flood = Vec::new();
     let small = pb::RangeRequest { key: vec![b'k'; 1000].into(), ..Default::default() };
     for _ in 0..20 {

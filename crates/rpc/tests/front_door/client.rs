@@ -146,7 +146,7 @@ impl Call {
         self.0.response().await.err().and_then(|err| err.reason())
     }
 
-    /// Waits for the head of a response that has messages.
+    /// Waits for the headers of a response that has messages.
     pub(crate) async fn head(&mut self) {
         self.0.accepted().await.expect("an answer with messages");
     }
@@ -206,7 +206,7 @@ fn percent_decode(text: &str) -> String {
     String::from_utf8(out).expect("UTF-8")
 }
 
-/// The values on a metrics page, by name with labels.
+/// The values in a metrics scrape, by name with labels.
 pub(crate) fn metrics(text: &str) -> BTreeMap<String, f64> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     lines

@@ -16,7 +16,7 @@ pub(crate) const SOON: [(&str, &str); 1] = [("grpc-timeout", "50m")];
 
 /// The number of ranges that were not read to their end.
 const FAILED: &str = "etcd_server_range_duration_seconds_count{success=\"false\"}";
-/// More rows than are read on the reactor's own thread.
+/// More key-value pairs than are read on the reactor's own thread.
 const ROWS: usize = 12_000;
 
 /// A range of all keys from `k` to `l`.

@@ -45,7 +45,7 @@ fn requests_are_calls() {
 fn a_long_list_comes_in_chunks_and_is_complete() {
     const KEYS: usize = 300;
     let member = Member::start();
-    // Short rows are copied into the response, and long ones are spliced in.
+    // Short key-value pairs are copied into the response, and long ones are spliced in.
     let value = |number: usize| "dnZ2".repeat(if number.is_multiple_of(7) { 2000 } else { 300 });
     for number in 0..KEYS {
         let put = format!(r#"{{"key":"a{number:03}","value":"{}"}}"#, value(number));

@@ -25,8 +25,8 @@ fn gated() -> Member {
     Member::with_limits(Limits { stop_grpc_service_on_defrag, drain_timeout, ..Limits::default() })
 }
 
-fn defragment(member: &Member, is_under_way: bool) {
-    member.state.defragmenting.store(is_under_way, Ordering::Relaxed);
+fn defragment(member: &Member, is_in_progress: bool) {
+    member.state.defragmenting.store(is_in_progress, Ordering::Relaxed);
 }
 
 /// The status of the server, as both Check and List report it.
@@ -68,9 +68,9 @@ async fn a_defragmentation_is_told_and_its_end() {
     let mut early = watch(&client, "").await;
     let mut unknown = watch(&client, "x").await;
     assert_eq!(next(&mut unknown).await, ServiceUnknown);
-    for is_under_way in [false, true, false] {
-        defragment(&member, is_under_way);
-        let expected = if is_under_way { NotServing } else { Serving };
+    for is_in_progress in [false, true, false] {
+        defragment(&member, is_in_progress);
+        let expected = if is_in_progress { NotServing } else { Serving };
         assert_eq!(next(&mut early).await, expected);
         assert_eq!(asked(&client).await, expected);
         assert_eq!(next(&mut watch(&client, "").await).await, expected);

@@ -78,8 +78,9 @@ async fn a_request_counts_once_with_its_key_however_its_call_ends() {
     assert_counted(&member, 4, "cancelled").await;
 }
 
-/// A reactor checks the deadlines of proposals ten times a second, and those of all calls once a second. The deadlines here
-/// are so close together that some pass in the turn that makes both checks.
+/// A reactor checks the deadlines of proposals ten times a second, and those of all calls once a
+/// second. The deadlines here are so close together that some pass in the iteration that makes both
+/// checks.
 #[tokio::test]
 async fn a_write_that_times_out_counts_with_its_key_whichever_check_ends_it() {
     const CALLS: u64 = 60;

@@ -239,7 +239,8 @@ async fn a_client_may_wait_for_all_heads_before_it_reads_a_body() {
 
 #[tokio::test]
 async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
-    // The reactor reads a list of few rows itself, and leaves one of many to a worker thread.
+    // The reactor reads a list of few key-value pairs itself, and leaves one of many to a worker
+    // thread.
     let linearizable = LIST.replace("true", "false");
     for (rows, row_bytes, list) in [
         (1, 200_000, LIST),

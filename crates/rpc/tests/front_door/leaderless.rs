@@ -14,7 +14,7 @@ use crate::member::Member;
 
 const COMPACT: &str = "/etcdserverpb.KV/Compact";
 const MEMBER_REMOVE: &str = "/etcdserverpb.Cluster/MemberRemove";
-/// The error of a write that has certainly not happened, which Go's client repeats.
+/// The error of a write that has certainly not happened, which Go's client retries.
 const NOT_DONE: &str = "4 context deadline exceeded";
 /// The error of a write that may have happened.
 const UNKNOWN: &str = "14 etcdserver: request timed out";
@@ -179,7 +179,7 @@ async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits(
     assert_eq!(sum(&member, "etcd_server_proposals_pending"), 0.0);
 }
 
-/// Makes three writes and two changes of the members, whose client gives up in each possible way.
+/// Makes three writes and two membership changes, whose client gives up in each possible way.
 async fn give_up(client: &Client) {
     let remove = pb::MemberRemoveRequest { id: 5 };
     assert_ne!(client.call_with(PUT, &SOON, frame(&put("k"))).await.code, 0);
@@ -199,7 +199,7 @@ async fn give_up(client: &Client) {
     catch_up().await;
 }
 
-/// etcd's alert for failed proposals rests on this count. It leaves out changes of the members.
+/// etcd's alert for failed proposals rests on this count. It leaves out membership changes.
 #[tokio::test]
 async fn each_write_that_is_given_up_counts_as_one_failed_proposal() {
     for (leader, refusal) in [(0, None), (1, None), (1, Some(api::Error::TooManyRequests))] {

@@ -1,4 +1,4 @@
-//! Tests how users log in, and how they lose their rights.
+//! Tests authentication, and the revocation of permissions.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

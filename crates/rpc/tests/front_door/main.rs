@@ -1,4 +1,4 @@
-//! Tests of the front door with real state and real sockets. The member behind it has a counter
+//! Tests of the RPC layer with real state and real sockets. The member behind it has a counter
 //! instead of consensus.
 
 mod access;

@@ -1,4 +1,5 @@
-//! A cluster of one member with a counter instead of a log: proposals are applied at once, in order.
+//! A single-member cluster with a counter instead of a Raft log: proposals are applied at once, in
+//! order.
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
@@ -49,7 +50,7 @@ struct Inner {
     leader_asked: Vec<LeaderRequest>,
     reversed_answers: usize,
     leader_answer: Result<LeaderAnswer, Error>,
-    /// The result of a promotion, which raft would derive from the learner's progress.
+    /// The result of a promotion, which Raft would derive from the learner's progress.
     learner: Result<(), Error>,
     transfers: Vec<u64>,
     applier: Applier,
@@ -428,7 +429,8 @@ impl Machine {
                     inbox.push(ReactorMessage::ReadReady { id, result });
                 }
                 (Event::ProposeConfChange(proposal), None) => {
-                    let refusal = inner.learner.err().filter(|_| proposal.needs_ready_learner);
+                    let refusal =
+                        if proposal.needs_ready_learner { inner.learner.err() } else { None };
                     match refusal {
                         None => inner.change(&proposal.change, inbox),
                         Some(error) => {
@@ -442,7 +444,7 @@ impl Machine {
         }
     }
 
-    /// Adds a member like a founder.
+    /// Adds an initial member.
     pub(crate) fn add(&self, member: &cluster::Member, inbox: &Inbox) {
         let change_type = if member.is_learner {
             ConfChangeType::AddLearnerNode
@@ -470,7 +472,7 @@ impl Machine {
         inner.applier.handle(Input::Reconfigure(settings), now, &mut Output::default());
     }
 
-    /// Sets what raft says when a learner is to be promoted.
+    /// Sets what Raft says when a learner is to be promoted.
     pub(crate) fn set_learner(&self, learner: Result<(), Error>) {
         self.lock().learner = learner;
     }
@@ -480,7 +482,7 @@ impl Machine {
         self.lock().leader_answer = answer;
     }
 
-    /// Makes the leader wait for so many questions, and answer the last one first.
+    /// Makes the leader wait for so many requests, and answer the last one first.
     pub(crate) fn reverse_answers(&self, count: usize) {
         self.lock().reversed_answers = count;
     }

@@ -6,7 +6,7 @@ use api::etcdserverpb as pb;
 use crate::client::{Client, PUT, metrics};
 use crate::member::Member;
 
-/// Requests a page, and returns status line, headers and body.
+/// Sends an HTTP request, and returns status line, headers and body.
 pub(crate) fn page(member: &Member, method: &str, path: &str) -> (String, String, String) {
     let mut socket = member.connect();
     let request = format!("{method} {path} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n");
@@ -114,7 +114,7 @@ fn requests_without_a_valid_host_header() {
     }
 }
 
-/// As with Go, a head may have up to a mebibyte.
+/// As in Go, the headers may total one mebibyte.
 #[test]
 fn heads_may_have_many_fields() {
     let member = Member::start();

@@ -16,7 +16,8 @@ const REFUSED: &str = "grpc_server_handled_total{grpc_code=\"ResourceExhausted\"
 /// A timeout that no test reaches.
 const NEVER: Duration = Duration::from_secs(3600);
 
-/// The part of the member that refuses a write: the front door before it proposes, or apply afterwards.
+/// The part of the member that refuses a write: the RPC layer before it proposes, or apply
+/// afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     FrontDoor,
@@ -242,7 +243,8 @@ async fn a_prepared_write_ends_its_claim_although_its_client_does_not_read() {
     member.machine.set_prefix_quota("t/* keys=1");
     member.machine.pause();
 
-    // This cluster has no version, so a nested transaction is prepared. It waits for a read index with its claim.
+    // This cluster has no version, so a nested transaction is prepared. It waits for a read index
+    // with its quota reservation.
     let around = |request| pb::TxnRequest {
         success: vec![pb::RequestOp { request: Some(request) }],
         ..Default::default()
@@ -251,7 +253,7 @@ async fn a_prepared_write_ends_its_claim_although_its_client_does_not_read() {
     let nested = around(pb::request_op::Request::RequestTxn(inner));
     let _prepared = begin(&deaf, TXN, frame(&nested)).await;
     assert_eq!(count_keys(&deaf).await, 0);
-    // This response leaves the connection no room for another.
+    // This response leaves the connection no capacity for another.
     let range = pb::RangeRequest { serializable: true, ..get() };
     let mut unread = begin(&deaf, RANGE, frame(&range)).await;
     unread.head().await;

@@ -14,7 +14,7 @@ fn member() -> Member {
     Member::with_limits(Limits { enable_reflection: true, drain_timeout, ..Limits::default() })
 }
 
-/// Asks a question, and returns the answer as text, with names instead of file descriptors.
+/// Sends a request, and returns the answer as text, with names instead of file descriptors.
 async fn ask(call: &mut Call, question: Question) -> String {
     let request =
         pb::ServerReflectionRequest { host: "here".to_owned(), message_request: Some(question) };

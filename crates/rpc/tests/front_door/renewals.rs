@@ -1,4 +1,5 @@
-//! Tests the order of a stream's renewals, and that they wait neither for each other nor for this member's state.
+//! Tests the order of a stream's keep-alives, and that they wait neither for each other nor for
+//! this member's state.
 
 use api::etcdserverpb as pb;
 

@@ -132,7 +132,7 @@ async fn with_too_many_calls_each_connection_has_its_share() {
         of_honest.push(half_a_call(&honest, 1).await);
     }
     assert_eq!(half_a_call(&honest, 1).await.ended().await, Some(h2::Reason::REFUSED_STREAM));
-    // The client may send heads before earlier resets.
+    // The client may send headers before earlier resets.
     of_honest.pop().expect("fifty").reset();
     while is_refused(&honest).await {}
     left.into_iter().for_each(Call::reset);
@@ -247,14 +247,14 @@ async fn a_client_that_does_not_read_keeps_no_pages_of_the_file() {
         let put = pb::PutRequest { key: format!("k{row}").into(), value, ..Default::default() };
         assert_eq!(client.call(PUT, &put).await.code, 0);
     }
-    // The compaction waits until the rows are in the file.
+    // The compaction waits until the key-value pairs are in the file.
     compact(&client, 1 + ROWS).await;
     let all = pb::RangeRequest { range_end: "l".into(), ..get() };
     let mut deaf = member.connect();
     deaf.write_all(PREFACE).expect("open");
     deaf.write_all(&raw_call(1, RANGE, &all)).expect("open");
     // The client has received as much of its answer as its window permits. When another call is
-    // answered, that turn is over.
+    // answered, that iteration is over.
     deaf.read_exact(&mut [0; 40_000]).expect("the beginning");
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
     let delete =

@@ -9,14 +9,14 @@ use crate::error::LaunchError;
 /// Where the access log is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessLogFile {
-    /// The file. It and its folder are created if they are missing.
+    /// The file. It and its directory are created if they are missing.
     pub path: PathBuf,
-    /// When the file is full, and how many full ones are kept.
+    /// The rotation policy.
     pub rotation: Rotation,
 }
 
 impl AccessLogFile {
-    /// Opens the file, so that a wrong path refuses the start before anything has changed.
+    /// Opens the file, so that a wrong path fails startup before anything has changed.
     pub(crate) fn open(&self) -> Result<RotatedFile, LaunchError> {
         RotatedFile::open(&self.path, &self.rotation)
             .map_err(|source| LaunchError::AccessLog { path: self.path.clone(), source })

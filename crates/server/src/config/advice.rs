@@ -24,8 +24,9 @@ impl Config {
     pub(crate) fn placeholders(&self) -> Placeholders {
         let urls = texts(&self.advertise_peer_urls);
         let alone: Vec<String> = urls.iter().map(|url| format!("{}={url}", self.name)).collect();
-        // The cluster is asked when the command runs, because the id may be lost with the WAL, and changes in a replacement.
-        // An outdated URL may now be another member's, so the name must match, too.
+        // The cluster is asked when the command runs, because the ID may be lost with the WAL, and
+        // changes in a replacement. An outdated URL may now be another member's, so the name must
+        // match, too.
         let id = format!(
             "$(etcdctl member list | grep -Fw {} | grep -F {} | cut -d, -f1)",
             shell::word(urls.first().unwrap_or(&self.name)),

@@ -1,4 +1,4 @@
-//! What the flags say to [`replica::boot`].
+//! Converts flags into the options of [`replica::boot`].
 
 use platform::OsDisk;
 use replica::boot::{Files, Start};

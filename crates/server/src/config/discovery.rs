@@ -29,13 +29,13 @@ pub struct DiscoveryService {
     pub token: String,
     /// The client endpoints of the service.
     pub endpoints: Vec<String>,
-    /// The time limit for the login; zero means none.
+    /// The authentication timeout; zero means none.
     pub dial_timeout: Duration,
-    /// The time limit for each request.
+    /// The request timeout.
     pub request_timeout: Duration,
     /// How long the service may be silent before it gets a ping; zero means no pings.
     pub keepalive_time: Duration,
-    /// How long it may take to answer the ping.
+    /// The timeout of that ping.
     pub keepalive_timeout: Duration,
     /// TLS for the endpoints that don't begin with `http://`.
     pub tls: Option<tls::Options>,

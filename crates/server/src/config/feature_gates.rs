@@ -13,19 +13,19 @@ pub struct FeatureGates {
     pub compact_hash_check: bool,
     /// Compare hashes with the other members before serving.
     pub initial_corrupt_check: bool,
-    /// Replicate the remaining time of leases.
+    /// Replicate the remaining TTL of leases.
     pub lease_checkpoint: bool,
-    /// Keep the remaining time of leases on disk.
+    /// Keep the remaining TTL of leases on disk.
     pub lease_checkpoint_persist: bool,
     /// Renew leases without waiting for the applied index.
     ///
-    /// DIFF(etcd): has no effect here, because each renewal waits for a read index.
+    /// DIFF(etcd): has no effect here, because each keep-alive waits for a read index.
     pub fast_lease_keep_alive: bool,
     /// Accept lease revocations while other requests are refused because too many entries wait to be applied.
     pub priority_request: bool,
     /// Connect to peers from the advertised address.
     pub set_member_local_addr: bool,
-    /// Report NOT_SERVING while the backend is being rewritten.
+    /// Report NOT_SERVING while the backend is being defragmented.
     pub stop_grpc_service_on_defrag: bool,
     /// etcd's choice of buffer for write transactions. Has no effect here.
     pub txn_mode_write_with_shared_buffer: bool,
@@ -76,7 +76,7 @@ impl FeatureGates {
     /// Sets gates from `A=true,B=false`.
     ///
     /// # Errors
-    /// etcd's text for an unknown gate or a value that is not a boolean.
+    /// etcd's error message for an unknown gate or a value that is not a boolean.
     pub fn set(&mut self, list: &str) -> Result<(), String> {
         let mut gates = Vec::new();
         for pair in list.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {

@@ -15,8 +15,8 @@ macro_rules! conversions {
         derived { $($derived_setting:ident => $($derived:ident).+,)* }
     ) => {
         impl Config {
-            /// The configuration for these values. What can be invalid stays off here, and is left to the program `etcd`,
-            /// which reports mistakes in etcd's order.
+            /// Builds the configuration from these values. Settings that can be invalid are left to
+            /// the `etcd` binary, which reports errors in etcd's order.
             #[doc(hidden)]
             #[must_use]
             pub fn from_values(values: &Values) -> Self {

@@ -3,8 +3,8 @@
 use rpc::DebugPages;
 use settings::ExtraSettings;
 
-/// Further options for [`Member::launch_with_options`](crate::Member::launch_with_options). The defaults are those of the
-/// program `etcd`.
+/// Further options for [`Member::launch_with_options`](crate::Member::launch_with_options). The
+/// defaults are those of the `etcd` binary.
 #[derive(Clone, Debug, Default)]
 pub struct LaunchOptions {
     pub(crate) pages: DebugPages,
@@ -28,22 +28,23 @@ impl LaunchOptions {
         Self { extra, ..self }
     }
 
-    /// The options of the pages under `/debug` that etcd does not have.
+    /// The options of the endpoints under `/debug` that etcd does not have.
     #[must_use]
     pub fn with_pages(self, pages: DebugPages) -> Self {
         Self { pages, ..self }
     }
 
-    /// With `true`, a long start tells systemd what it is doing, and extends the unit's time limit while the member works.
-    /// This is off unless a program asks for it, because the unit is the program's. The program reports that it is
-    /// [ready](crate::systemd::ready).
+    /// With `true`, a slow startup reports its status to systemd, and extends the unit's start
+    /// timeout while it makes progress. This is opt-in, because the application owns the unit. The
+    /// application also reports that it is [ready](crate::systemd::ready).
     #[must_use]
     pub fn reporting_to_systemd(self, reports: bool) -> Self {
         Self { reports_to_systemd: reports, ..self }
     }
 
-    /// `--self-heal-dry-run`: with `true`, the member audits its data and reports what self-healing would do. It otherwise
-    /// behaves as without [`Config::self_heal`](crate::Config::self_heal), even if that is set.
+    /// `--self-heal-dry-run`: with `true`, the member runs the periodic hash check and reports what
+    /// self-healing would do. It otherwise behaves as without
+    /// [`Config::self_heal`](crate::Config::self_heal), even if that is set.
     #[must_use]
     pub fn self_heal_dry_run(self, is_dry_run: bool) -> Self {
         Self { extra: self.extra.with_self_heal_dry_run(is_dry_run), ..self }

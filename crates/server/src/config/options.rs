@@ -12,12 +12,13 @@ use settings::ExtraSettings;
 pub(crate) use self::apply_settings::apply_settings;
 use crate::{Config, LaunchError};
 
-/// The most front-door threads unless the configuration asks for more. All writes pass through one thread for consensus and
+/// The default limit on client I/O threads. All writes pass through one thread for consensus and
 /// one for apply, so further threads help only reads, and each costs memory and descriptors.
 const DEFAULT_THREADS_MAX: usize = 16;
-/// Under a memory limit, there is at most one front-door thread for this many bytes by default.
+/// Under a memory limit, there is at most one client I/O thread for this many bytes by default.
 const BYTES_PER_THREAD: u64 = 128 << 20;
-/// Under a memory limit, at most one call may be open for this many bytes. A call needs about a quarter of them.
+/// Under a memory limit, one in-flight RPC is allowed per this many bytes. An RPC needs about a
+/// quarter of them.
 const BYTES_PER_CALL: u64 = 4 << 10;
 /// The memory limit divided by this number is [`replica::Options::log_bytes`], and as many bytes of entries cause a snapshot.
 const LOG_PARTS: u64 = 32;
@@ -34,7 +35,7 @@ pub(crate) fn front_door_threads(config: &Config, resources: Resources) -> usize
     }
 }
 
-/// Half of the processors: the other half is for consensus, apply and the disk.
+/// Half of the CPUs: the other half is for consensus, apply and the disk.
 fn default_threads(resources: Resources) -> usize {
     let affordable = memory_part(resources, BYTES_PER_THREAD).unwrap_or(usize::MAX);
     (resources.processors / 2).min(affordable).clamp(1, DEFAULT_THREADS_MAX)
@@ -63,7 +64,7 @@ pub(crate) fn login(config: &Config) -> Result<Login, LaunchError> {
     options.read_with(&config.client_tls).map_err(|err| LaunchError::Login(err.to_string()))
 }
 
-/// The options of the replica, which runs raft.
+/// The options of the replica, which runs Raft.
 pub(crate) fn replica(
     config: &Config,
     extra: &ExtraSettings,
@@ -159,7 +160,7 @@ pub(crate) fn apply(
     }
 }
 
-/// The limits of the front door. They hold for all its threads together.
+/// The limits of the RPC layer, shared by all its threads.
 pub(crate) fn front_door(config: &Config, extra: &ExtraSettings, resources: Resources) -> Limits {
     let limits = Limits {
         max_request_bytes: config.max_request_bytes,
@@ -202,7 +203,7 @@ pub(crate) fn range_memory(resources: Resources) -> Option<RangeMemory> {
 /// Lowers the limits so that clients cannot make the member exceed its memory limit. Two requests of the largest size
 /// always fit.
 ///
-/// DIFF(etcd): etcd takes what its clients send until the kernel ends it.
+/// DIFF(etcd): etcd accepts requests until it is OOM-killed.
 fn fit_into_memory(limits: Limits, resources: Resources) -> Limits {
     let two_requests = limits.max_receive_bytes().saturating_mul(2);
     let part = |divisor| {
@@ -213,7 +214,7 @@ fn fit_into_memory(limits: Limits, resources: Resources) -> Limits {
         calls_max: limits.calls_max.min(calls),
         incomplete_bytes_max: limits.incomplete_bytes_max.min(part(8)),
         unwritten_bytes_max: limits.unwritten_bytes_max.min(part(8)),
-        // The log and the database each copy a change on its way.
+        // The Raft log and the backend each hold a copy of an in-flight write.
         proposal_bytes_max: limits.proposal_bytes_max.max(two_requests).min(part(16)),
         ..limits
     }

@@ -1,4 +1,4 @@
-//! The checks of a start that can be made without starting.
+//! Startup checks that can run without starting a member.
 
 use cluster::{InitialCluster, InitialError, Names};
 use platform::OsDisk;
@@ -10,9 +10,9 @@ use super::version_hold::VersionHold;
 use crate::{Config, LaunchError, LaunchOptions, StartError};
 
 impl Config {
-    /// Makes the checks of a start that write no file and open no socket: of the certificates, the keys for tokens, and the
-    /// initial cluster if the member has no log yet. Warnings go to the log, as at a start. Returns all reasons for which the
-    /// start would fail.
+    /// Runs the startup checks that write no file and open no socket: certificates, token keys, and
+    /// the initial cluster if the member has no WAL yet. Logs the same warnings as startup, and
+    /// returns all errors that would prevent it.
     #[must_use]
     pub fn preflight(&self, options: &LaunchOptions) -> Vec<StartError> {
         self.launch_errors(options).into_iter().map(Into::into).collect()
@@ -36,7 +36,7 @@ impl Config {
         errors.into_iter().flatten().collect()
     }
 
-    /// Refuses `--join` without self-healing, which carries it out.
+    /// Rejects `--join` without self-healing, which carries it out.
     pub(crate) fn check_join(&self, extra: &ExtraSettings) -> Result<(), LaunchError> {
         if extra.join() && (!self.self_heal || extra.self_heal_dry_run()) {
             let text = "--join needs --self-heal, without --self-heal-dry-run";
@@ -70,7 +70,7 @@ impl Config {
         self
     }
 
-    /// URLs that differ as texts are not compared, because that needs lookups.
+    /// URLs that differ as strings are not compared, because that needs DNS lookups.
     fn check_initial_cluster(&self) -> Result<(), InitialError> {
         let initial = InitialCluster::parse(&self.initial_cluster)?;
         let advertised: Vec<_> = self.advertise_peer_urls.iter().map(ToString::to_string).collect();

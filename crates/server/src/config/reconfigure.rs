@@ -76,12 +76,12 @@ impl Reconfigurer {
     /// If the change needs a restart.
     pub fn preview(&self, wanted: &Config) -> Result<Config, String> {
         let wanted = wanted.clone().with_defaults();
-        if tls_switches(&self.config) != tls_switches(&wanted) {
+        if !has_same_tls_mode(&self.config, &wanted) {
             return Err(NEEDS_RESTART.to_owned());
         }
         let mut config = self.config.clone();
         config.take_changeable(&wanted);
-        // Only programs set this field, so it has no row in the table.
+        // Only embedding applications set this field, so it has no row in the table.
         config.peer_tls = wanted.peer_tls;
         config.check_access_log()?;
         Ok(config)
@@ -117,10 +117,13 @@ impl Reconfigurer {
 
 const NEEDS_RESTART: &str = "a certificate, key or CA file can be replaced by another, but adding or removing one needs a restart";
 
-/// Which of the files that turn on TLS, or its check of certificates, are set: for clients, for peers, and `peer_tls`.
-fn tls_switches(config: &Config) -> ([bool; 3], [bool; 3], bool) {
-    let side = |tls: &tls::Options| [&tls.cert, &tls.key, &tls.trusted_ca].map(Option::is_some);
-    (side(&config.client_tls), side(&config.peer_security), config.peer_tls.is_some())
+/// Whether both configurations enable TLS and certificate verification alike, for clients and peers.
+fn has_same_tls_mode(old: &Config, new: &Config) -> bool {
+    let files_set =
+        |tls: &tls::Options| [&tls.cert, &tls.key, &tls.trusted_ca].map(Option::is_some);
+    files_set(&old.client_tls) == files_set(&new.client_tls)
+        && files_set(&old.peer_security) == files_set(&new.peer_security)
+        && old.peer_tls.is_some() == new.peer_tls.is_some()
 }
 
 fn has_other_files(one: &Config, other: &Config) -> bool {

@@ -71,8 +71,8 @@ fn peer_options(config: &Config) -> Result<Options, LaunchError> {
     let urls = config.listen_peer_urls.iter();
     let mut options = or_self_signed(config, given, config.peer_auto_tls, "peer", urls)?;
     options.share_pipes_with(&config.client_tls);
-    // A forged SRV record could name any host that has a public certificate. So without an authority of their own,
-    // discovered peers need a certificate for the domain, as in etcd.
+    // A forged SRV record could name any host that has a public certificate. So without a dedicated
+    // CA, discovered peers need a certificate for the domain, as in etcd.
     if let Some(Discovery::Dns { domain, .. }) = &config.discovery
         && options.trusted_ca.is_none()
         && !wal::exists(&OsDisk, &config.wal_dir()).unwrap_or(false)
@@ -95,7 +95,7 @@ fn client_options(config: &Config) -> Result<Options, LaunchError> {
     Ok(options)
 }
 
-/// The options as they are given, or with a certificate that this member has made for itself.
+/// The given options, or options with a self-signed certificate.
 fn or_self_signed<'a>(
     config: &Config,
     given: Options,
@@ -110,12 +110,13 @@ fn or_self_signed<'a>(
         warn!("ignoring {role} auto TLS since certs given");
         return Ok(given);
     }
-    let folder = config.data_dir().join("fixtures").join(role);
+    let dir = config.data_dir().join("fixtures").join(role);
     let hosts: Vec<&str> = urls.filter(|url| !url.is_unix()).map(Url::address).collect();
-    let mut own = Options::self_signed(&folder, &hosts, config.self_signed_cert_validity).map_err(
-        |error| LaunchError::Tls(format!("failed to get {role} self-signed certs: {error}")),
-    )?;
-    // Clients are not asked for a certificate, because there is no authority that could have issued one.
+    let mut own =
+        Options::self_signed(&dir, &hosts, config.self_signed_cert_validity).map_err(|error| {
+            LaunchError::Tls(format!("failed to get {role} self-signed certs: {error}"))
+        })?;
+    // Clients are not asked for a certificate, because there is no CA that could have issued one.
     let has_names = !given.allowed_common_names.is_empty() || !given.allowed_host_names.is_empty();
     if given.client_cert_auth || given.trusted_ca.is_some() || given.crl.is_some() || has_names {
         warn!(

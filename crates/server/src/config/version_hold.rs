@@ -1,5 +1,5 @@
-//! `--max-cluster-version`, which keeps the cluster at the version of an older release, so that this release can be
-//! replaced by that one again. The storage version follows the cluster's, so nothing else has to be held.
+//! `--max-cluster-version`, which pins the cluster version so that a rollback to an older release
+//! stays possible. The storage version follows the cluster version, so nothing else needs pinning.
 
 use cluster::Version;
 use metrics::Metrics;
@@ -40,17 +40,19 @@ impl VersionHold {
         self.0.unwrap_or(VERSION.cluster())
     }
 
-    /// The server version that other members are told, in a cluster of version `current`.
+    /// The server version reported to peers, in a cluster of version `current`.
     ///
-    /// Every leader, also one of etcd or one without the setting, raises the cluster's version no higher than the lowest
-    /// that it is told. So one member with a limit holds the whole cluster. The result is not below `current`, because a
-    /// leader refuses a downgrade while a member seems to be older than the cluster.
+    /// Every leader, even an etcd leader or one without the setting, raises the cluster's version
+    /// no higher than the lowest reported one. So one member with a limit pins the whole cluster.
+    /// The result is not below `current`, because a leader refuses a downgrade while a member seems
+    /// to be older than the cluster.
     pub(crate) fn version_for_peers(self, current: Option<Version>) -> Version {
         let held = self.highest().max(current.unwrap_or_default());
         if held < VERSION.cluster() { held } else { VERSION }
     }
 
-    /// Whether this member lets a cluster leave the version `current`, although no setting says so and it could be held.
+    /// Whether this member lets a cluster leave the version `current`, although no setting says so
+    /// and it could be pinned.
     pub(crate) fn is_missing(self, current: Version) -> bool {
         self.0.is_none() && (Version::STORAGE_MIN..VERSION.cluster()).contains(&current)
     }

@@ -1,5 +1,5 @@
-//! The next step after a start that has failed. It is apart from the error's text, which is etcd's.
-//! [`crate::Config::advice_for`] fills in the placeholders whose values the member knows.
+//! Advice for the operator after a failed startup. It is separate from the error message, which is
+//! etcd's. [`crate::Config::advice_for`] fills in the placeholders whose values the member knows.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};

@@ -1,13 +1,15 @@
 //! The error of the entry points that earlier releases have.
 //!
-//! Its variants cannot change, and most hold only a text. So its advice and its exit code follow from that text. The member
-//! itself and the program `etcd` use [`LaunchError`], which has the cause as a value.
+//! Its variants cannot change, and most hold only a message. So its advice and its exit code follow
+//! from that message. The member itself and the `etcd` binary use [`LaunchError`], which has the
+//! cause as a value.
 
 use std::path::PathBuf;
 
 use super::{EXIT_PANIC, LaunchError, advice, in_go_words};
 
-/// Why [`crate::Member::start`] failed. [`LaunchError`] tells more causes apart, and has the same texts.
+/// Why [`crate::Member::start`] failed. [`LaunchError`] distinguishes more causes, and has the same
+/// messages.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory can't be used.
@@ -16,10 +18,10 @@ pub enum StartError {
     /// A disk operation failed.
     #[error("{0}")]
     Disk(String),
-    /// The log or a snapshot file can't be used.
+    /// The WAL or a snapshot file can't be used.
     #[error(transparent)]
     Wal(#[from] wal::Error),
-    /// The log has contents that no member writes, or does not belong to this member.
+    /// The WAL has contents that no member writes, or does not belong to this member.
     #[error("{0}")]
     Log(String),
     /// The database can't be used.
@@ -31,23 +33,23 @@ pub enum StartError {
     /// The flags about the initial cluster contradict each other.
     #[error(transparent)]
     Initial(#[from] cluster::InitialError),
-    /// The log and the database don't belong together.
+    /// The WAL and the database do not match.
     #[error("log {} and database {}: {source}", wal_dir.display(), db.display())]
     Boot {
-        /// The log's directory.
+        /// The WAL directory.
         wal_dir: PathBuf,
         /// The database.
         db: PathBuf,
         /// Why they don't belong together.
         source: replica::BootError,
     },
-    /// The running cluster does not take this member, or does not answer.
+    /// The running cluster rejects this member, or is unreachable.
     #[error("{0}")]
     Join(String),
     /// The member's data differs from that of the other members.
     #[error("{0}")]
     Corrupt(String),
-    /// The listeners, TLS, logins or threads can't be set up.
+    /// The listeners, TLS, authentication or threads can't be set up.
     #[error("{0}")]
     Listen(String),
     /// The data or the cluster has a version that this release does not support.
@@ -107,8 +109,8 @@ const JOIN: [(&str, &str); 4] = [
 const INVALID_DOWNGRADE: &str = "invalid downgrade; ";
 
 impl StartError {
-    /// The exit code of a program that could not start a member. It is 2 where etcd panics, which is when the cluster's
-    /// version is higher than the server's, and 1 otherwise.
+    /// The exit code of a process that could not start a member. It is 2 where etcd panics, which
+    /// is when the cluster's version is higher than the server's, and 1 otherwise.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {

@@ -1,4 +1,4 @@
-//! Carries out an [`Audit`]: reads the whole database, and hears the other voters.
+//! Runs a hash check ([`Audit`]): reads the whole database, and queries the other voters.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use crate::peers::requests::PeerRequests;
 use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
 
-/// Audits the local member.
+/// Runs the local member's hash checks.
 #[derive(Clone)]
 pub(super) struct Auditor {
     pub(super) requests: Arc<PeerRequests>,
@@ -63,7 +63,7 @@ impl Auditor {
         audit
     }
 
-    /// Like [`check_database`], but mends damaged pages while the member goes on serving.
+    /// Like [`check_database`], but repairs corrupted pages while the member goes on serving.
     fn check_and_mend(
         &self,
         revisions: &[i64],
@@ -107,7 +107,7 @@ impl Auditor {
     }
 }
 
-/// Hears a member at the first of its URLs that answers. Without a quorum, it could not catch up.
+/// Queries a member at its first responsive URL. Without a quorum, it could not catch up.
 async fn hear(
     inquiry: &Inquiry,
     urls: &[String],

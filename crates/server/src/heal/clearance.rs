@@ -1,4 +1,5 @@
-//! Runs the [`Clearance`] of a member that has no usable data. The ports for clients stay closed meanwhile.
+//! Runs startup recovery ([`Clearance`]) for a member without usable data. The client ports stay
+//! closed meanwhile.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,11 +28,11 @@ use crate::start::systemd_report::StartReport;
 use crate::start::{discovery, resolve};
 use crate::{Config, LaunchError};
 
-/// The pause between two rounds of questions.
+/// The pause between two rounds of peer queries.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// The pause is at least this many times as long as the others have hashed their databases for the last round.
 const PAUSE_PER_HASHING: u32 = 4;
-/// How many calls of other members wait for the end of a round. Each member calls many times a second.
+/// How many incoming peer requests are queued until a round ends. Each peer sends many per second.
 const CALLS_MAX: usize = 256;
 /// The time after which the same line is logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
@@ -119,7 +120,8 @@ pub(super) fn admit(
     start
 }
 
-/// Returns whether a sound member may join the members that run at the URLs of its cluster.
+/// Returns whether a member with intact data may join the members that run at the URLs of its
+/// cluster.
 fn precheck(inquiry: Inquiry, files: &Files<OsDisk>) -> Result<bool, LaunchError> {
     let failed = |err| disk_error(files, err);
     let check = Precheck::new(files).map_err(failed)?;
@@ -187,7 +189,8 @@ fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> 
     initial.verify_bootstrap(&config.name, urls, false, &names).is_ok()
 }
 
-/// The questions of a clearance. The peer port is served only while they wait for the runtime.
+/// The peer queries of startup recovery. The peer port is served only while they block on the
+/// runtime.
 struct Rounds<'a> {
     clearance: Clearance<OsDisk>,
     inquiry: Inquiry,

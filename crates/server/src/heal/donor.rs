@@ -1,4 +1,4 @@
-//! Gives rows and the database to damaged members.
+//! Serves records, or the whole database, to corrupted members.
 
 use std::io;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use transport::{Donor, SnapshotDb};
 
 use crate::peers::requests::PeerRequests;
 
-/// How long a donor waits for the commit of its last rows. After that it gives what its file has.
+/// How long a donor waits for its latest writes to be committed to the backend. After that it
+/// serves the database file as it is.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The data of a member at one moment.
@@ -35,7 +36,8 @@ impl Donor for Data {
     }
 }
 
-/// The data of a member that runs. A damaged member may need rows that still wait in memory here, so these are committed first.
+/// The data of a running member. A corrupted peer may need records that are still buffered here, so
+/// these are committed first.
 pub(crate) struct RunningMember(pub(crate) Arc<PeerRequests>);
 
 impl RunningMember {

@@ -1,4 +1,5 @@
-//! The requests of a healing member to the others. etcd has all pages but those of the history and of the data.
+//! Peer requests of a healing member. etcd serves all these endpoints except those for history and
+//! data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,16 +23,17 @@ const HASH_SPEED_MIN: u64 = 20 << 20;
 /// The revision of the first write.
 const FIRST_WRITE: i64 = 2;
 
-/// What a founder without data answers to all requests, with the status 503. Other founders recognize it by this text.
+/// The 503 response of an initial member that has no data yet. The other initial members recognise
+/// it by this message.
 pub(super) const EMPTY: &str = "this member has no data and waits for the other founders";
-/// What any other member answers in the same way if it does not know its cluster.
+/// The 503 response of any other member that does not know its cluster.
 pub(super) const WAITING: &str = "this member waits to join";
-/// What a member without usable data answers if it knows its cluster.
+/// The response of a member that knows its cluster, but has no usable data.
 pub(super) const HEALING: &str = "this member waits to heal";
-/// Why a URL has no page `/members`.
+/// Why a URL has no `/members` endpoint.
 const NOT_A_PEER: &str = "status 404: this is not a peer port. Is it the one for clients?";
 
-/// The hashes that a witness is asked for.
+/// The hashes to request from a peer.
 #[derive(Clone, Debug)]
 pub(super) struct Question {
     pub(super) cluster_id: u64,
@@ -52,6 +54,13 @@ pub(super) struct Replies {
     pub(super) hashing: Duration,
 }
 
+/// A member's response, with its cluster's fencing state.
+struct PeerResponse<T> {
+    body: T,
+    /// Whether the member knows that its cluster was fenced by a failover.
+    is_fenced: bool,
+}
+
 /// Makes requests to other members.
 #[derive(Clone)]
 pub(super) struct Inquiry {
@@ -63,7 +72,8 @@ impl Inquiry {
         Self { pages: PageClient::new(tls, timeout) }
     }
 
-    /// Asks all URLs for the members at the same time. With a revision and the size of a database, it hears them as witnesses.
+    /// Fetches the member list from all URLs concurrently. Given a revision and a database size, it
+    /// also fetches their hashes.
     pub(super) async fn ask_all(
         &self,
         urls: BTreeSet<String>,
@@ -75,7 +85,7 @@ impl Inquiry {
             asking.spawn(async move {
                 let answer = inquiry.ask(&url).await;
                 let begun = Instant::now();
-                let given = answer.as_ref().ok().map(|(answer, _)| answer);
+                let given = answer.as_ref().ok().map(|response| &response.body);
                 let witness = inquiry.hear_sender(&url, given, compared).await;
                 (url, answer, witness, begun.elapsed())
             });
@@ -91,8 +101,10 @@ impl Inquiry {
                 replies.round.waiting_urls.insert(url.clone());
             }
             match answer {
-                Ok((answer, is_superseded)) => {
-                    replies.round.superseded_urls.extend(is_superseded.then(|| url.clone()));
+                Ok(PeerResponse { body: answer, is_fenced }) => {
+                    if is_fenced {
+                        replies.round.superseded_urls.insert(url.clone());
+                    }
                     replies.round.answers.insert(url, answer);
                 }
                 Err(PageError::Status(404, _)) => {
@@ -124,7 +136,8 @@ impl Inquiry {
         }
     }
 
-    /// The testimonies of the voters, by URL. After [`TimeLimits::GRACE`], only those are waited for that could keep the member out.
+    /// The voters' self-healing reports, by URL. After [`TimeLimits::GRACE`], only those are waited
+    /// for that could keep the member out.
     pub(super) async fn testimonies(
         &self,
         check: &Precheck<'_, OsDisk>,
@@ -154,32 +167,36 @@ impl Inquiry {
         Testimony::from_json(&self.pages.get(url, PeerPage::History).await.ok()?.body)
     }
 
-    /// A member's answer, and whether it knows that another cluster has taken over from its own.
-    async fn ask(&self, url: &str) -> Result<(Answer, bool), PageError> {
-        let (stale, is_superseded) = match self.members(url).await {
+    /// Fetches a member's view of the membership, and determines whether it is up to date.
+    async fn ask(&self, url: &str) -> Result<PeerResponse<Answer>, PageError> {
+        let PeerResponse { body: stale, is_fenced } = match self.members(url).await {
             Err(PageError::Status(503, text)) if text == EMPTY => {
-                return Ok((Answer::Empty, false));
+                return Ok(PeerResponse { body: Answer::Empty, is_fenced: false });
             }
             result => result?,
         };
-        // A cluster that is being founded may have no leader, and a read would wait for one.
+        // A cluster that is bootstrapping may have no leader, and a read would wait for one.
         let answer = if !stale.members().any(Member::is_published) {
             self.ask_for_data(url, stale).await?
         } else if self.pages.catch_up(url).await.is_err() {
             Answer::Stale(stale)
         } else {
-            Answer::Current(self.members(url).await?.0)
+            Answer::Current(self.members(url).await?.body)
         };
-        Ok((answer, is_superseded))
+        Ok(PeerResponse { body: answer, is_fenced })
     }
 
-    /// Like [`PageClient::members`], with the barred URLs, and with whether the member knows of a takeover.
-    async fn members(&self, url: &str) -> Result<(Cluster, bool), PageError> {
+    /// Like [`PageClient::members`], with the barred URLs, and with whether the member knows of a
+    /// failover.
+    async fn members(&self, url: &str) -> Result<PeerResponse<Cluster>, PageError> {
         let page = expect_status(self.pages.get(url, PeerPage::Members).await?, 200)?;
         let id = page.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
         let id = id.unwrap_or_default();
         let id = u64::from_str_radix(id, 16).map_err(|_| PageError::ClusterId(id.to_owned()))?;
-        Ok((Cluster::from_page(id, &page.body)?, page.headers.contains_key(SUCCESSOR_HEADER)))
+        Ok(PeerResponse {
+            body: Cluster::from_page(id, &page.body)?,
+            is_fenced: page.headers.contains_key(SUCCESSOR_HEADER),
+        })
     }
 
     /// Finds out whether a member of a cluster that has not served has keys all the same.
@@ -211,7 +228,8 @@ impl Inquiry {
         self.hear(url, &question, is_current).await
     }
 
-    /// Fetches a member's testimony and hashes. `is_current` says whether it has just [caught up](PageClient::catch_up).
+    /// Fetches a member's self-healing report and hashes. `is_current` says whether it has just
+    /// [caught up](PageClient::catch_up).
     pub(super) async fn hear(
         &self,
         url: &str,
@@ -253,7 +271,7 @@ impl Inquiry {
         expect_status(call.with_tls(Some(&self.pages.tls)).send().await?, 204).map(drop)
     }
 
-    /// Passes the question of a [`backend::Mender`] to a member.
+    /// Sends the repair request of a [`backend::Mender`] to a member.
     pub(super) async fn rows(&self, url: &str, cluster_id: u64, question: Bytes) -> Option<Bytes> {
         let call = Call::rows(PeerUrl::parse(url).ok()?, cluster_id, question, self.pages.timeout);
         let page = self.pages.connections.send(call).await.ok()?;

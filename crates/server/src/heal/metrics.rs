@@ -21,7 +21,7 @@ pub(super) fn show(metrics: &Metrics, state: &Arc<State>) {
     metrics.show(vec![Box::new(SelfHealCollector { state: Arc::clone(state), descriptions })]);
 }
 
-/// Reads the status once for each scrape, so that all values belong to the same audit.
+/// Reads the status once for each scrape, so that all values belong to the same hash check.
 struct SelfHealCollector {
     state: Arc<State>,
     descriptions: Vec<Desc>,

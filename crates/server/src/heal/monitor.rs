@@ -1,5 +1,5 @@
-//! The thread `self-heal`, which runs the [`Monitor`]. The news that the member is ready passes through it on the way to the
-//! acceptor, and so do snapshots on their way from consensus to apply.
+//! The `self-heal` thread, which runs the [`Monitor`]. It gates the readiness notification on its
+//! way to the acceptor, and snapshots on their way from consensus to apply.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,13 +29,14 @@ use crate::shared::notices::Notices;
 use crate::shared::spawn::{join, new_runtime, start_thread};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The time between two routine audits, unless `--corrupt-check-time` sets it.
+/// The interval of the periodic hash check, unless `--corrupt-check-time` sets it.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The time after which an alarm is logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 const JOURNAL_UNSAFE: &str = "self-heal: failed to revoke a note in the journal that is no longer safe; free some space on the disk, or repair it";
 
-/// What other threads tell the monitor. The queue needs no limit: raft has at most one snapshot under way for each member.
+/// Notifications from other threads. The queue needs no bound: Raft has at most one snapshot in
+/// flight per member.
 #[derive(Debug)]
 pub(crate) enum MonitorInput {
     /// Another member needs a snapshot.
@@ -59,7 +60,8 @@ impl MonitorHandle {
     }
 }
 
-/// Starts the thread. It passes the news from `published` on to `ready` when clients may be served.
+/// Starts the thread. It forwards the notification from `published` to `ready` when clients may be
+/// served.
 pub(crate) fn start(
     shared: &Shared<'_>,
     requests: &Arc<PeerRequests>,
@@ -122,7 +124,8 @@ pub(crate) fn start(
 struct MonitorThread {
     monitor: Monitor<OsDisk>,
     auditor: Auditor,
-    /// Whether clients wait for the first audit, which takes the place of etcd's `InitialCorruptCheck`.
+    /// Whether clients wait for the first hash check, which takes the place of etcd's
+    /// `InitialCorruptCheck`.
     audits_before_serving: bool,
     /// `--join-incarnation`, if the member has `--join`.
     incarnation: Option<String>,
@@ -152,7 +155,8 @@ impl MonitorThread {
         }
     }
 
-    /// Ends the member as etcd does, unless it was removed by its own replacement. It then runs on data from before that.
+    /// Stops the member as etcd does, unless it was removed by its own replacement. It then runs on
+    /// data from before that.
     async fn on_removed(&mut self) {
         let own = self.auditor.requests.state.cluster();
         let mut asking = JoinSet::new();
@@ -180,8 +184,8 @@ impl MonitorThread {
         self.notices.report_removed();
     }
 
-    /// Notes in the journal if a member with `--join` ends because it was removed. It has either applied its removal, or was
-    /// refused first.
+    /// Records in the journal if a member with `--join` exits because it was removed. It has either
+    /// applied its removal, or was refused first.
     fn record_removal(&self) {
         let cluster = self.auditor.requests.state.cluster();
         if let Some(incarnation) = &self.incarnation
@@ -218,7 +222,7 @@ impl MonitorThread {
         }
     }
 
-    /// Takes what other threads have noted in the record.
+    /// Collects the updates that other threads have recorded.
     fn take_notes(&mut self) {
         let record = &self.auditor.record;
         self.monitor.note_mended(record.mended.swap(0, Ordering::Relaxed));

@@ -8,7 +8,7 @@ use crate::peers::requests::PeerRequests;
 use crate::shared::heal_record::HealRecord;
 
 impl PeerRequests {
-    /// What this member says about itself for self-healing; `None` if apply is busy or has stopped.
+    /// This member's self-healing report; `None` if apply is busy or has stopped.
     pub(crate) async fn testify(&self, record: &HealRecord) -> Option<Testimony> {
         let hashing = self.command(apply::Command::HashTables);
         let answer = tokio::time::timeout(self.timeout, hashing).await.ok()??;

@@ -35,7 +35,7 @@ use crate::{LaunchError, heal, standby};
 
 type MemberDisk = MeteredDisk<Layered<SystemDisk, DiskGuard>, OsClock>;
 
-/// What the threads take over from the start.
+/// The components that startup passes to the threads.
 pub(super) struct Parts {
     pub(super) restored: Restored<MemberDisk>,
     pub(super) disks: Disks,
@@ -74,7 +74,7 @@ impl Launch<'_> {
             restored;
         let heals = self.config.self_heal;
         let readers = (applier.reader(), applier.leases());
-        // The news that the member is ready passes through self-healing, and then through the start of a standby.
+        // The readiness notification is gated by self-healing, and then by standby startup.
         let (to_monitor, published) = mpsc::channel();
         let (to_standby, admitted) = mpsc::channel();
         let admit = if standby.is_some() { to_standby } else { ready.clone() };
@@ -104,10 +104,10 @@ impl Launch<'_> {
             |record| heal::monitor::start(shared, &peers.requests, record, start, published, admit);
         let monitor = shared.self_heal.as_ref().map(start_monitor).transpose()?;
         let monitor_queue = monitor.as_ref().map(|monitor| monitor.queue.clone());
-        // A dry run holds no snapshot back.
-        let snapshots = monitor_queue.clone().filter(|_| heals);
+        // A dry run does not delay snapshots.
+        let snapshots = if heals { monitor_queue.clone() } else { None };
         if let Some(forced) = forced {
-            // From here on, nothing can refuse the start.
+            // From here on, startup cannot be rejected.
             forced.write(&mut writer.log)?;
         }
         let (to_watch, watchers, watch) = threads::watch::start(shared, hub)?;
@@ -150,7 +150,8 @@ impl Launch<'_> {
         })
     }
 
-    /// Makes the tasks of a standby. A member that has followed a takeover and has no data yet learns the others from the plan.
+    /// Makes the tasks of a standby. A member that has followed a failover and has no data yet
+    /// learns the others from the plan.
     pub(super) fn prepare_standby(
         &self,
         loaded: &mut Loaded<MemberDisk>,
@@ -179,7 +180,7 @@ impl Launch<'_> {
         reporters: &Reporters,
         presence: Presence,
     ) -> Result<Peers, LaunchError> {
-        // The syncs of a received database must not count as those of the log.
+        // The fsyncs of a received snapshot must not count as WAL fsyncs.
         let snap_dir = self.config.data_dir().join("member/snap");
         let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);
         let tls = &self.security.peers;
@@ -188,7 +189,7 @@ impl Launch<'_> {
     }
 }
 
-/// The disks of the log and the database. Two threads measure their writes, so each has its own.
+/// The disks of the WAL and the database. Two threads measure their writes, so each has its own.
 pub(super) struct Disks {
     log: MemberDisk,
     backend: MemberDisk,
@@ -197,7 +198,7 @@ pub(super) struct Disks {
     reclaimer: Reclaimer,
 }
 
-/// The threads that write the database and the log, and their queues.
+/// The threads that write the database and the WAL, and their queues.
 struct Writers {
     to_commit: Sender<CommitInput>,
     commit: JoinHandle<()>,
@@ -217,7 +218,7 @@ impl Disks {
         let guarded = || Layered::new(SystemDisk::default(), guard.clone());
         let log = MeteredDisk::new(guarded(), Metered::new(clock));
         let backend = MeteredDisk::new(guarded(), Metered::new(clock));
-        // A standby that has lost its directory may have left this cluster in a takeover.
+        // A standby that has lost its directory may have left this cluster in a failover.
         let joins_only_once = options.extra.standby();
         let loaded =
             data_dir::load(&log, &backend, config, joins_only_once, &security.peers, start)?;

@@ -55,7 +55,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
         if let Some(version) = decide(&cluster, &versions, highest) {
             let proposal = Some((term, version));
             if is_new_term && proposed == proposal {
-                // The same proposal is already under way.
+                // The same proposal is already in flight.
                 continue;
             }
             proposed = proposal;
@@ -70,7 +70,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
     }
 }
 
-/// Warns if the way back to an older etcd is closed or about to close. Returns whether it did.
+/// Warns if rollback to an older etcd is impossible, or soon will be. Returns whether it warned.
 fn warn_about_way_back(cluster: &Cluster, hold: VersionHold) -> bool {
     let Some(version) = cluster.version() else { return false };
     if version > hold.highest() {
@@ -122,7 +122,7 @@ fn decide(cluster: &Cluster, versions: &[Version], highest: Version) -> Option<V
     let downgrade = cluster.downgrade();
     if downgrade.enabled {
         let target = Version::parse(&downgrade.target_version)?;
-        // This member counts with the version that it holds, as the others do.
+        // This member counts with its pinned version, as the others do.
         let lowest = lowest.min(highest.max(current));
         let is_valid = current.is_safe_downgrade(target) && lowest.is_valid_downgrade(target);
         return is_valid.then_some(target);

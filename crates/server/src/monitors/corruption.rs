@@ -1,5 +1,5 @@
-//! Checks that all members have the same data: at the start, at intervals, and after compactions. A member that differs
-//! gets a CORRUPT alarm, and from then on the cluster refuses writes.
+//! Checks that all members have the same data: at startup, periodically, and after compactions. A
+//! member that differs gets a CORRUPT alarm, and from then on the cluster rejects writes.
 
 mod compactions;
 mod hashes;

@@ -1,5 +1,6 @@
-//! Agrees on slots for automatic defragmentation with the other members: asks for their reports, shows this member's, and tells apply
-//! when to begin. [`DefragSlots`] makes the decisions. The same reports tell a member that is short of disk space how much the others have.
+//! Agrees on slots for automatic defragmentation with the other members: fetches their reports,
+//! serves this member's, and tells apply when to begin. [`DefragSlots`] makes the decisions. The
+//! same reports tell a member that is short of disk space how much the others have.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -22,12 +23,13 @@ use crate::peers::requests::PeerRequests;
 use crate::peers::waits::{is_connected, while_expected};
 use crate::shared::Shared;
 
-/// The pause between two rounds of questions while the member waits.
+/// The polling interval while the member waits for a slot.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The longest report that is read.
 const REPORT_BYTES_MAX: usize = 16 << 10;
 
-/// This member's part in sharing the slots. Its task and its page both run on the thread `peers`.
+/// This member's part in sharing the slots. Its task and its endpoint both run on the thread
+/// `peers`.
 pub(crate) struct SlotTaker {
     slots: Mutex<DefragSlots>,
     state: watch::Receiver<DefragState>,
@@ -50,14 +52,14 @@ impl SlotTaker {
         })
     }
 
-    /// The text of the peer port's page; `None` while automatic defragmentation is off.
+    /// The response body of the peer endpoint; `None` while automatic defragmentation is off.
     pub(crate) fn page(&self) -> Option<String> {
         self.current().report(self.clock.monotonic()).map(|report| report.to_string())
     }
 
     /// Takes a slot whenever the database needs one. Ends with the apply thread.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::spawn(Arc::clone(&self).ask_for_room());
+        tokio::spawn(Arc::clone(&self).ask_for_space());
         let mut changes = self.state.clone();
         while changes.changed().await.is_ok() {
             let mut awaited = None;
@@ -78,7 +80,7 @@ impl SlotTaker {
     }
 
     /// Brings apply the reports of the other voters for as long as it asks for them, also during a defragmentation.
-    async fn ask_for_room(self: Arc<Self>) {
+    async fn ask_for_space(self: Arc<Self>) {
         let mut changes = self.state.clone();
         while changes.wait_for(|state| state.asks_for_room).await.is_ok() {
             let answers = self.ask_all(|_, member| !member.is_learner).await;

@@ -24,7 +24,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The time after which a connected member that has not answered is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
-/// By id, what the members run and whether they are standbys.
+/// By ID, what the members run and whether they are standbys.
 type Answers = BTreeMap<u64, (PeerRelease, Contact)>;
 
 /// The metrics about unsafe peers. Until there is one, the member has only etcd's metrics.
@@ -56,7 +56,7 @@ impl Gauges {
     }
 }
 
-/// Follows what the cluster does, as far as the verdicts on releases depend on it.
+/// Tracks the cluster's use of features that affect which releases are safe.
 #[derive(Default)]
 struct Usage {
     /// The peer URLs of the learners at the last look.
@@ -146,8 +146,9 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     }
 }
 
-/// Asks members at the same time. Returns the releases of those that answer. A client may be waiting, so only connected members
-/// that have not `answered` on their connection get the whole time of a request.
+/// Queries members concurrently, and returns the releases of those that respond. A client may be
+/// waiting, so only connected members that have not `answered` on their connection get the full
+/// request timeout.
 async fn ask(
     members: Vec<Member>,
     answered: &BTreeMap<u64, std::time::Instant>,

@@ -1,4 +1,5 @@
-//! Logs why this member answers "database space exceeded". Its clients cannot be told, because they know the error by its text.
+//! Logs why this member returns "database space exceeded". The error cannot include the cause,
+//! because clients match its message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -118,7 +119,8 @@ struct Prefixes {
 }
 
 impl Prefixes {
-    /// Waits for the time of a warning that was put off. With the next refusal, it would look like the cause of that one.
+    /// Waits for the time of a warning that was deferred. With the next refusal, it would look like
+    /// the cause of that one.
     async fn until_warning_is_due(&self) {
         match self.warned_at {
             Some(at) if !self.unreported.is_empty() => sleep_until(at + WARNING_INTERVAL).await,

@@ -1,4 +1,4 @@
-//! Answers the requests of other members.
+//! Handles requests from peers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::promotion_line::PromotionLine;
 use super::requests::PeerRequests;
 
 impl PeerRequests {
-    /// Answers a request of another member.
+    /// Handles a peer's request.
     pub(crate) async fn answer(self: Arc<Self>, request: Request, caller: Caller) {
         match request {
             Request::Members { reply } => send(reply, self.state.cluster().to_page()),
@@ -59,7 +59,7 @@ impl PeerRequests {
     }
 }
 
-/// Limits the wait for an answer about a lease, so that the other member can repeat its question.
+/// Applies a timeout to a lease request, so that the peer can retry it.
 async fn in_time<T>(
     limit: Duration,
     answer: impl Future<Output = Result<T, LeaseRefusal>>,

@@ -1,8 +1,8 @@
-//! Sends requests to the leader over its peer port: those of the front door, and promotions that other members ask of
-//! this one.
+//! Forwards requests to the leader's peer port: those from the RPC layer, and promotions requested
+//! by peers.
 //!
-//! Questions about leases wait in a [`Relay`], and travel over kept connections. A promotion is not idempotent, so it gets a
-//! connection of its own, which the peer cannot have closed before.
+//! Lease requests wait in a [`Relay`], and use persistent connections. A promotion is not
+//! idempotent, so it gets a connection of its own, which the peer cannot have closed before.
 
 mod attempt;
 
@@ -26,10 +26,10 @@ use super::requests::PeerRequests;
 use crate::ports::connection_limit::Descriptors;
 use crate::shared::inboxes::deliver;
 
-/// The most promotions of this member's clients that are under way.
+/// The maximum number of in-flight promotions from this member's clients.
 const PROMOTIONS_MAX: usize = 4;
 
-/// Takes questions until the front door has ended, which limits their number.
+/// Forwards requests until the RPC layer, which limits their number, shuts down.
 pub(crate) async fn run(
     mut questions: mpsc::Receiver<AskLeader>,
     requests: Arc<PeerRequests>,
@@ -37,7 +37,7 @@ pub(crate) async fn run(
     inboxes: Arc<[Arc<Inbox>]>,
     descriptors: Arc<Descriptors>,
 ) {
-    // It holds at most one message for each question that is under way, and one for each attempt.
+    // It holds at most one message for each in-flight request, and one for each attempt.
     let (progress_sender, mut progress) = mpsc::unbounded_channel();
     let mut asker = Asker::new(requests, own_promotions, inboxes, descriptors, progress_sender);
     let mut timer = std::pin::pin!(sleep(Duration::ZERO));
@@ -59,7 +59,8 @@ pub(crate) async fn run(
                 asker.add(question);
             }
         }
-        // Questions that arrive meanwhile wait for the next pass, so that a flood does not hold up the thread.
+        // Requests that arrive meanwhile wait for the next pass, so that a flood does not hold up
+        // the thread.
         let waiting = questions.len();
         std::iter::from_fn(|| questions.try_recv().ok()).take(waiting).for_each(|it| asker.add(it));
         let more_progress = std::iter::from_fn(|| progress.try_recv().ok());
@@ -67,7 +68,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Carries the questions of the front door to the leader, and the answers back.
+/// Forwards the RPC layer's requests to the leader, and returns the responses.
 struct Asker {
     requests: Arc<PeerRequests>,
     inboxes: Arc<[Arc<Inbox>]>,
@@ -119,7 +120,7 @@ impl Asker {
         });
     }
 
-    /// Follows a change of the leader, ends the questions that are too late, and begins the attempts that are due.
+    /// Handles a leader change, fails expired requests, and starts the attempts that are due.
     fn advance(&mut self, now: Duration) {
         if self.relay.follow(self.requests.state.leader.load(Ordering::Relaxed)) {
             self.attempts.abort_all();
@@ -160,7 +161,7 @@ impl Asker {
         tokio::spawn(async move {
             let auth_token = question.auth_token.as_ref().map(auth::Token::as_str);
             let result = match timeout_at(question.deadline, promotions.acquire()).await {
-                // The front door has checked the user, who has shown a certificate.
+                // The RPC layer has already checked the user, who presented a client certificate.
                 Ok(_permit) if auth_token.is_none() && requests.state.auth.read().is_enabled() => {
                     let promoting = Box::pin(own_promotions.promote(id));
                     match timeout_at(question.deadline, promoting).await {
@@ -189,7 +190,7 @@ fn answer(inboxes: &[Arc<Inbox>], token: u64, result: Result<LeaderAnswer, Error
     deliver(inboxes, Token(token).reactor(), ReactorMessage::Leader { token, result });
 }
 
-/// The error of a question whose deadline has passed.
+/// The error of a request whose deadline has passed.
 fn too_late(requests: &PeerRequests) -> Error {
     if requests.state.leader.load(Ordering::Relaxed) == 0 {
         Error::NoLeader
@@ -284,7 +285,7 @@ async fn promote_there(
             token.set_sensitive(true);
             call.headers.push((AUTHORIZATION, token));
         }
-        // Without the box, the task of every request on the peer port would have room for a handshake.
+        // Without the box, the future of every peer request would be large enough for a handshake.
         match Box::pin(call.with_tls(Some(&requests.tls)).send()).await {
             Ok(answer) => {
                 if let Some(result) = read_promoted(answer.status, &answer.body) {

@@ -1,10 +1,10 @@
-//! Tells the transport which members there are.
+//! Keeps the transport's peer list in sync with the membership.
 
 use cluster::{Cluster, MembershipChange};
 use tracing::warn;
 use transport::Transport;
 
-/// Passes a change of the members to the transport after it was applied.
+/// Passes a membership change to the transport after it was applied.
 pub(crate) fn change(transport: &Transport, local_id: u64, change: &MembershipChange) {
     log_error(match change {
         MembershipChange::Added(member) if member.id != local_id => {
@@ -26,7 +26,7 @@ pub(crate) fn add(transport: &Transport, named: &[(u64, Vec<String>)]) {
     named.iter().for_each(|(id, urls)| log_error(transport.add_peer(*id, urls)));
 }
 
-/// Replaces all members of the transport by those of the state, at the start and after a snapshot.
+/// Replaces all members of the transport by those of the state, at startup and after a snapshot.
 pub(crate) fn replace(transport: &Transport, cluster: &Cluster) {
     let others = cluster.members().filter(|member| member.id != cluster.local_id());
     let others: Vec<_> = others.map(|member| (member.id, member.peer_urls.clone())).collect();

@@ -1,4 +1,4 @@
-//! Reads the pages of other members' peer ports. None of them needs a user's token.
+//! A client for the HTTP endpoints of the peer port. None of them needs an auth token.
 
 use std::io;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use super::waits::first_answer;
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
-/// Asks other members. It keeps its connections until its last clone is dropped.
+/// An HTTP client for peers. It keeps its connections until its last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct PageClient {
     pub(crate) tls: Tls,
     pub(crate) connections: Connections,
-    /// The time limit for a request.
+    /// The request timeout.
     pub(crate) timeout: Duration,
 }
 
-/// Why a page cannot be read.
+/// Why a request to a peer endpoint failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PageError {
     #[error(transparent)]
@@ -34,7 +34,7 @@ pub(crate) enum PageError {
     Status(u16, String),
     #[error(transparent)]
     Json(#[from] cluster::JsonError),
-    /// It holds what stands in the place of the id.
+    /// Contains the malformed ID.
     #[error("no cluster ID")]
     ClusterId(String),
 }
@@ -75,7 +75,7 @@ impl PageClient {
         Self { tls: tls.clone(), connections: Connections::new(Some(tls)), timeout }
     }
 
-    /// A client with the same connections and another time limit.
+    /// A client with the same connections and another timeout.
     pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
     }
@@ -111,8 +111,8 @@ impl PageClient {
         read_members(self.get(url, PeerPage::Members).await?)
     }
 
-    /// Has a member apply everything that is committed. `/downgrade/enabled` is the one page of etcd's peer port that makes a
-    /// linearizable read.
+    /// Has a member apply everything that is committed. `/downgrade/enabled` is the only endpoint
+    /// of etcd's peer port that makes a linearizable read.
     pub(crate) async fn catch_up(&self, url: &str) -> Result<CaughtUp, PageError> {
         let page = expect_status(self.get(url, PeerPage::DowngradeEnabled).await?, 200)?;
         let is_downgrading = page.body.trim_ascii() == b"true";
@@ -145,7 +145,8 @@ impl PageClient {
             content: Some(("application/json", content.into())),
             ..self.call(url, PeerPage::HashKv).map_err(|err| failed(&err))?
         };
-        // A hash takes long and is rare. Over a kept connection, the silence would make the member compute it twice.
+        // A hash takes long and is rare. Over a persistent connection, the silence would make the
+        // member compute it twice.
         let page = call.with_tls(Some(&self.tls)).send().await.map_err(|err| failed(&err))?;
         if page.status == 200 {
             let mut hash = HashKv::from_json(&page.body).map_err(|err| failed(&err))?;
@@ -163,7 +164,7 @@ impl PageClient {
         })
     }
 
-    /// Gets a page, whatever its status is.
+    /// Sends a GET request, and returns the response whatever its status.
     pub(crate) async fn get(&self, url: &str, page: PeerPage) -> io::Result<Answer> {
         self.connections.send(self.call(url, page)?).await
     }

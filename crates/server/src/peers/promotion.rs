@@ -1,8 +1,9 @@
-//! Promotes a learner for a client that has logged in with a certificate, at a member that does not lead.
+//! Promotes a learner through a follower, for a client that authenticates with a certificate.
 //!
-//! The leader's peer port promotes only for a token, and such a client has none. So this member proposes the change
-//! itself, like any other change of the members. It cannot see how much of the log the learner has, and instead has it
-//! make a linearizable read, which succeeds only when the learner has applied everything that is committed.
+//! The leader's peer port promotes only for a token, and such a client has none. So this member
+//! proposes the change itself, like any other membership change. It cannot see how much of the Raft
+//! log the learner has, and instead has it make a linearizable read, which succeeds only when the
+//! learner has applied everything that is committed.
 // DIFF(etcd): etcd asks the leader without a token until the call times out.
 
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use super::requests::PeerRequests;
 use super::waits::{is_connected, while_expected};
 use crate::shared::Shared;
 
-/// How often the members are looked at until the promotion is applied.
+/// How often the membership is polled until the promotion is applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Makes the promotions that cannot be forwarded to the leader.

@@ -6,7 +6,8 @@ use transport::Caller;
 
 use super::requests::PeerRequests;
 
-/// Writes its line when it is dropped, so that a promotion also has one if the member stops while it is under way.
+/// Writes its line when it is dropped, so that a promotion also has one if the member stops while
+/// it is in flight.
 pub(super) struct PromotionLine<'a> {
     /// `None` if the access log is off.
     log: Option<(&'a AccessLog, Requester)>,

@@ -29,8 +29,9 @@ use crate::shared::Shared;
 use crate::shared::own_request_durations::OwnRequestDurations;
 use crate::shared::queues::{LEASE_QUESTIONS_MAX, leader_questions_max};
 
-/// Requests between members: those of this member that take part in the log, and those of other members that this one
-/// answers. Each is a task on the thread `peers`, and waits here for the threads of the member.
+/// Requests between members: those of this member that go through the Raft log, and those of other
+/// members that this one answers. Each is a task on the thread `peers`, and waits here for the
+/// threads of the member.
 pub(crate) struct PeerRequests {
     pub(crate) state: Arc<State>,
     metrics: Arc<Metrics>,
@@ -38,14 +39,14 @@ pub(crate) struct PeerRequests {
     is_strict: bool,
     /// TLS for requests of this member to others.
     pub(crate) tls: Tls,
-    /// The time limit for proposals.
+    /// The proposal timeout.
     pub(crate) timeout: Duration,
     pub(crate) limits: TimeLimits,
     consensus: tokio::sync::mpsc::Sender<Event>,
     apply: SyncSender<apply::Input>,
     reader: Mutex<mvcc::Reader>,
     waiting: Mutex<Waiting>,
-    /// Room for questions about leases that have no answer yet, and for those in the queue of consensus.
+    /// Permits for in-flight lease requests, and for those in the consensus queue.
     open_questions: Semaphore,
     queued_questions: Semaphore,
     key_lists: Semaphore,
@@ -106,8 +107,9 @@ impl PeerRequests {
         self.waiting.lock().answers.answer(token, answer);
     }
 
-    /// Proposes a request of this member's own. If `term` is given, it counts only if this member leads in that term.
-    /// The proposal may be lost; the caller checks again later, and then repeats it.
+    /// Proposes a request of this member's own. If `term` is given, it counts only if this member
+    /// leads in that term. The proposal may be lost; the caller checks again later, and then
+    /// retries it.
     pub(crate) fn propose(&self, op: OpRef<'_>, term: Option<u64>) {
         let mut waiting = self.waiting.lock();
         let id = waiting.ids.next_id();
@@ -160,7 +162,7 @@ impl PeerRequests {
         }
     }
 
-    /// Waits for a linearizable read, without a time limit of its own.
+    /// Waits for a linearizable read, without a timeout of its own.
     async fn wait_for_read(&self) -> Result<(), Error> {
         let (id, receiver) = self.waiting.lock().add_read();
         self.consensus.try_send(Event::Read { id }).map_err(|_| Error::TooManyRequests)?;

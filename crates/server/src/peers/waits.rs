@@ -1,4 +1,5 @@
-//! Waits for other members in ways that are long enough for a distant one, and that a silent one does not hold up.
+//! Timeouts and hedged requests that tolerate high-latency peers without blocking on unresponsive
+//! ones.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -13,7 +14,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a URL may be silent before the next one is asked, too.
 const HEAD_START: Duration = Duration::from_millis(300);
 
-/// Whether raft's messages pass between this member and another. That tells a distant member from one that is down.
+/// Whether Raft's messages pass between this member and another. That tells a distant member from
+/// one that is down.
 pub(crate) fn is_connected(state: &State, id: u64) -> bool {
     state.active_since.read().contains_key(&id)
 }
@@ -34,8 +36,9 @@ pub(crate) async fn while_expected<T>(
     }
 }
 
-/// Asks the URLs in their order, and returns the first answer. The next URL is asked when the last has failed or is slow, and
-/// the earlier requests stay open. The error is the last one, or `None` if there is no URL.
+/// Sends a hedged request to the URLs in order, and returns the first response. The next URL is
+/// tried when the previous one fails or is slow; earlier requests stay in flight. The error is the
+/// last one, or `None` if there is no URL.
 pub(crate) async fn first_answer<T, E, F>(
     urls: &[String],
     ask: impl Fn(String) -> F,

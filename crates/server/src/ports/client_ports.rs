@@ -88,7 +88,8 @@ impl ClientPorts {
         let ports: Vec<_> = ports.collect();
         let announce = move || announce_ready(&became_ready, &notices, &ports);
         let mut threads = if shared.extra.standby() {
-            // A takeover must reach a standby that cannot become ready. The front door refuses other calls until then.
+            // A failover must reach a standby that cannot become ready. The RPC layer rejects other
+            // requests until then.
             let announce = move || {
                 announce();
             };
@@ -120,7 +121,8 @@ fn announce_ready(
     if became_ready.recv() != Ok(true) {
         return false;
     }
-    // A supervisor may answer these lines with a signal, and the program must then stop the member gracefully.
+    // A supervisor may react to these lines with a signal, and the application must then stop the
+    // member gracefully.
     notices.report_ready();
     info!("ready to serve client requests");
     info!(service = "", status = "SERVING", "grpc service status changed");
@@ -169,7 +171,7 @@ fn client_ports<'a>(
     Ok(ports)
 }
 
-/// Accepts clients and hands their connections to the reactors in turn.
+/// Accepts client connections and distributes them round robin across the reactors.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     listeners: Vec<(Listener, Protocols)>,

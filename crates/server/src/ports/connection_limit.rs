@@ -1,7 +1,7 @@
-//! The limits on open connections, which keep file descriptors free for the log and the database.
+//! The limits on open connections, which keep file descriptors free for the WAL and the database.
 //!
-//! Beside members of etcd, each question about a lease needs a connection between a follower and the leader. So those connections
-//! borrow the descriptors that clients do not use.
+//! In a mixed cluster with etcd, each lease request needs a connection between a follower and the
+//! leader. So those connections borrow the descriptors that clients do not use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ const TOO_FEW_FDS: usize = 150;
 /// The descriptors for the member's files, the runtimes of its other threads, name lookups, and the connections that it
 /// opens to other members. An idle member has about 30 of these.
 const OWN_FDS: usize = 80;
-/// The descriptors of the runtime of each front-door thread.
+/// The descriptors of the runtime of each client I/O thread.
 const THREAD_FDS: usize = 4;
 /// The connections that are reserved for other members, which need about a dozen each, unless descriptors are very scarce.
 const PEER_CONNECTIONS_RESERVED: usize = 100;
@@ -65,7 +65,7 @@ impl Descriptors {
         self.clients_max.checked_sub(for_clients + self.borrowed())
     }
 
-    /// The most requests to the leader that may be under way beyond [`RESERVED_ATTEMPTS`].
+    /// The most requests to the leader that may be in flight beyond [`RESERVED_ATTEMPTS`].
     pub(crate) fn extra_attempts_max(&self) -> usize {
         (self.borrowed_to_leader() + self.spare().unwrap_or(0)).min(BORROWED_TO_LEADER_MAX)
     }

@@ -1,5 +1,5 @@
-//! Answers probes at the ports for metrics while a member with `--join` waits for its clearance. That can take any time, and a
-//! liveness probe would end the process if the port were closed.
+//! Serves probes on the metrics ports while a member with `--join` is in startup recovery. That can
+//! take arbitrarily long, and a failing liveness probe would get the process killed.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -63,7 +63,7 @@ fn answer(mut stream: &TcpStream) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
     let lines = BufReader::new(stream.take(REQUEST_BYTES_MAX)).lines();
-    // Closing a socket with unread bytes would reset the connection, so the whole head is read.
+    // Closing a socket with unread bytes would reset the connection, so all headers are read.
     let head = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
     let head = head.collect::<io::Result<Vec<_>>>()?;
     let path = head.first().and_then(|line| line.split([' ', '?']).nth(1));

@@ -40,7 +40,7 @@ impl CompactionSteps {
         use backend::Bucket;
         Self {
             is_scheduled: batch.sets(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY),
-            // Only compactions remove rows of revisions.
+            // Only compactions remove records of revisions.
             removes: batch.removes_from(Bucket::Key),
             is_finished: batch.sets(Bucket::Meta, mvcc::FINISHED_COMPACT_KEY),
         }

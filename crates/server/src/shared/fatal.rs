@@ -1,17 +1,18 @@
-//! The end of a process whose disk has failed or whose state is damaged.
+//! Exits the process after a disk failure or corruption.
 
 use tracing::error;
 
-/// Logs why and ends the process at once: what was not made durable must not be acknowledged, and
-/// a failed sync must not be tried again.
+/// Logs the cause and exits immediately: writes that are not durable must not be acknowledged, and
+/// a failed fsync must not be retried.
 pub(crate) fn fatal(what: &str, err: &dyn std::fmt::Display) -> ! {
     error!(level = "fatal", error = %err, "{what}");
     std::process::exit(1);
 }
 
-/// Ends the process with a panic whose payload tells the program's hook that it may restart.
+/// Exits the process with a panic whose payload tells the application's panic hook that it may
+/// restart.
 pub(crate) fn end_with(payload: impl Send + 'static) -> ! {
-    /// Ends the process if the panic unwinds, since the other threads must not go on serving.
+    /// Exits the process if the panic unwinds, since the other threads must not go on serving.
     struct ExitOnDrop;
     impl Drop for ExitOnDrop {
         fn drop(&mut self) {

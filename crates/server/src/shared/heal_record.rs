@@ -1,4 +1,4 @@
-//! What the threads of a member note for self-healing.
+//! State that a member's threads record for self-healing.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -18,7 +18,7 @@ pub(crate) struct HealRecord {
     pub(crate) is_sound: AtomicBool,
     /// The member whose message was last refused because of its history; 0 once the thread `self-heal` has seen that.
     pub(crate) refused: AtomicU64,
-    /// The mended pages that the thread `self-heal` has not counted yet.
+    /// The repaired pages that the thread `self-heal` has not counted yet.
     pub(crate) mended: AtomicU64,
     /// Notified when another member says that this one was removed.
     pub(crate) removed: Notify,

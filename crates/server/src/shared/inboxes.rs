@@ -1,4 +1,4 @@
-//! Delivers messages to the inboxes of the front-door threads.
+//! Delivers messages to the inboxes of the client I/O threads.
 
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
-//! Reports to the program that launched a member.
+//! Notifies the application that launched a member.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing::warn;
 
-/// What a member reports to the program that launched it.
+/// What a member reports to the application that launched it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberNotice {
     /// The member is ready: the cluster knows its name and has a version.
@@ -16,7 +16,7 @@ pub enum MemberNotice {
 
 const BRING_BACK: &str = "to bring this member back, run `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with an empty data directory and the flags that are printed, then run `etcdctl member promote ID` unless it is a standby";
 
-/// Passes notices to the program that launched the member.
+/// Passes notices to the application that launched the member.
 #[derive(Clone)]
 pub(crate) struct Notices {
     notify: Arc<dyn Fn(MemberNotice) + Send + Sync>,

@@ -1,5 +1,5 @@
-//! Measures how long the requests take that a member proposes itself: its name, the cluster's version, alarms, expired
-//! leases, due compactions.
+//! Measures the latency of a member's internal proposals: its name, the cluster's version, alarms,
+//! expired leases, due compactions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,40 +8,40 @@ use std::time::{Duration, Instant};
 use api::internal::InternalRequestRef;
 use metrics::Metrics;
 
-/// The requests that are under way, by their ids.
+/// The in-flight requests, by ID.
 #[derive(Debug)]
 pub(crate) struct OwnRequestDurations {
     metrics: Arc<Metrics>,
     timeout: Duration,
-    under_way: BTreeMap<u64, (&'static str, Instant)>,
+    in_flight: BTreeMap<u64, (&'static str, Instant)>,
 }
 
 impl OwnRequestDurations {
-    /// `timeout` is the time limit for requests of clients. A request that takes longer counts as lost.
+    /// `timeout` is the client request timeout. A request that takes longer counts as lost.
     pub(crate) fn new(metrics: &Arc<Metrics>, timeout: Duration) -> Self {
-        Self { metrics: Arc::clone(metrics), timeout, under_way: BTreeMap::new() }
+        Self { metrics: Arc::clone(metrics), timeout, in_flight: BTreeMap::new() }
     }
 
-    /// Notes that an encoded request is sent to consensus.
+    /// Records that an encoded request is sent to consensus.
     pub(crate) fn on_proposed(&mut self, request: &[u8]) {
         self.count_lost();
         if let Ok(InternalRequestRef { id, op: Some(op), .. }) = InternalRequestRef::decode(request)
         {
-            self.under_way.insert(id, (apply::op_name(op), Instant::now()));
+            self.in_flight.insert(id, (apply::op_name(op), Instant::now()));
         }
     }
 
-    /// Notes that a request was applied, with or without success.
+    /// Records that a request was applied, with or without success.
     pub(crate) fn on_applied(&mut self, id: u64) {
-        if let Some((op, since)) = self.under_way.remove(&id) {
+        if let Some((op, since)) = self.in_flight.remove(&id) {
             self.observe(op, "true", since);
         }
     }
 
     /// Counts requests as failed that were lost, because this member stopped leading or there was no leader.
     fn count_lost(&mut self) {
-        // Ids ascend with time.
-        while let Some(oldest) = self.under_way.first_entry()
+        // IDs ascend with time.
+        while let Some(oldest) = self.in_flight.first_entry()
             && oldest.get().1.elapsed() > self.timeout
         {
             let (op, since) = oldest.remove();

@@ -1,4 +1,4 @@
-//! Starts threads and runtimes, with errors that refuse the start of the member.
+//! Spawns threads and runtimes, and reports failures as startup errors.
 
 use std::io;
 use std::thread::{self, JoinHandle};

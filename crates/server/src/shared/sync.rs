@@ -1,4 +1,5 @@
-//! The types with which the applied index and the watch hub are handed over. `threads::loom_tests` compiles their files again with others.
+//! Synchronisation primitives for the applied index and the watch hub. `threads::loom_tests`
+//! recompiles those files with loom's.
 
 pub(crate) use std::sync::atomic::{AtomicBool, AtomicU64};
 pub(crate) use std::sync::mpsc::{Receiver, SyncSender};

@@ -22,8 +22,8 @@ use crate::shared::fatal::end_with;
 
 /// The longest that a report waits for its linearizable read, and for members that are not connected. Both may never answer, and
 /// the report must still arrive within the default `--command-timeout` of `etcdctl`.
-const PATIENCE_MAX: Duration = Duration::from_secs(4);
-/// The time in which the answer leaves before the restart. A command that misses it asks again.
+const TIMEOUT_MAX: Duration = Duration::from_secs(4);
+/// The time allowed to send the response before restarting. A command that misses it retries.
 const ANSWER_TIME: Duration = Duration::from_millis(200);
 /// The most requests that are worked on at a time.
 const RUNNING_MAX: usize = 16;
@@ -45,7 +45,7 @@ pub(super) async fn serve(
 
 async fn answer(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall) {
     match call {
-        // A report would be out of date at once, and make the command repeat its plan.
+        // A report would be out of date at once, and make the command retry its plan.
         StandbyCall::Report(_) if role.contact() == Contact::Busy => {}
         StandbyCall::Report(reply) => {
             let list = || requests.state.cluster().members().cloned().map(Seat::from).collect();
@@ -68,7 +68,7 @@ async fn answer(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall)
 async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Report {
     let state = &requests.state;
     let pages = PageClient::new(&requests.tls, role.limits.request());
-    let end = Instant::now() + role.limits.short_request().min(PATIENCE_MAX);
+    let end = Instant::now() + role.limits.short_request().min(TIMEOUT_MAX);
     let asking: JoinSet<_> =
         members.into_iter().map(|it| ask(it, Arc::clone(state), pages.clone(), end)).collect();
     let has_quorum = timeout_at(end, lag::read(role, requests)).await.unwrap_or(false);
@@ -114,7 +114,7 @@ async fn find_disk_fault(role: &Role) -> Option<String> {
     checking.await.ok()?.err().map(|error| error.to_string())
 }
 
-/// Stores the announcement of a move, and then gives it to the lookout.
+/// Persists the announcement of a planned switchover, and then passes it to failover detection.
 async fn note(role: Arc<Role>, announcement: Announcement) -> Result<(), String> {
     if announcement.cluster_id != role.cluster_id {
         return Err("it is in another cluster".to_owned());
@@ -132,7 +132,7 @@ async fn note(role: Arc<Role>, announcement: Announcement) -> Result<(), String>
     storing.await.unwrap_or_else(|_| Err("it is stopping".to_owned()))
 }
 
-/// A standby that has left for a takeover is not connected, so such members have until `end`.
+/// A standby that has left for a failover is not connected, so such members have until `end`.
 async fn ask(
     seat: Seat,
     state: Arc<State>,
@@ -147,7 +147,7 @@ async fn ask(
     if contact == Contact::Silent || member.id == state.member_id {
         return (seat, None);
     }
-    // Only this page shows the cluster of a member without `--standby`.
+    // Only this endpoint shows the cluster of a member without `--standby`.
     let read = |url: String| {
         let pages = pages.clone();
         async move { pages.members(&url).await }
@@ -156,7 +156,8 @@ async fn ask(
     (seat, page.and_then(Result::ok).map(|cluster| Listing::new(member.id, &cluster)))
 }
 
-/// Ends the process, unless the plan is refused. A plan that arrives while another is examined gets no answer.
+/// Exits the process, unless the plan is rejected. A plan that arrives while another is being
+/// checked gets no response.
 async fn take_over(
     role: &Role,
     requests: &PeerRequests,
@@ -191,7 +192,7 @@ async fn take_over(
     end_with(RestartToTakeOver)
 }
 
-/// Checks a plan, and has all that is applied written to the database's file.
+/// Validates a plan, and commits all applied entries to the backend.
 async fn prepare(role: &Role, requests: &PeerRequests, plan: &Plan) -> Result<(), Refusal> {
     let own = report(role, requests, plan.members_to_ask(&requests.state.cluster())).await;
     plan.accept(&own)?;

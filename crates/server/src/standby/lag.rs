@@ -1,4 +1,4 @@
-//! Makes the reads from which a standby knows its lag.
+//! Measures a standby's replication lag with linearizable reads.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,12 +44,12 @@ pub(super) async fn read(role: &Role, requests: &PeerRequests) -> bool {
     let is_current = hears_leader && requests.linearizable_read().await.is_ok();
     if is_current {
         role.standby.lag().on_read(begun);
-        role.lacks_room_for_snapshot.store(false, Ordering::Relaxed);
+        role.lacks_space_for_snapshot.store(false, Ordering::Relaxed);
     }
     is_current && role.standby.has_started()
 }
 
-/// Notes the time of a read for the next start, once the database's file has what was read.
+/// Persists the time of a read for the next startup, once the backend has committed what was read.
 async fn note(role: Arc<Role>, requests: Arc<PeerRequests>, time: Duration) {
     if !matches!(requests.command(apply::Command::View).await, Some(apply::Answer::View(_))) {
         return;
@@ -63,8 +63,8 @@ async fn note(role: Arc<Role>, requests: Arc<PeerRequests>, time: Duration) {
     }
 }
 
-/// Makes a standby that is cut off forget its leader, and follows the wall clock. `noted` is the time that an earlier run has noted.
-/// Runs as long as the runtime.
+/// Makes a partitioned standby forget its leader, and follows the wall clock. `noted` is the time
+/// that an earlier run persisted. Runs as long as the runtime.
 pub(super) async fn watch(
     role: Arc<Role>,
     requests: Arc<PeerRequests>,

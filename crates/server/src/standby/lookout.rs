@@ -1,4 +1,5 @@
-//! Runs the [`Lookout`] of a member, with or without `--standby`: asks its questions, and stores and reports what it finds.
+//! Runs failover detection ([`Lookout`]), with or without `--standby`: queries peers, and persists
+//! and reports the result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ use crate::peers::waits;
 /// The time after which the warning is logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The lookout, which its task shares with the transport.
+/// The failover detector, which its task shares with the transport.
 pub(crate) struct SharedLookout {
     lookout: Mutex<Lookout>,
     /// Notified when the messages of a leader wait for a round.
@@ -73,7 +74,8 @@ impl SharedLookout {
         runtime.spawn(self.run(requests, reporter));
     }
 
-    /// Calls the lookout. The front door learns the outcome before the transport can give another message to raft.
+    /// Calls the failover detector. The RPC layer learns the outcome before the transport can give
+    /// another message to Raft.
     fn change<T>(&self, state: &State, call: impl FnOnce(&mut Lookout, &Cluster) -> T) -> T {
         let own = state.cluster();
         let mut lookout = self.lock();
@@ -113,7 +115,7 @@ impl SharedLookout {
     }
 }
 
-/// Keeps the file, the metric and the log in step with the lookout.
+/// Keeps the file, the metric and the log in step with the failover detector.
 struct Reporter {
     metrics: Arc<Metrics>,
     /// Until there is a successor, the member has only etcd's metrics.

@@ -32,7 +32,7 @@ pub(super) async fn watch(
     let mut remind_at = Instant::now();
     while state.cluster().member(state.member_id).is_none_or(|member| member.is_learner) {
         let quota = metrics.server_quota_backend_bytes.get();
-        let found = if guard.is_full() || role.lacks_room_for_snapshot.load(Ordering::Relaxed) {
+        let found = if guard.is_full() || role.lacks_space_for_snapshot.load(Ordering::Relaxed) {
             Some(Shortage::Disk)
         } else if quota > 0 && state.db_size.load(Ordering::Relaxed) >= quota {
             Some(Shortage::Quota)

@@ -1,4 +1,5 @@
-//! Decides when a member with `--standby` has started. Its ports are open before that, so that a takeover can reach it.
+//! Decides when a member with `--standby` has started. Its ports are open before that, so that a
+//! failover can reach it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,11 +15,12 @@ use crate::peers::requests::PeerRequests;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What a start waits for, and where its end is reported.
+/// What startup waits for, and where its completion is reported.
 pub(crate) struct Startup {
-    /// The last entry that the stored log has as committed.
+    /// The commit index stored in the WAL.
     pub(crate) committed: u64,
-    /// Gets the news that the cluster knows the member, and that self-healing lets it serve.
+    /// Receives the notification that the cluster knows the member, and that self-healing lets it
+    /// serve.
     pub(crate) published: Receiver<bool>,
     pub(crate) ready: Sender<bool>,
 }
@@ -35,7 +37,8 @@ pub(super) async fn run(
     while state.applied.load(Ordering::Relaxed) < committed {
         sleep(POLL_INTERVAL).await;
     }
-    // A member that is not in its own list has nothing to report. The page tells the caller to try again.
+    // A member that is not in its own list has nothing to report. The endpoint tells the caller to
+    // retry.
     while state.cluster().member(state.member_id).is_none() {
         while queue.try_recv().is_ok() {}
         sleep(POLL_INTERVAL).await;
@@ -52,6 +55,6 @@ pub(super) async fn run(
         sleep(POLL_INTERVAL).await;
     }
     role.standby.set_started();
-    // The receiver is gone if the start was given up.
+    // The receiver is gone if startup was aborted.
     let _ = ready.send(true);
 }

@@ -1,5 +1,5 @@
-//! The log lines of a member's start and stop. They have etcd's texts and fields, because operators' tools and etcd's
-//! own tests look for them.
+//! The log lines of a member's startup and shutdown. They have etcd's messages and fields, because
+//! operators' tools and etcd's own tests look for them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,8 +18,9 @@ const V2_DEPRECATION: &str = "write-only";
 
 /// The names that a data directory may contain. `proxy` belongs to the proxy of etcd 2.
 const KNOWN_NAMES: [&str; 2] = ["member", "proxy"];
-/// Below this memory limit, a start may fail: it loads the key index, and up to 128 MiB of a log that was written without a
-/// limit. The kernel leaves no time for an error then, so the member warns before.
+/// Below this memory limit, startup may fail: it loads the key index, and up to 128 MiB of a WAL
+/// that was written without a limit. An OOM kill leaves no time to log an error, so the member
+/// warns in advance.
 const SMALL_MEMORY_BYTES: u64 = 256 << 20;
 /// The permissions that etcd gives its directories.
 const PRIVATE_MODE: u32 = 0o700;
@@ -72,8 +73,8 @@ pub(crate) fn data_dir(config: &Config) -> bool {
     for name in names.iter().filter(|name| !KNOWN_NAMES.contains(&name.as_str())) {
         warn!(filename = name, "data-dir" = %path, "found invalid file under data directory");
     }
-    for folder in [data_dir.clone(), data_dir.join("member"), data_dir.join("member/snap")] {
-        if let Some(error) = OsDisk.mode(&folder).ok().and_then(|mode| too_open(&folder, mode)) {
+    for dir in [data_dir.clone(), data_dir.join("member"), data_dir.join("member/snap")] {
+        if let Some(error) = OsDisk.mode(&dir).ok().and_then(|mode| too_open(&dir, mode)) {
             warn!(error, "check file permission");
         }
     }
@@ -87,10 +88,10 @@ pub(crate) fn data_dir(config: &Config) -> bool {
 }
 
 /// etcd's text for a directory whose permissions are not those that etcd gives it.
-fn too_open(folder: &Path, mode: u32) -> Option<String> {
+fn too_open(dir: &Path, mode: u32) -> Option<String> {
     (mode & 0o777 != PRIVATE_MODE).then(|| {
         format!(
-            "directory {folder:?} exist, but the permission is \"{}\". The recommended permission is \"-rwx------\" to prevent possible unprivileged access to the data",
+            "directory {dir:?} exist, but the permission is \"{}\". The recommended permission is \"-rwx------\" to prevent possible unprivileged access to the data",
             go_mode(mode)
         )
     })
@@ -172,7 +173,7 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
     );
 }
 
-/// Logs what the host allows.
+/// Logs the host's resource limits.
 pub(crate) fn host(config: &Config, resources: Resources) {
     info!(
         "front-door-threads" = config.front_door_threads,
@@ -235,7 +236,7 @@ pub(crate) fn starting(config: &Config, cluster: &Cluster, member_id: u64) {
     info!(
         "local-member-id" = local_id,
         "local-server-version" = ETCD_VERSION,
-        // As in etcd, the id of a new cluster is logged only once the cluster has a version.
+        // As in etcd, the ID of a new cluster is logged only once the cluster has a version.
         "cluster-id" = version.map(|_| hex(cluster.id())),
         "cluster-version" =
             version.map_or_else(|| "to_be_decided".to_owned(), |version| version.major_minor()),

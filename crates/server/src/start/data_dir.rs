@@ -128,7 +128,7 @@ fn open_log<D: Disk>(
             "the database is older than the newest snapshot; replaying the WAL"
         );
     }
-    // These are the options on which the stored rows depend.
+    // These are the options on which the stored records depend.
     let options = apply::Options {
         lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
         lease_checkpoint_persist: config.feature_gates.lease_checkpoint_persist,

@@ -8,7 +8,7 @@ use cluster::InitialCluster;
 
 use crate::{Config, Discovery, LaunchError};
 
-/// Returns the first members, and the token that is mixed into their ids.
+/// Returns the first members, and the token that is mixed into their IDs.
 pub(crate) fn initial_cluster(config: &Config) -> Result<(InitialCluster, &str), LaunchError> {
     let token = config.initial_cluster_token.as_str();
     Ok(match &config.discovery {

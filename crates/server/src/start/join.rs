@@ -1,4 +1,4 @@
-//! Asks the members of a running cluster about a member that has no log yet.
+//! Asks the members of a running cluster about a member that has no WAL yet.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -23,7 +23,8 @@ use crate::{Config, LaunchError, VERSION};
 /// The least time that a member has to return the list of members, which is etcd's.
 const MEMBERS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
-/// Gets the ids of the cluster and of this member from the other members, and checks that this member may join.
+/// Gets the IDs of the cluster and of this member from the other members, and checks that this
+/// member may join.
 pub(crate) fn join(
     config: &Config,
     joins_only_once: bool,
@@ -84,7 +85,8 @@ fn log_other_members(config: &Config, existing: &Cluster) {
     );
 }
 
-/// Whether a founder was started before and has lost its data: another member knows it with client URLs.
+/// Whether an initial member was started before and has lost its data: another member knows it with
+/// client URLs.
 pub(crate) fn is_bootstrapped(cluster: &Cluster, name: &str, tls: &Tls) -> bool {
     let Some(local) = cluster.member_by_name(name) else { return false };
     // The other members of a new cluster may start later, so they get little time, and it is not logged if they don't answer.
@@ -191,7 +193,7 @@ async fn is_downgrading(others: &[&Member], pages: &PageClient) -> bool {
         let pages = pages.clone();
         async move {
             pages.catch_up(&url).await.inspect_err(|error| match error {
-                // Releases before 3.5 have no such page.
+                // Releases before 3.5 have no such endpoint.
                 PageError::Status(404, _) => {}
                 PageError::Status(status, _) => {
                     warn!(%url, status, "failed to get downgrade enabled status");

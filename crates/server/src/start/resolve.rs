@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use cluster::Names;
 use tracing::{info, warn};
 
-/// The time limit for all names together, and the pause before a name is tried again, as in etcd.
+/// The timeout for all names together, and the pause before a name is tried again, as in etcd.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -1,4 +1,4 @@
-//! Restores the state machine and raft from what the data directory has.
+//! Restores the state machine and Raft from what the data directory has.
 
 use std::path::PathBuf;
 
@@ -35,7 +35,7 @@ pub(crate) struct Restored<D: Disk> {
     pub(crate) peers: Vec<(u64, Vec<String>)>,
 }
 
-/// How a start checks the data before the member uses it.
+/// How startup checks the data before the member uses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DataCheck {
     Skipped,

@@ -1,4 +1,5 @@
-//! Tells systemd what a start is doing, and asks for more time while the member works.
+//! Reports startup progress to systemd, and extends the start timeout while the member makes
+//! progress.
 //!
 //! systemd stops a service that is not ready after `TimeoutStartSec`. A member would then begin its replay, its snapshot
 //! or its pause anew, and might never get through. Waiting for other members is different: a restart loses nothing, and
@@ -20,14 +21,15 @@ use crate::{Config, LaunchError};
 
 /// The time between two reports. A start that is quicker makes none.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A report asks for as much time as the start has taken, within these bounds. The lower one leaves a short limit of the
-/// unit in force for a member that had little to do. The upper one is systemd's default limit.
+/// A report asks for as much time as startup has taken, within these bounds. The lower one leaves a
+/// short limit of the unit in force for a member that had little to do. The upper one is systemd's
+/// default limit.
 const EXTENSION_MIN: Duration = Duration::from_secs(15);
 const EXTENSION_MAX: Duration = Duration::from_secs(90);
 /// Work counts as stuck after this time, unless a snapshot has grown since.
 const WORK_MAX: Duration = Duration::from_secs(3600);
 
-/// What a start is doing.
+/// What startup is doing.
 enum Stage {
     /// Work that a restart would have to repeat.
     Working(String),

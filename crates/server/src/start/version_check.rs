@@ -1,4 +1,4 @@
-//! Refuses databases and clusters of releases that this one does not support.
+//! Rejects databases and clusters of releases that this one does not support.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use tracing::{error, info};
 
 use crate::{ETCD_VERSION, LaunchError, VERSION};
 
-/// Refuses a database whose format this release does not know, as etcd does.
+/// Rejects a database whose format this release does not know, as etcd does.
 pub(crate) fn check_database(reader: &Reader, db: &Path) -> Result<(), LaunchError> {
     let damaged = |err: cluster::RestoreError| LaunchError::database(db, &err);
     if let Some(storage) = cluster::load_storage_version(reader).map_err(damaged)? {
@@ -23,7 +23,8 @@ fn check_storage_version(storage: Version) -> Result<(), LaunchError> {
     storage.migration_steps(VERSION).map(drop).map_err(LaunchError::Unsupported)
 }
 
-/// Refuses a cluster whose version is higher than the server's. A downgrade lowers the cluster's version first.
+/// Rejects a cluster whose version is higher than the server's. A downgrade lowers the cluster's
+/// version first.
 pub(crate) fn check_cluster(cluster: &Cluster) -> Result<(), LaunchError> {
     let downgrade = cluster.downgrade();
     if downgrade.enabled {

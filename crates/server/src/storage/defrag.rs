@@ -1,4 +1,5 @@
-//! Defragments the backend's file: in steps between the commits, and at the start if that frees enough space.
+//! Defragments the backend: incrementally between commits, and at startup if that frees enough
+//! space.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -31,8 +32,8 @@ impl CommitTimes {
     }
 }
 
-/// A defragmentation under way. While clients write, a step takes as long as a commit, which they wait behind anyway, and
-/// the disk is then left to them for as long again.
+/// A defragmentation in progress. While clients write, a step takes as long as a commit, which they
+/// wait behind anyway, and the disk is then left to them for as long again.
 #[derive(Debug)]
 pub(crate) struct Defragmentation {
     pub(crate) begun: Duration,
@@ -131,7 +132,8 @@ pub(crate) fn at_start<D: Disk>(
         return Ok(());
     }
     let before = backend.size();
-    // The backend learns of free pages only with its first commit. Damage is left to the checks that follow.
+    // The backend learns of free pages only with its first commit. Corruption is left to the checks
+    // that follow.
     let file = committer.view();
     let free_pages = bolt::free_pages(&file).map_or(0, |pages| pages.len() as u64);
     let in_use = before.saturating_sub(free_pages * u64::from(file.page_size()));

@@ -1,7 +1,8 @@
 //! Keeps a member that [watches its disks](Applier::watches_disks) alive when they are full. [`Reserve`] makes the decisions.
 //!
-//! The guard is a layer of the disks of the log and the database. A write that finds no room is made again after the reserve and old
-//! segments are gone, and then waits for room, as on a disk that has stalled. Nothing of it was acknowledged, and no sync is repeated.
+//! The guard wraps the disks of the WAL and the backend. A write that fails for lack of space is
+//! retried after the ballast file and old WAL segments are deleted. It then blocks until there is
+//! space, as on a stalled disk. None of it was acknowledged, and no fsync is retried.
 
 use std::io;
 use std::path::Path;
@@ -54,8 +55,9 @@ impl DiskGuard {
         }))
     }
 
-    /// Follows [`Applier::watches_disks`]. After that ends, the guard stays on, because the disk may have no room for a prepared segment. No write
-    /// waits beyond the request timeout then, since no alarm would follow.
+    /// Follows [`Applier::watches_disks`]. After that ends, the guard stays on, because the disk
+    /// may have no space for a preallocated segment. No write waits beyond the request timeout
+    /// then, since no alarm would follow.
     pub(crate) fn configure(&self, applier: &Applier) {
         if applier.watches_disks() {
             let has_auto_free = applier.settings().auto_free_retention.is_some();

@@ -14,14 +14,15 @@ pub(crate) type FailpointDisk<D> = Layered<D, Failpoints>;
 /// The failpoints of a disk, with the state that they need.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Failpoints {
-    /// Whether a database from the leader was renamed, and its directory has not been synced since.
+    /// Whether a database from the leader was renamed, and its directory has not been fsynced
+    /// since.
     renamed_snapshot_db: Arc<AtomicBool>,
 }
 
 /// The purpose of a file, which determines its points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
-    /// A segment of the log, or the file that becomes the next one.
+    /// A segment of the WAL, or the file that becomes the next one.
     Log,
     /// The copy that a defragmentation writes.
     Defragmented,
@@ -32,8 +33,8 @@ impl Purpose {
     fn of(path: &Path) -> Self {
         let name = |path: &Path| path.file_name().map(|name| name.to_string_lossy().into_owned());
         let file = name(path).unwrap_or_default();
-        let folder = path.parent().and_then(name).unwrap_or_default();
-        if file.ends_with(".wal") || folder == "wal" || folder == "wal.tmp" {
+        let dir = path.parent().and_then(name).unwrap_or_default();
+        if file.ends_with(".wal") || dir == "wal" || dir == "wal.tmp" {
             Self::Log
         } else if file.starts_with("db.tmp.") {
             Self::Defragmented

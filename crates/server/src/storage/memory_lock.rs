@@ -21,7 +21,7 @@ pub(crate) struct MemoryLock {
 }
 
 impl MemoryLock {
-    /// Locks the pages that the database has at the start.
+    /// Locks the pages that the database has at startup.
     pub(crate) fn new<D: Disk>(storage: &Storage<D>) -> Self {
         let mut lock = Self { path: storage.db.clone(), locked: None, has_failed: false };
         lock.update(storage.committer.view().size(), true);

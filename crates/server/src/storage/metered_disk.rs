@@ -1,5 +1,5 @@
-//! A disk that measures how long its writes and syncs take. The storage crates have no clock, and operators look at
-//! these times first.
+//! A disk that measures how long its writes and fsyncs take. The storage crates have no clock, and
+//! operators look at these times first.
 
 use std::io;
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use platform::{Call, Clock, Layer, Layered};
 
-/// A disk that measures its writes and syncs. Clones share the sums.
+/// A disk that measures its writes and fsyncs. Clones share the sums.
 pub(crate) type MeteredDisk<D, C> = Layered<D, Metered<C>>;
 
 /// The layer that measures the calls to a disk.

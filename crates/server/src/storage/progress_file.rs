@@ -1,6 +1,8 @@
-//! The small files in the folder `member` that take the progress of periodic duties over a restart. etcd ignores them.
+//! Small files in the `member` directory that persist the progress of periodic tasks across
+//! restarts. etcd ignores them.
 //!
-//! They are not synced, and no error stops the member: without its record, a duty only begins its period anew.
+//! They are not fsynced, and errors are not fatal: without its record, a task only restarts its
+//! period.
 
 use std::fs;
 use std::io::{ErrorKind, Write as _};
@@ -51,7 +53,8 @@ impl ProgressFile {
         }
     }
 
-    /// Gives the last record, if there is one, to `resume`, which returns false for a damaged one.
+    /// Gives the last record, if there is one, to `resume`, which returns false for a corrupted
+    /// one.
     pub(crate) fn load(&self, resume: impl FnOnce(&[u8]) -> bool) {
         let error = match fs::read(&self.path).map(|record| resume(&record)) {
             Ok(true) => return,

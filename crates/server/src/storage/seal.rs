@@ -1,4 +1,4 @@
-//! Seals a database that etcd or an earlier release has written, with progress in the log.
+//! Adds checksums to a database that etcd or an earlier release wrote, and logs the progress.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,8 @@ use tracing::{info, warn};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Seals the database unless it is sealed. A member calls this before it reads the keys: at its start, and after a snapshot.
+/// Adds checksums unless the database has them. A member calls this before it reads the keys: at
+/// startup, and after a snapshot.
 pub(crate) fn seal<D: Disk>(
     backend: &mut Backend,
     committer: &mut Committer<D>,

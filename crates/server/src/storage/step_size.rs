@@ -1,4 +1,4 @@
-//! Sizes the steps of bulk work on the disk, so that a sync of the log never waits long behind one.
+//! Sizes the steps of bulk disk I/O, so that a WAL fsync never waits long behind one.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -41,7 +41,7 @@ use crate::storage::progress_file::SAVE_INTERVAL;
 /// removal is committed; if only one is left, that one can't find out otherwise.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
 
-/// How soon the thread offers news again for which a queue had no room.
+/// How soon the thread retries a send to a full queue.
 const RETRY: Duration = Duration::from_millis(1);
 
 /// How often the gauge of open read transactions is set while another thread has one.
@@ -50,10 +50,11 @@ const READERS_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the ages of revisions are saved in one `--auto-free-retention`. A crash loses the time since the last record.
 const SAVES_PER_RETENTION: u32 = 64;
 
-/// With up to so many replies and watch responses, apply runs a reactor's turn for them. With more it only wakes the reactors.
+/// With up to this many replies and watch responses, apply runs a reactor inline. With more it only
+/// wakes the reactors.
 const VISIT_MESSAGES_MAX: usize = 4;
 
-/// Where the thread sends its results, besides consensus and the front door.
+/// Where the thread sends its results, besides consensus and the RPC layer.
 pub(crate) struct Outputs {
     /// The queue of the commit thread.
     pub(crate) commit: Sender<CommitInput>,
@@ -83,7 +84,7 @@ pub(crate) fn start(
         consensus: shared.consensus.clone(),
         consensus_task: shared.consensus_task.clone(),
         applied: Arc::clone(&shared.applied),
-        // Only the reactor in the id matters.
+        // Only the reactor in the ID matters.
         untold: Untold::new(RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id()),
         outputs,
         watchers,
@@ -192,8 +193,9 @@ impl ApplyStage {
         (!is_stopping).then(|| wakes_at.saturating_sub(now))
     }
 
-    /// Saves the records that are due. They must not pile up behind a stalled disk, so this is called only while no commit is under
-    /// way, or when one ends. Under load, the next one begins at once.
+    /// Saves the records that are due. They must not pile up behind a stalled disk, so this is
+    /// called only while no commit is in progress, or when one ends. Under load, the next one
+    /// begins at once.
     fn save_progress(&mut self, now: Duration) {
         if now >= self.save_written_at {
             self.save_written(now);
@@ -219,7 +221,7 @@ impl ApplyStage {
         }
     }
 
-    /// When the thread must take a turn even without an input.
+    /// When the thread must wake up even without an input.
     fn next_turn(&self, now: Duration) -> Duration {
         let has_unsent = !self.untold.is_empty() || self.watchers.has_unsent();
         let has_readers = self.publisher.metrics.mvcc_db_open_read_transactions.get() > 1;
@@ -281,7 +283,8 @@ impl ApplyStage {
         self.hand_to_commit(out);
     }
 
-    /// Passes work to the commit thread, in this order: when the file is rewritten, it must have the rows of the batch.
+    /// Passes work to the commit thread, in this order: when the file is rewritten, it must have
+    /// the records of the batch.
     fn hand_to_commit(&self, out: &mut Output) {
         commit(&self.outputs.commit, out);
         if let Some(snapshot) = out.install.take() {
@@ -334,8 +337,9 @@ impl ApplyStage {
             self.own_requests.on_proposed(request);
         }
         if !out.conf_changes.is_empty() {
-            // Sent before the replies: a client that gets the reply to a change of members may ask for the next change
-            // at once, which raft refuses until it knows that the first one is applied.
+            // Sent before the replies: a client that gets the reply to a change of members may ask
+            // for the next change at once, which Raft refuses until it knows that the first one is
+            // applied.
             self.tell_consensus(out);
         }
         // Events are sent before replies: a client that gets the reply to its write and then starts a watch must not
@@ -362,8 +366,8 @@ impl ApplyStage {
         self.untold.tell(|index| self.applied.publish(index), send);
     }
 
-    /// Tells the reactors how far the database's file is behind. They hold writes back while that is far, so they are woken when
-    /// it has caught up.
+    /// Publishes how far the backend commit lags. The reactors throttle writes while the lag is
+    /// large, so they are woken when it has caught up.
     fn publish_unwritten(&self) {
         let bytes = self.applier.backend().unwritten_bytes();
         let before = self.publisher.state.set_unwritten_bytes(bytes);
@@ -398,7 +402,7 @@ impl ApplyStage {
         }
     }
 
-    /// Passes changes of the members and snapshots to the transport.
+    /// Passes membership changes and snapshots to the transport.
     fn tell_peers(&self, out: &mut Output) {
         let transport = &self.outputs.peers.transport;
         for change in out.membership.drain(..) {
@@ -434,7 +438,7 @@ impl ApplyStage {
         deliver_all(&self.inboxes, replies, ReactorMessage::Replies);
     }
 
-    /// Delivers the answers to commands, which do not go through the log.
+    /// Delivers the answers to commands, which do not go through the Raft log.
     fn deliver_answers(&self, out: &mut Output) {
         for (token, answer) in out.answers.drain(..) {
             if matches!(answer, apply::Answer::Defragmented(_)) {
@@ -452,7 +456,7 @@ impl ApplyStage {
     }
 }
 
-/// The reactor whose turn apply runs itself: the first that gets a message, if there are few.
+/// The reactor that apply runs inline: the first that gets a message, if there are few.
 fn reactor_to_visit<'a>(
     inboxes: &'a [Arc<Inbox>],
     out: &Output,
@@ -476,8 +480,8 @@ fn commit(commit: &Sender<CommitInput>, out: &mut Output) {
     }
 }
 
-/// Writes what is still in memory to the file. The log would bring it back, but then the next start would have to apply
-/// it again.
+/// Commits buffered writes to the backend, so that the next startup need not replay them from the
+/// WAL.
 fn close(
     applier: &mut Applier,
     inputs: &Receiver<Input>,

@@ -80,7 +80,7 @@ struct CommitThread<D: Disk, C> {
     on_damage: DamageExit,
     written: ProgressFile,
     revision_ages: ProgressFile,
-    /// The defragmentation under way, and the file that it replaces.
+    /// The defragmentation in progress, and the file that it replaces.
     defragmentation: Option<(Defragmentation, Option<OldFile>)>,
     commit_times: Option<CommitTimes>,
     reclaimer: Reclaimer,
@@ -153,7 +153,8 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         let clock = &self.clock;
         let yielder = Yielder::default();
         let committed = self.committer.commit_in_steps(batch, |step| match step {
-            // The commits of a compaction follow each other closely, and must not keep a processor from requests.
+            // The commits of a compaction follow each other closely, and must not keep a CPU from
+            // requests.
             CommitStep::RowsRemoved => yielder.yield_if_due(),
             CommitStep::RowsSet => rows_set = clock.monotonic(),
             CommitStep::PagesMerged => merged = clock.monotonic(),
@@ -178,8 +179,9 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         done
     }
 
-    /// Records the durations of a commit. All time that is not spent on merging pages or on writing counts as splitting
-    /// pages. That includes setting the rows, which etcd does before the commit.
+    /// Records the durations of a commit. All time that is not spent on merging pages or on writing
+    /// counts as splitting pages. That includes setting the records, which etcd does before the
+    /// commit.
     fn measure(&mut self, took: Duration, merging: Duration) {
         let spent = self.meter.take();
         let written = spent.writes + spent.syncs;

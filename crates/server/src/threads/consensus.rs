@@ -1,7 +1,8 @@
 //! Consensus: passes events to the replica, and the replica's effects to the other threads.
 //!
-//! It is a task on the thread `peers`, so a peer's message wakes no other thread. The disk, apply, the timer and a reactor with few requests run its
-//! turn themselves when they have news for it ([`SharedTask`]). It must therefore never block.
+//! It is a task on the thread `peers`, so a peer's message wakes no other thread. The disk, apply,
+//! the timer and a reactor with few requests run it inline when they have an event for it
+//! ([`SharedTask`]). It must therefore never block.
 
 mod apply_outbox;
 mod heartbeats;
@@ -45,13 +46,13 @@ use crate::shared::heal_record::HealRecord;
 use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::queues::CONSENSUS_BATCH_MAX;
 
-/// How long after the start connections to peers can bring the first election forward, as in etcd.
+/// How long after startup connections to peers can bring the first election forward, as in etcd.
 const ADVANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long consensus waits before it offers an input to apply again, if the queue of that is full.
 const APPLY_RETRY: Duration = Duration::from_millis(1);
 
-/// The means to stop consensus.
+/// A handle that stops consensus.
 #[derive(Debug)]
 pub(crate) struct ConsensusHandle {
     runtime: Handle,
@@ -61,7 +62,8 @@ pub(crate) struct ConsensusHandle {
 }
 
 impl ConsensusHandle {
-    /// Hands the leadership over, if another member can lead, which may take one election timeout. Returns when consensus has ended.
+    /// Transfers leadership, if another member can lead, which may take one election timeout.
+    /// Returns when consensus has ended.
     pub(crate) fn stop(self) {
         let Self { runtime, events, running } = self;
         // The caller may be a task of another runtime, in which a queue of tokio refuses to block.
@@ -212,7 +214,8 @@ impl<C: Clock> Consensus<C> {
         }
     }
 
-    /// Ends the turn, waits for events and takes a batch of them, together with the applied index if that has come without an event.
+    /// Ends the iteration, waits for events and takes a batch of them, together with the applied
+    /// index if that has come without an event.
     async fn receive(&mut self, batch: &mut VecDeque<Event>) {
         let known = self.replica.applied();
         let mut has_news = self.applied.set_awaited(self.replica.awaits_applied(), known);
@@ -223,7 +226,8 @@ impl<C: Clock> Consensus<C> {
                 has_news = true;
             }
             has_news |= self.timer.take_end(self.clock.monotonic());
-            // One poll is one turn, so a visitor is soon free again, and the sockets are served however busy consensus is.
+            // One poll is one iteration, so a thread that runs consensus inline is soon free again,
+            // and the sockets are served however busy consensus is.
             let is_next_turn = std::mem::replace(&mut is_turn_over, true);
             if has_news && is_next_turn {
                 return Poll::Ready(());
@@ -392,7 +396,7 @@ impl<C: Clock> Consensus<C> {
                     }
                 }
             }
-            // The member's own requests have no inbox. Their proposers repeat them anyway.
+            // The member's own requests have no inbox. Their proposers retry them anyway.
             Effect::Lost(ids) => {
                 let by_reactor = ids.into_iter().map(|id| (rpc::reactor_of(id), id));
                 deliver_all(&self.inboxes, by_reactor, ReactorMessage::Lost);
@@ -424,7 +428,8 @@ impl<C: Clock> Consensus<C> {
         deliver(&self.inboxes, reactor, message);
     }
 
-    /// A reactor asks only for the order of leases. All other questions come through the task that finds the leader.
+    /// A reactor asks only for the order of leases. All other requests come through the task that
+    /// finds the leader.
     fn deliver_lease_answer(&self, token: u64, answer: LeaseAnswer) {
         match answer {
             LeaseAnswer::Sorted(ids) => {

@@ -1,4 +1,4 @@
-//! The disk thread: writes the log, with one sync for all appends that have arrived in the meantime.
+//! The disk thread: writes the WAL with group commit, so that all queued appends share one fsync.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::storage::SystemDisk;
 use crate::storage::disk_guard::DiskGuard;
 use crate::storage::metered_disk::{Meter, MeteredDisk, Spent};
 
-/// A sync that takes longer is logged as a warning, as in etcd.
+/// An fsync that takes longer is logged as a warning, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 /// How often surplus files are removed, as in etcd.
@@ -35,13 +35,14 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 /// What the thread is asked to do, in order.
 #[derive(Debug)]
 pub(crate) enum DiskInput {
-    /// Append to the log.
+    /// Append to the WAL.
     Persist(Persist),
     /// Save a snapshot file, record it, and release the segments before an index.
     SaveSnapshot { snapshot: raft::Snapshot, keep_from: u64 },
 }
 
-/// Starts the thread. Returns its queue. The thread closes the log and ends when consensus has ended.
+/// Starts the thread. Returns its queue. The thread closes the WAL and ends when consensus has
+/// ended.
 pub(crate) fn start<D: Disk>(
     shared: &Shared<'_>,
     disk: MeteredDisk<D, OsClock>,
@@ -114,7 +115,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            // All that has arrived during the last sync shares the next. Consensus bounds its bytes.
+            // All that has arrived during the last fsync shares the next. Consensus bounds its
+            // bytes.
             batch.extend(self.inputs.try_iter());
             self.defer_next();
             self.write(&mut batch);
@@ -133,7 +135,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         }
     }
 
-    /// While the guard is on, its reserve takes the place of a prepared segment.
+    /// While the guard is on, its ballast file replaces the preallocated segment.
     fn defer_next(&mut self) {
         if self.guard.is_on()
             && let Err(err) = self.writer.log.defer_next(self.guard.is_log_short())
@@ -142,7 +144,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         }
     }
 
-    /// Writes a batch. Appends that arrived together are merged into one append with one sync.
+    /// Writes a batch. Appends that arrived together are merged into one append with one fsync.
     fn write(&mut self, batch: &mut Vec<DiskInput>) {
         let mut merged = Persist::default();
         for input in batch.drain(..) {
@@ -178,7 +180,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         }
     }
 
-    /// Runs the turn of consensus for `event` here, if that waits. Consensus may have ended, and does not need the event then.
+    /// Runs consensus inline for `event`, if it is idle. Consensus may have ended, and does not
+    /// need the event then.
     fn tell_consensus(&self, event: Event) {
         let visit = self.consensus_task.visit();
         let sent = self.consensus.try_send(event);
@@ -300,7 +303,7 @@ fn receive_before<T>(
     }
 }
 
-/// Ends the process, and says what to do if the disk is full.
+/// Exits the process, and says what to do if the disk is full.
 fn fail(what: &str, err: &wal::Error) -> ! {
     if err.is_disk_full() {
         let mut known = shell::Placeholders::default();

@@ -1,4 +1,4 @@
-//! The front-door threads, which serve the connections of clients.
+//! The client I/O threads, which serve client connections.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -16,8 +16,8 @@ use crate::shared::Shared;
 use crate::shared::fatal::fatal;
 use crate::shared::spawn::start_thread;
 
-/// Starts one thread for each inbox. `watch` is the queue of the watch thread, `leader` the queue for questions to the
-/// leader, and `settings` that for requests about the settings.
+/// Starts one thread for each inbox. `watch` is the queue of the watch thread, `leader` the queue
+/// for requests to the leader, and `settings` that for requests about the settings.
 pub(crate) fn start(
     shared: &Shared<'_>,
     watch: SyncSender<WatchInput>,

@@ -1,4 +1,5 @@
-//! Checks with loom that no news of apply is left behind while consensus or the watch thread sleeps.
+//! Checks with loom that no notification from apply is lost while consensus or the watch thread
+//! sleeps.
 //!
 //! The files of these hand-overs are compiled a second time here, where `super::sync` has loom's types. No timer ever ends. Once the
 //! other threads are done, a test closes the queue of the thread that remains, which therefore ends where it would sleep for good.

@@ -223,7 +223,7 @@ impl Owner for EventReceiver {
 
     fn snapshot_found_no_room(&self) {
         if let Some(role) = &self.standby {
-            role.lacks_room_for_snapshot.store(true, Ordering::Relaxed);
+            role.lacks_space_for_snapshot.store(true, Ordering::Relaxed);
         }
     }
 

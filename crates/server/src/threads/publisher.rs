@@ -148,7 +148,7 @@ impl Publisher {
     ) {
         out.notes.drain(..).for_each(users::log);
         if !out.space_events.is_empty() || !out.reached_quotas.is_empty() {
-            // A census knows only keys, and would blame their history.
+            // A prefix scan knows only keys, and would blame their history.
             out.space_events.retain(|event| {
                 !(matches!(event, SpaceEvent::Census(_)) && leases::warn_if_filling(applier))
             });
@@ -168,7 +168,8 @@ impl Publisher {
         }
     }
 
-    /// Measures a tick, which took this long. `was_busy` says whether a compaction was under way before it.
+    /// Measures a tick, which took this long. `was_busy` says whether a compaction was in progress
+    /// before it.
     pub(crate) fn on_tick(
         &mut self,
         applier: &Applier,
@@ -190,7 +191,7 @@ impl Publisher {
         }
     }
 
-    /// When a tick must log that the start still waits for the member's publication.
+    /// When a tick must log that startup still waits for the member's publication.
     pub(crate) fn next_warning(&self, applier: &Applier) -> Option<Duration> {
         let is_waiting = self.ready.is_some() && !applier.has_published();
         is_waiting.then_some(self.warn_at)
@@ -202,8 +203,9 @@ impl Publisher {
         let member = cluster.member(cluster.local_id()).filter(|member| member.is_started());
         let has_urls = member.is_some_and(|member| member.client_urls == self.client_urls);
         let is_started = if self.is_standby {
-            // A standby may never get a leader, and a supervisor must not end it before a takeover. So the publication of an
-            // earlier process is enough, even with other URLs. The standby refuses stale reads until it has caught up.
+            // A standby may never get a leader, and a supervisor must not end it before a failover.
+            // So the publication of an earlier process is enough, even with other URLs. The standby
+            // refuses stale reads until it has caught up.
             has_urls || member.is_some_and(Member::is_published)
         } else {
             has_urls && applier.has_published() && !applier.is_making_room()
@@ -238,7 +240,7 @@ impl Publisher {
         }
     }
 
-    /// Publishes users and roles, at the start and after a snapshot has replaced them.
+    /// Publishes RBAC state, at startup and after a snapshot has replaced them.
     fn publish_auth(&self, applier: &Applier) {
         self.state.set_auth(applier.auth().clone());
         if applier.auth().is_enabled() {
@@ -273,7 +275,7 @@ impl Publisher {
         self.metrics.server_is_learner.set(i64::from(is_learner));
         let before = std::mem::replace(&mut *self.state.cluster.write(), Arc::new(cluster.clone()));
         self.state.peer_releases().notify();
-        // The id is 0 until a cluster has been published.
+        // The ID is 0 until a cluster has been published.
         if before.id() == 0 {
             members::log_found(cluster);
         } else {

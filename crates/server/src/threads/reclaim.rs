@@ -1,8 +1,9 @@
-//! The reclaim thread: gives the space of removed files back in small steps.
+//! The reclaim thread: frees the space of deleted files by truncating them in small steps.
 //!
-//! The last close of a removed file frees all its blocks and cached pages at once. For a database, that holds up the
-//! closing thread and the disk for hundreds of milliseconds. So a large file is opened once more before it is removed, and
-//! this thread shortens it when no other reader is left.
+//! The last close of a removed file frees all its blocks and cached pages at once. For a database,
+//! that holds up the closing thread and the disk for hundreds of milliseconds. So a large file is
+//! opened once more before it is removed, and this thread truncates it when no other reader is
+//! left.
 
 use std::io;
 use std::path::Path;
@@ -17,8 +18,8 @@ use crate::shared::spawn::start_thread;
 
 /// The most files that wait. Further ones are closed at once, so that their space does not pile up.
 const RECLAIM_FILES_MAX: usize = 16;
-/// How much a file is shortened at a time. Smaller steps are worse where the file system discards freed blocks: a disk can
-/// stall for hundreds of milliseconds under thousands of discards.
+/// How much a file is truncated at a time. Smaller steps are worse where the file system discards
+/// freed blocks: a disk can stall for hundreds of milliseconds under thousands of discards.
 const STEP_BYTES: u64 = 1 << 20;
 /// The longest pause between two steps. Below that, it is as long as the step.
 const PAUSE_MAX: Duration = Duration::from_millis(5);

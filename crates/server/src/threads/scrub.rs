@@ -20,7 +20,7 @@ use crate::shared::heal_record::HealRecord;
 use crate::shared::spawn::{join, start_thread};
 use crate::storage::progress_file::ProgressFile;
 
-/// How many damaged pages a step logs. A damaged disk can have millions.
+/// How many corrupted pages a step logs. A corrupted disk can have millions.
 const LOGGED_MAX: usize = 10;
 const ADVICE: &str = "run `ETCDCTL_COMMAND_TIMEOUT=10m ETCDCTL_ENDPOINTS=CLIENT-URL etcdctl defrag` first, which succeeds while the system's cache still has a good copy. \
     Otherwise replace the member, or stop it and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`. Do not just restart it: it will not start";
@@ -92,7 +92,7 @@ struct ScrubThread {
     logged_reasons: Vec<Discriminant<CachedRead>>,
     /// Set with `--self-heal`.
     healing: Option<Arc<HealRecord>>,
-    /// What to do about damage without self-healing.
+    /// What to do about corruption without self-healing.
     advice: String,
     clock: OsClock,
     metrics: ScrubMetrics,
@@ -147,7 +147,9 @@ impl ScrubThread {
                 warn!(%reason, advice = CACHE_ADVICE, "scrub: may read a cache instead of the disk");
             }
         }
-        if let Some(record) = healing.as_ref().filter(|_| mended > 0) {
+        if let Some(record) = healing.as_ref()
+            && mended > 0
+        {
             // The error may be that of a commit's pages, and the system reports it only once.
             if let Err(err) = file.sync_mended() {
                 fatal("scrub: failed to sync mended pages", &err);

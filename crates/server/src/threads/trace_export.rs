@@ -1,4 +1,5 @@
-//! The thread `trace-export`: collects the spans of the front door into batches, and sends them to a collector.
+//! The thread `trace-export`: collects the spans of the RPC layer into batches, and sends them to a
+//! collector.
 
 mod collector;
 mod report;

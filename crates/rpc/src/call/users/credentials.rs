@@ -24,7 +24,8 @@ pub(crate) enum Credentials {
     ///
     /// Such a call can wait for longer than a token lasts, and the server cannot log in again as a client would. So the
     /// later steps are made for that user, with the permissions that the user has by then.
-    // DIFF(etcd): etcd makes every step with the token. A waiter whose token has expired fails, and its key blocks the line.
+    // DIFF(etcd): etcd makes every step with the token. A waiter whose token has expired fails, and
+    // its key blocks the other waiters.
     Steps { token: Box<[u8]>, user: OnceLock<ProvenUser> },
 }
 
@@ -62,7 +63,8 @@ impl Credentials {
         }
     }
 
-    /// The credentials for a step that takes back an earlier one. They still count after a change of the password.
+    /// The credentials for a step that undoes an earlier one. They still count after a change of
+    /// the password.
     pub(crate) fn for_undoing(self: Arc<Self>) -> Arc<Self> {
         if let Self::Steps { user, .. } = &*self
             && let Some(user) = user.get()
@@ -89,7 +91,8 @@ pub(crate) fn without_scheme(value: &[u8]) -> &[u8] {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CredentialsId {
     pub(super) index: u32,
-    /// Tells this id apart from later ones with the same index. 0 means that there are no credentials.
+    /// Tells this ID apart from later ones with the same index. 0 means that there are no
+    /// credentials.
     pub(super) generation: u32,
 }
 
@@ -108,7 +111,8 @@ pub(crate) struct ConnectionCredentials {
 }
 
 impl ConnectionCredentials {
-    /// Notes the common name in the client's verified certificate, if the member accepts such names as user names.
+    /// Records the common name in the client's verified certificate, if the member accepts such
+    /// names as user names.
     pub(crate) fn on_certificate_name(&mut self, name: &str, users: &mut Users) {
         if users.state.login.takes_names {
             users.release(self.name);
@@ -116,7 +120,7 @@ impl ConnectionCredentials {
         }
     }
 
-    /// Returns the credentials of a call with this head.
+    /// Extracts an RPC's credentials from its headers.
     pub(crate) fn of_call(&mut self, head: &HeaderList, users: &mut Users) -> CredentialsId {
         let value = head.get(Name::Token).or_else(|| head.get(Name::Authorization));
         let Some(value) = value else {

@@ -1,4 +1,4 @@
-//! Bodies of HTTP responses: complete texts, long texts in parts, and streams of lines.
+//! HTTP response bodies: complete, chunked, or streamed line by line.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -21,8 +21,8 @@ pub(crate) enum Body {
     Full(Full<Bytes>),
     /// The body is produced line by line.
     Lines(Box<Lines>),
-    /// The body is one long text that is produced in parts. The flag says that a part was produced in this turn.
-    Parts(Box<json::Parts>, bool),
+    /// The body is one large JSON document, encoded in chunks. `must_yield` is set after each chunk.
+    Parts { parts: Box<json::Parts>, must_yield: bool },
 }
 
 impl Default for Body {
@@ -32,18 +32,18 @@ impl Default for Body {
 }
 
 impl Body {
-    /// The memory that a long text holds for its further parts.
+    /// The memory held for chunks that are not encoded yet.
     pub(crate) fn unconverted_bytes(&self) -> usize {
         match self {
-            Self::Parts(parts, _) => parts.unconverted_bytes(),
+            Self::Parts { parts, .. } => parts.unconverted_bytes(),
             Self::Full(_) | Self::Lines(_) => 0,
         }
     }
 
-    /// Joins the parts of a long text, for a receiver that needs it in one piece.
+    /// Joins the chunks of a body, for a receiver that needs one buffer.
     pub(crate) fn joined(self) -> Self {
         match self {
-            Self::Parts(parts, _) => {
+            Self::Parts { parts, .. } => {
                 parts.collect::<Result<String, _>>().unwrap_or_else(damage_line).into()
             }
             other => other,
@@ -68,14 +68,15 @@ impl HttpBody for Body {
         match self.get_mut() {
             Self::Full(full) => Pin::new(full).poll_frame(cx),
             Self::Lines(lines) => lines.poll_line(cx).map(|line| Some(Ok(Frame::data(line?)))),
-            Self::Parts(parts, has_produced) => {
-                // The other connections of the reactor have a turn between two parts.
-                if std::mem::take(has_produced) {
+            Self::Parts { parts, must_yield } => {
+                // Yield to the reactor's other connections between chunks.
+                if std::mem::take(must_yield) {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                *has_produced = true;
-                // Only a damaged row is an error. The status has been sent, so the unfinished text is followed by the cause.
+                *must_yield = true;
+                // Only a corrupted record is an error. The status has been sent, so the truncated
+                // body is followed by the cause.
                 let part = parts
                     .next()
                     .map(|part| part.unwrap_or_else(|error| format!("\n{}", damage_line(error))));
@@ -87,14 +88,14 @@ impl HttpBody for Body {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Full(full) => full.is_end_stream(),
-            Self::Lines(_) | Self::Parts(..) => false,
+            Self::Lines(_) | Self::Parts { .. } => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Full(full) => full.size_hint(),
-            Self::Lines(_) | Self::Parts(..) => SizeHint::default(),
+            Self::Lines(_) | Self::Parts { .. } => SizeHint::default(),
         }
     }
 }
@@ -191,11 +192,12 @@ mod tests {
 
     use super::*;
 
-    /// A list with the key `a`, and then the row `last`, in two pieces.
+    /// A list with the key `a`, and then the row `last`, in two chunks.
     fn list(last: &'static [u8]) -> Body {
         let output = api::schema::route("/v3/kv/range").expect("a route").output;
         let pieces = [Bytes::from_static(b"\x12\x03\x0a\x01a"), Bytes::from_static(last)];
-        Body::Parts(Box::new(json::Parts::new(output, pieces.into(), 1)), false)
+        let parts = Box::new(json::Parts::new(output, pieces.into(), 1));
+        Body::Parts { parts, must_yield: false }
     }
 
     async fn frames(mut body: Body) -> Vec<String> {

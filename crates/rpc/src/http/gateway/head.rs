@@ -1,4 +1,4 @@
-//! Reads the head of an HTTP request to the gateway.
+//! Reads the headers of an HTTP request to the gateway.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ fn timeout(text: &str) -> Option<Duration> {
     Some(number.map_or(Duration::from_nanos(1), |n| Duration::from_nanos(n.saturating_mul(nanos))))
 }
 
-/// Refuses a request with invalid base64 in metadata whose name ends in `-bin`.
+/// Rejects a request with invalid base64 in metadata whose name ends in `-bin`.
 fn check_binary(headers: &HeaderMap) -> Result<(), Status> {
     for (name, value) in headers {
         let is_binary =

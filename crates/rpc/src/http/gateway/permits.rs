@@ -1,8 +1,9 @@
 //! Limits the ranges and transactions of an HTTP/2 connection, so that a client that does not read cannot exhaust memory.
 //!
-//! Each of them holds a *permit* while it reads the store, and then until the connection has room for its response. It holds none
-//! while it waits for consensus. Large ranges have permits of their own, and so hold up nothing else. A range that finds none of
-//! those free gets a trial on an ordinary permit, like the ranges of gRPC.
+//! Each of them holds a *permit* while it reads the store, and then until the connection has
+//! capacity for its response. It holds none while it waits for consensus. Large ranges have permits
+//! of their own, and so hold up nothing else. A range that finds none of those free is read
+//! speculatively, up to a size limit, on an ordinary permit, like the ranges of gRPC.
 
 use std::sync::Arc;
 
@@ -11,6 +12,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The permits of each kind.
 const PERMITS_MAX: usize = 32;
+
+/// The result of [`Permits::take`].
+pub(super) struct Admission {
+    pub(super) permit: OwnedSemaphorePermit,
+    /// Whether the range must stop and wait for another permit if its response turns out large.
+    pub(super) is_trial: bool,
+}
 
 /// The permits of one connection.
 #[derive(Clone, Debug)]
@@ -27,19 +35,15 @@ impl Default for Permits {
 }
 
 impl Permits {
-    /// Waits for the permit of a call, and returns whether it is only good for a trial.
-    pub(super) async fn take(
-        &self,
-        rpc: Rpc,
-        has_proved_large: bool,
-    ) -> (OwnedSemaphorePermit, bool) {
+    /// Waits for a permit to read the store.
+    pub(super) async fn take(&self, rpc: Rpc, has_proved_large: bool) -> Admission {
         let is_range = rpc == Rpc::KvRange;
         if is_range && let Ok(permit) = Arc::clone(&self.large).try_acquire_owned() {
-            return (permit, false);
+            return Admission { permit, is_trial: false };
         }
         let kind = if has_proved_large { &self.large } else { &self.ordinary };
         let permit = Arc::clone(kind).acquire_owned().await.expect("it is never closed");
-        (permit, is_range && !has_proved_large)
+        Admission { permit, is_trial: is_range && !has_proved_large }
     }
 
     /// A permit for a response that consensus has brought. If none is free, further requests wait already.

@@ -12,10 +12,11 @@ use crate::task::claim::{Claim, TOO_MANY_INCOMPLETE};
 
 /// The body of a request, as it arrives.
 pub(crate) trait Source: Send + Sync + 'static {
-    /// The next piece; `None` at the end, or when the claim has ended.
+    /// The next chunk; `None` at the end, or when the memory reservation was revoked.
     fn next(&mut self) -> impl Future<Output = Option<Bytes>> + Send;
 
-    /// Counts the pieces as an incomplete request. A reader that does not keep all of them releases the others.
+    /// Counts the chunks as an incomplete request. A reader that does not keep all of them releases
+    /// the others.
     fn claim(&self) -> &Claim;
 
     /// The permits of the connection, if it can have many requests at a time.
@@ -23,7 +24,7 @@ pub(crate) trait Source: Send + Sync + 'static {
         None
     }
 
-    /// Leaves a permit with the connection, which returns it when it has room for the response.
+    /// Leaves a permit with the connection, which returns it when it has capacity for the response.
     fn hand_over(&self, _permit: OwnedSemaphorePermit) {}
 }
 
@@ -74,8 +75,8 @@ impl<S: Source> Reader<S> {
         }
     }
 
-    /// Returns the request of a method that has only one, and the body, whose claim counts that request. Without a value,
-    /// the message is empty.
+    /// Returns the request of a method that has only one, and the body, whose reservation counts
+    /// that request. Without a value, the message is empty.
     pub(super) async fn only(mut self) -> Result<(Bytes, S), Status> {
         Ok((self.next().await?.unwrap_or_default(), self.body))
     }

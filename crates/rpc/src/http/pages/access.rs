@@ -6,7 +6,7 @@ use http::{HeaderMap, Method, Request, StatusCode, Uri, Version};
 use super::{Page, bad_request, bad_request_for, error};
 use crate::Limits;
 
-/// Refuses a request without a valid `Host` header, as Go's HTTP server does.
+/// Rejects a request without a valid `Host` header, as Go's HTTP server does.
 pub(super) fn refuse_missing_host<B>(request: &Request<B>) -> Option<Page> {
     let mut hosts = request.headers().get_all(HOST).iter();
     match (hosts.next(), hosts.next()) {
@@ -28,7 +28,7 @@ fn is_of_host(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!$%&'()*+,-.:;=[]_~".contains(&byte)
 }
 
-/// Refuses a request for a host name that is not on the whitelist.
+/// Rejects a request for a host name that is not on the whitelist.
 pub(super) fn refuse_host(limits: &Limits, uri: &Uri, headers: &HeaderMap) -> Option<Page> {
     let host = uri.authority().map(|authority| authority.as_str());
     let host = host.or_else(|| headers.get(HOST).and_then(|host| host.to_str().ok()));

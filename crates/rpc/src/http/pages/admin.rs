@@ -1,5 +1,5 @@
-//! Guards the pages that show keys or change the member. They are served only to a caller who could use the whole KV API
-//! on the same port, and never to a web page.
+//! Guards the endpoints that show keys or change the member. They are served only to a caller who
+//! could use the whole KV API on the same port, and never to a web page.
 
 mod browser;
 
@@ -23,7 +23,8 @@ pub(super) struct Verdict {
     pub(super) result: Result<(), Error>,
 }
 
-/// Refuses a request whatever its user is: if its port does not have the pages, or if a web page has caused it.
+/// Rejects a request whatever its user is: if its port does not have the endpoints, or if a web
+/// page has caused it.
 pub(super) fn refuse_request(shared: &Shared, head: &Parts, remote: &Remote) -> Option<Page> {
     if shared.state.debug_pages.is_disabled {
         return Some(error(StatusCode::NOT_FOUND, "404 page not found"));
@@ -31,7 +32,7 @@ pub(super) fn refuse_request(shared: &Shared, head: &Parts, remote: &Remote) -> 
     refuse_caller(shared, head, remote)
 }
 
-/// Like [`refuse_request`], for a page that does not depend on `--enable-debug-pages`.
+/// Like [`refuse_request`], for an endpoint that does not depend on `--enable-debug-pages`.
 pub(super) fn refuse_caller(shared: &Shared, head: &Parts, remote: &Remote) -> Option<Page> {
     let port = head.extensions.get::<Port>().copied();
     let has_keys = port.is_some_and(|port| port.has_kv_api(shared.limits.enable_gateway));
@@ -53,7 +54,8 @@ pub(super) fn refuse_caller(shared: &Shared, head: &Parts, remote: &Remote) -> O
     })
 }
 
-/// Refuses a request for a page that can only be read, unless it is a GET that passes [`refuse_request`] and [`check`].
+/// Rejects a request for an endpoint that can only be read, unless it is a GET that passes
+/// [`refuse_request`] and [`check`].
 pub(super) async fn refuse_read(shared: &Shared, head: &Parts, remote: &Remote) -> Option<Page> {
     if let Some(refusal) = refuse_request(shared, head, remote) {
         return Some(refusal);
@@ -83,7 +85,7 @@ fn user_name<'a>(shared: &Shared, remote: &'a Remote) -> Option<&'a str> {
 /// Checks the token of a request, or else the name in the client's certificate.
 pub(super) async fn check(shared: &Shared, headers: &http::HeaderMap, remote: &Remote) -> Verdict {
     let verdict = check_now(shared, headers, remote);
-    // Another member may have given out the token a moment ago.
+    // Another member may have issued the token a moment ago.
     let may_be_new =
         matches!(verdict.result, Err(Error::InvalidAuthToken | Error::AuthOldRevision));
     if may_be_new && shared.linearizable_read().await.is_ok() {

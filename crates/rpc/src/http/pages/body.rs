@@ -14,7 +14,8 @@ use crate::http::gateway::{Body, Permits, Source};
 use crate::http::page_streams::Pieces;
 use crate::task::claim::Claim;
 
-/// What a client sends after the head. It counts as an incomplete request until it is released or this is dropped.
+/// What a client sends after the headers. It counts as an incomplete request until it is released
+/// or this is dropped.
 #[derive(Debug)]
 pub(crate) struct RequestBody {
     input: Input,
@@ -28,13 +29,13 @@ enum Input {
 }
 
 impl RequestBody {
-    /// The body of a request whose head hyper has just read.
+    /// The body of a request whose headers hyper has just read.
     pub(super) fn http1(body: Incoming, buffers: &Buffers) -> Self {
         buffers.on_taken(1);
         Self { claim: buffers.body_claim(), input: Input::Http1(body, buffers.clone()) }
     }
 
-    /// The connection adds each piece to `claim` when it arrives.
+    /// The connection adds each chunk to `claim` when it arrives.
     pub(crate) fn http2(pieces: Pieces, claim: Claim) -> Self {
         Self { input: Input::Http2(pieces), claim }
     }
@@ -88,13 +89,14 @@ impl Drop for RequestBody {
     }
 }
 
-/// The body of a response. It adds what it produces to a claim, which the connection releases as the client reads.
+/// The body of a response. It adds what it produces to a memory reservation, which the connection
+/// releases as the client reads.
 #[derive(Debug)]
 pub(crate) struct ResponseBody {
     body: Body,
     /// What `body` has produced, and was not passed on yet.
     rest: Bytes,
-    /// The largest piece that is passed on at once.
+    /// The largest chunk that is passed on at once.
     piece_bytes_max: usize,
     /// The memory that `body` holds for what it will produce.
     held_bytes: usize,

@@ -15,7 +15,7 @@ use crate::observe::activity::name_text;
 use crate::transport::Remote;
 use crate::{Activity, WatchInput};
 
-/// The most prefixes that are counted separately, and the most that the page shows.
+/// The most prefixes that are counted separately, and the most that the endpoint shows.
 const PREFIXES_MAX: usize = 10_000;
 const SHOWN_PREFIXES_MAX: usize = 100;
 /// The row of all other prefixes. No prefix looks like this, because each is empty or ends with a slash.

@@ -141,7 +141,7 @@ fn count(shared: &Shared, kind: &str, name: &str, is_ok: bool) {
 pub(super) async fn health(shared: &Shared, query: &str) -> Page {
     let excluded: Vec<String> = parameters(query, "exclude").collect();
     let is_serializable = parameters(query, "serializable").next().as_deref() == Some("true");
-    // The serializable form also serves as a probe for liveness, which must pass during a long start.
+    // The serializable form also serves as a liveness probe, which must pass during a long startup.
     let need = if is_serializable && !shared.state.is_superseded() {
         Need::Nothing
     } else {
@@ -180,7 +180,7 @@ fn raised_alarm(shared: &Shared, excluded: &[String]) -> Option<&'static str> {
             Ok(AlarmType::Corrupt) => "ALARM CORRUPT",
             _ => "ALARM UNKNOWN",
         };
-        (!excluded.iter().any(|excluded| excluded == name)).then_some(reason)
+        if excluded.iter().any(|excluded| excluded == name) { None } else { Some(reason) }
     });
     reasons.next()
 }

@@ -19,9 +19,10 @@ const FREE_BYTES: usize = 32 << 10;
 /// The memory in the buffers of an HTTP/1 connection or a WebSocket.
 #[derive(Clone, Debug)]
 pub(super) struct Buffers {
-    /// What was read of a head or a message that is incomplete.
+    /// The bytes read of incomplete headers or an incomplete message.
     input: Claim,
-    /// The size of the largest head or message so far. The libraries never shrink their buffers.
+    /// The size of the largest header block or message so far. The libraries never shrink their
+    /// buffers.
     kept: Claim,
     /// The responses, as far as the socket has not accepted them.
     pub(super) output: Claim,
@@ -38,12 +39,13 @@ impl Buffers {
         }
     }
 
-    /// Makes the claim for the body of a request.
+    /// Creates the memory reservation for a request body.
     pub(super) fn body_claim(&self) -> Claim {
         Claim::new(Purpose::Request, FREE_BYTES, &self.to_reactor)
     }
 
-    /// Notes that the library has passed on what was read. `copies` is the number of buffers that may hold as much.
+    /// Records that the library has passed on what was read. `copies` is the number of buffers that
+    /// may hold as much.
     pub(super) fn on_taken(&self, copies: usize) {
         let mut taken = 0;
         self.input.update(|bytes| {
@@ -53,7 +55,7 @@ impl Buffers {
         self.kept.update(|kept| kept.max(taken.saturating_mul(copies)));
     }
 
-    /// Notes that the library has dropped bytes that were not part of a message.
+    /// Records that the library has dropped bytes that were not part of a message.
     pub(super) fn on_dropped(&self, bytes: usize) {
         self.input.release(bytes);
     }
@@ -94,14 +96,14 @@ impl hyper::rt::Read for Stream {
         cx: &mut Context<'_>,
         mut buffer: ReadBufCursor<'_>,
     ) -> Poll<std::io::Result<()>> {
-        let room = READ_BYTES.min(buffer.remaining());
+        let capacity = READ_BYTES.min(buffer.remaining());
         let read = if self.prefix.is_empty() {
             let mut chunk = [0; READ_BYTES];
-            let read = ready!(self.transport.poll_read(cx, &mut chunk[..room]))?;
+            let read = ready!(self.transport.poll_read(cx, &mut chunk[..capacity]))?;
             buffer.put_slice(&chunk[..read]);
             read
         } else {
-            let read = self.prefix.len().min(room);
+            let read = self.prefix.len().min(capacity);
             buffer.put_slice(&self.prefix[..read]);
             self.prefix = self.prefix.split_off(read);
             read

@@ -1,5 +1,5 @@
-//! Decides what a request's path leads to. Checks and handlers both use this one decision, so that no spelling of a path
-//! reaches a handler without its checks.
+//! Routes requests by path. Checks and handlers both use this one decision, so that no spelling of
+//! a path reaches a handler without its checks.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -79,7 +79,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Whether a port has a page. The port for metrics has only metrics and health checks.
+/// Whether a port has an endpoint. The port for metrics has only metrics and health checks.
 fn is_served(page: ClientPage, port: Port) -> bool {
     match page {
         ClientPage::Metrics

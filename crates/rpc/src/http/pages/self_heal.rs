@@ -1,4 +1,4 @@
-//! `/debug/self-heal`: this member's last audit, its alarm, its repairs and its replacements.
+//! `/debug/self-heal`: this member's last hash check, its alarm, its repairs and its replacements.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use super::{Page, RequestBody, Shared, admin};
 use crate::State;
 use crate::transport::Remote;
 
-/// The page. Ids are hexadecimal texts, because many readers of JSON round numbers of 64 bits.
+/// The response. IDs are hexadecimal strings, because many readers of JSON round numbers of 64
+/// bits.
 #[derive(Serialize)]
 struct Report {
     member_id: String,
@@ -42,7 +43,7 @@ struct Replacement {
     verified_at: Option<String>,
 }
 
-// DIFF(etcd): etcd has no such page.
+// DIFF(etcd): etcd has no such endpoint.
 pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote: Remote) -> Page {
     let (head, _) = request.into_parts();
     if let Some(refusal) = admin::refuse_read(shared, &head, &remote).await {
@@ -81,7 +82,8 @@ fn report(state: &State) -> Report {
     }
 }
 
-/// A time since the Unix epoch in RFC 3339. It may come from a damaged journal, so any value is accepted.
+/// A time since the Unix epoch in RFC 3339. It may come from a corrupted journal, so any value is
+/// accepted.
 fn time_text(time: Duration) -> String {
     let time = Timestamp::UNIX_EPOCH.checked_add(time).unwrap_or(Timestamp::MAX);
     gotext::rfc3339(time, &TimeZone::UTC)

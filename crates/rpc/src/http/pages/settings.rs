@@ -44,24 +44,26 @@ pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote:
         return page;
     }
     let mut verdict = admin::check(shared, &head.headers, &remote).await;
-    let mut asked = Ok((SettingsAction::List, false));
+    let mut parsed = Ok(ParsedRequest { action: SettingsAction::List, force: false });
     if head.method == Method::POST && verdict.result.is_ok() {
         let body = timeout(shared.limits.request_timeout(), read_body(body)).await;
         let body = body.unwrap_or_else(|_| Err("the body has not arrived in time".to_owned()));
-        asked = body.and_then(|body| parse(&body));
+        parsed = body.and_then(|body| parse(&body));
         // The client may have lost its rights while it held the body back.
         verdict = admin::check(shared, &head.headers, &remote).await;
     }
     let is_root = verdict.user.is_some();
     let requester = Requester::client(remote, verdict.user);
     if let Err(why) = verdict.result {
-        if let Some(log) = shared.activity.access_log().filter(|_| head.method == Method::POST) {
+        if let Some(log) = shared.activity.access_log()
+            && head.method == Method::POST
+        {
             log.record_settings(&requester, &[], &why.into());
         }
         return admin::refusal(why);
     }
-    let (action, force) = match asked {
-        Ok(asked) => asked,
+    let ParsedRequest { action, force } = match parsed {
+        Ok(parsed) => parsed,
         Err(why) => return error(StatusCode::BAD_REQUEST, &format!("{why}; {USAGE}")),
     };
     let rights = SettingsRights {
@@ -125,8 +127,13 @@ pub(super) async fn read_body(mut body: RequestBody) -> Result<Vec<u8>, String> 
     Ok(bytes)
 }
 
-/// Returns what the body asks for, and whether it is forced.
-fn parse(body: &[u8]) -> Result<(SettingsAction, bool), String> {
+/// A validated request to the settings endpoint.
+struct ParsedRequest {
+    action: SettingsAction,
+    force: bool,
+}
+
+fn parse(body: &[u8]) -> Result<ParsedRequest, String> {
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let change = serde_json::from_slice(body);
     let text = |(name, value): (String, Value)| match value {
@@ -136,9 +143,12 @@ fn parse(body: &[u8]) -> Result<(SettingsAction, bool), String> {
     };
     match change.map_err(|error| error.to_string().escape_debug().to_string())? {
         Change { set: Some(set), reload: false, force } => {
-            Ok((SettingsAction::Set(set.into_iter().map(text).collect::<Result<_, _>>()?), force))
+            let values = set.into_iter().map(text).collect::<Result<_, _>>()?;
+            Ok(ParsedRequest { action: SettingsAction::Set(values), force })
         }
-        Change { set: None, reload: true, force } => Ok((SettingsAction::Reload, force)),
+        Change { set: None, reload: true, force } => {
+            Ok(ParsedRequest { action: SettingsAction::Reload, force })
+        }
         _ => Err("the request must do one thing".to_owned()),
     }
 }

@@ -1,6 +1,7 @@
-//! `/standby`: reports on a member with `--standby`, and takes the announcement of a move and the plan of a takeover.
+//! `/standby`: reports a standby's status, and accepts switchover announcements and failover plans.
 //!
-//! A login needs a quorum, and a takeover happens without one. So a POST may carry a password instead of a token.
+//! Authentication needs a quorum, and a failover happens without one. So a POST may carry a
+//! password instead of a token.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use crate::service::auth::PasswordCheck;
 use crate::transport::Remote;
 use crate::{Requester, Standby, StandbyCall};
 
-/// The body of a POST. With only a login it asks for the report, as a GET does.
+/// The body of a POST. With only credentials it asks for the report, as a GET does.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Question {
@@ -55,9 +56,11 @@ pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote:
         }
     };
     let login = question.as_mut().and_then(|question| question.login.take());
-    let verdict = match login.filter(|_| shared.state.auth.read().is_enabled()) {
-        Some(login) => check_login(shared, standby, login).await,
-        None => admin::check(shared, &head.headers, &remote).await,
+    let verdict = match login {
+        Some(login) if shared.state.auth.read().is_enabled() => {
+            check_login(shared, standby, login).await
+        }
+        _ => admin::check(shared, &head.headers, &remote).await,
     };
     let requester = Requester::client(remote, verdict.user);
     match (question, verdict.result) {

@@ -8,8 +8,8 @@ use serde_json::json;
 use super::Page;
 use crate::State;
 
-/// The command line, the limit of file descriptors and raft's status. `memstats` is empty, because there is no Go
-/// memory manager.
+/// The command line, the limit of file descriptors and Raft's status. `memstats` is empty, because
+/// there is no Go memory manager.
 pub(super) fn page_of(state: &State) -> serde_json::Value {
     let leader = state.leader.load(Ordering::Relaxed);
     let raft_state = match leader {

@@ -1,5 +1,5 @@
-//! WebSockets for the gateway's streams: each message of the client is a piece of the request's body, and each line
-//! of the response is sent as a message.
+//! WebSockets for the gateway's streams: each message of the client is a chunk of the request's
+//! body, and each line of the response is sent as a message.
 //!
 //! DIFF(etcd): a method with one request is answered after the first message. etcd waits until the WebSocket is closed.
 

@@ -1,4 +1,4 @@
-//! etcd's options for logging in.
+//! etcd's authentication options.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +15,7 @@ const SIGNED_TTL: Duration = Duration::from_secs(300);
 /// The costs that bcrypt supports.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 
-/// etcd's options for logging in. [`Default`] has etcd's defaults.
+/// etcd's authentication options. [`Default`] has etcd's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoginOptions {
     /// `--auth-token`: `simple`, or `jwt` with its own options, such as
@@ -57,7 +57,7 @@ impl LoginOptions {
     /// Reads the keys, and checks all options.
     ///
     /// # Errors
-    /// [`LoginError`], with etcd's texts.
+    /// [`LoginError`], with etcd's error messages.
     pub fn read(&self) -> Result<Login, LoginError> {
         self.read_with(&tls::Options::default())
     }
@@ -65,7 +65,7 @@ impl LoginOptions {
     /// Like [`LoginOptions::read`]. If a key is a pipe, `files` keeps its contents for later calls and for TLS.
     ///
     /// # Errors
-    /// [`LoginError`], with etcd's texts.
+    /// [`LoginError`], with etcd's error messages.
     pub fn read_with(&self, files: &tls::Options) -> Result<Login, LoginError> {
         let provider = self.provider(files)?;
         let default = Self::default();
@@ -127,7 +127,7 @@ fn signed(options: &BTreeMap<&str, &str>, files: &tls::Options) -> Result<Provid
     let given = |name: &str| options.get(name).copied().filter(|value| !value.is_empty());
     let ttl = match given("ttl").map(gotext::parse_duration) {
         None => SIGNED_TTL,
-        // With a negative time, each token has expired already when it is given out, as in etcd.
+        // With a negative time, each token has expired already when it is issued, as in etcd.
         Some(Ok(nanos)) => Duration::from_nanos(u64::try_from(nanos).unwrap_or(0)),
         Some(Err(why)) => return Err(refuse(why)),
     };
@@ -151,7 +151,7 @@ fn signed(options: &BTreeMap<&str, &str>, files: &tls::Options) -> Result<Provid
         warn!(keys = ?unknown, "unknown JWT options");
     }
     let jwt = Jwt::new(method, private_key.as_deref(), public_key.as_deref()).inspect_err(|err| {
-        // etcd's texts do not name the files.
+        // etcd's error messages do not name the files.
         error!(error = %err, "priv-key" = given("priv-key"), "pub-key" = given("pub-key"), "problem loading JWT keys");
     })?;
     Ok(Provider::Signed { jwt, ttl })

@@ -1,9 +1,11 @@
 //! The threads that hash passwords, which is expensive on purpose.
 //!
-//! A flood of logins cannot starve other requests, because these threads leave a quarter of the processors free, or share
-//! the only one evenly. Clients are served round-robin, so that a client that logs in 100,000 times at once only delays itself.
-//! The queue is limited by its memory. One client may fill it, because a proxy has the logins of many on one connection, but
-//! then makes room for the others. The threads have the usual priority: with a lower one, logins would time out on a busy machine.
+//! A flood of `Authenticate` requests cannot starve other requests, because these threads leave a
+//! quarter of the CPUs free, or share a single CPU evenly. Clients are served round robin, so one
+//! that sends 100,000 requests at once only delays itself. The queue is bounded by memory. One
+//! client may fill it, because a proxy multiplexes many users on one connection, but its jobs are
+//! then evicted in favour of other clients. The threads run at normal priority: with a lower one,
+//! authentication would time out on a busy machine.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -22,7 +24,7 @@ const BYTES_MAX: usize = 32 << 20;
 /// The memory of a job besides its request.
 const JOB_BYTES: usize = 512;
 
-/// The status of a job for which the queue has no room.
+/// The status of a job that is rejected because the queue is full.
 const TOO_MANY_LOGINS: Status = Status::fixed(
     Code::ResourceExhausted,
     "too many logins of this connection wait for the check of their passwords",
@@ -62,14 +64,14 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     lines: FxHashMap<Client, Line>,
-    /// The order in which clients are served. Each client with a line is listed once.
+    /// The order in which clients are served. Each client with a queue is listed once.
     order: VecDeque<Client>,
-    /// Invariant: the sum of the lines' bytes, and at most [`BYTES_MAX`].
+    /// Invariant: the sum of the per-client queues' bytes, and at most [`BYTES_MAX`].
     bytes: usize,
     is_closed: bool,
 }
 
-/// The jobs of one client. It can be empty after it has made room for others.
+/// One client's queue. It can be empty after its jobs were evicted.
 #[derive(Default)]
 struct Line {
     jobs: VecDeque<Job>,
@@ -77,8 +79,8 @@ struct Line {
 }
 
 impl Queue {
-    /// Adds a job, and returns the jobs that have lost their places to it. `None` if there is no room, and the client has
-    /// its even share already.
+    /// Adds a job, and returns the jobs that it evicted. `None` if the queue is full and the client
+    /// already has its fair share.
     fn push(&mut self, client: Client, job: Job) -> Option<Vec<Job>> {
         let own = self.lines.get(&client).map(|line| line.bytes);
         let share = BYTES_MAX / (self.lines.len() + usize::from(own.is_none()));
@@ -130,7 +132,7 @@ impl Queue {
 }
 
 impl Passwords {
-    /// Starts three threads for every four processors.
+    /// Starts three threads for every four CPUs.
     pub(crate) fn start() -> Self {
         let shared = Arc::new(Shared::default());
         let processors = Resources::read().processors;

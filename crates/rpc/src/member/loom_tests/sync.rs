@@ -31,8 +31,8 @@ impl Handle {
     }
 }
 
-/// Runs a future, and sleeps until it is woken. Unlike with loom's own function, a deadlock fails only its test: dropping the future
-/// then would take a lock, panic again, and abort the program.
+/// Runs a future, and sleeps until it is woken. Unlike with loom's own function, a deadlock fails
+/// only its test: dropping the future then would take a lock, panic again, and abort the process.
 pub(super) fn block_on(future: impl Future<Output = ()>) {
     let sleeper = Arc::new(Sleeper(Notify::new()));
     let waker = Waker::from(Arc::clone(&sleeper));

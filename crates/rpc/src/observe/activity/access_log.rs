@@ -18,7 +18,8 @@ use crate::transport::Remote;
 /// While this many bytes wait for the disk, writes are refused, so that no client can make the log lose lines. If the disk
 /// has stalled, lines are dropped instead, because a broken log must not stop the member.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// While this many bytes wait, reads are only counted, so that they leave room for writes.
+/// While this many bytes wait, reads are only counted, so that they leave queue capacity for
+/// writes.
 const READS_BYTES_MAX: usize = QUEUE_BYTES_MAX / 2;
 /// The disk has stalled if the writer has made no progress for this long.
 const STALL_TIME: Duration = Duration::from_secs(5);
@@ -79,8 +80,10 @@ impl Requester {
         token: Option<&str>,
         state: &State,
     ) -> Self {
-        let token = token.filter(|_| state.auth.read().is_enabled());
-        let user = token.and_then(|token| state.identify(token.as_bytes()).ok());
+        let user = match token {
+            Some(token) if state.auth.read().is_enabled() => state.identify(token.as_bytes()).ok(),
+            _ => None,
+        };
         Self::client(Remote::new(address, common_name), user.map(|user| user.name))
     }
 
@@ -103,7 +106,8 @@ impl Default for AccessLog {
 impl AccessLog {
     pub(super) fn append(&self, text: &str) {
         let mut queue = self.queue.lock();
-        // While the writer works, the queue exceeds its limit only by the writes that were under way.
+        // While the writer works, the queue exceeds its limit only by the writes that were in
+        // flight.
         if queue.lines.text.len() < QUEUE_BYTES_MAX || !queue.is_stalled() {
             queue.lines.text.push_str(text);
             self.queued_bytes.store(queue.lines.text.len(), Ordering::Relaxed);
@@ -119,12 +123,12 @@ impl AccessLog {
             && !self.queue.lock().is_stalled()
     }
 
-    pub(super) fn has_room_for_reads(&self) -> bool {
+    pub(super) fn has_capacity_for_reads(&self) -> bool {
         self.queued_bytes.load(Ordering::Relaxed) < READS_BYTES_MAX
     }
 
-    pub(super) fn has_room(&self, account: Account) -> bool {
-        self.budget.lock().has_room(account, Instant::now())
+    pub(super) fn has_capacity(&self, account: Account) -> bool {
+        self.budget.lock().has_capacity(account, Instant::now())
     }
 
     pub(super) fn charge(&self, account: Account, bytes: usize) {
@@ -163,7 +167,8 @@ impl AccessLog {
         }
     }
 
-    /// Notes that the disk has taken lines. The writer must call this while it writes, or its disk counts as stalled.
+    /// Records that the disk has taken lines. The writer must call this while it writes, or its
+    /// disk counts as stalled.
     pub fn note_progress(&self) {
         self.queue.lock().progress_at = Instant::now();
     }
@@ -181,7 +186,7 @@ impl AccessLog {
         });
     }
 
-    /// Logs a request to a standby to leave its cluster for the one with this id.
+    /// Logs a request to a standby to leave its cluster for the one with this ID.
     pub(crate) fn record_takeover(&self, requester: &Requester, cluster: u64, status: &Status) {
         self.record("Standby/Takeover", requester, status, Certainty::Known, |line| {
             line.id("cluster", cluster);
@@ -217,7 +222,7 @@ impl AccessLog {
             _ if is_outcome_unknown => Some(Account::UnknownOutcome),
             _ => Some(Account::of_failure(user.as_ref())),
         };
-        if account.is_some_and(|account| !self.has_room(account)) {
+        if account.is_some_and(|account| !self.has_capacity(account)) {
             let host = remote.as_ref().map(Remote::host).unwrap_or_default().to_owned();
             let user = user.clone();
             let result = status.code;
@@ -282,13 +287,13 @@ mod tests {
         log.append(&("x".repeat(QUEUE_BYTES_MAX) + "\n"));
         log.queue.lock().progress_at += 1000 * STALL_TIME;
         log.append("z\n");
-        assert!(log.is_behind() && !log.has_room_for_reads());
+        assert!(log.is_behind() && !log.has_capacity_for_reads());
         log.queue.lock().progress_at = Instant::now() - STALL_TIME;
         assert!(!log.is_behind());
         log.append("a\nb\n");
         log.take(&mut lines);
         assert_eq!((lines.text.len(), lines.dropped), (QUEUE_BYTES_MAX + 3, 2));
-        assert!(!log.is_behind() && log.has_room_for_reads());
+        assert!(!log.is_behind() && log.has_capacity_for_reads());
         log.append("c\n");
         lines = Lines::default();
         log.take(&mut lines);

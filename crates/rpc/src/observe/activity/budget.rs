@@ -1,14 +1,15 @@
-//! Limits the lines about requests that changed nothing. Any client can cause those, so without a limit it could rotate the
-//! record of the writes out of the files. Requests beyond the limit are counted, and the counts are logged.
+//! Rate-limits the lines about requests that changed nothing. Any client can cause those, so
+//! without a limit it could rotate the record of the writes out of the files. Requests beyond the
+//! limit are counted, and the counts are logged.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::Code;
 
-/// How many bytes of lines an account may use at once.
+/// The burst size of an account's token bucket, in bytes of log lines.
 const BURST_BYTES: u32 = 128 << 10;
-/// How long an account takes to regain one byte: it gets 32 bytes a second.
+/// The time to refill one byte: 32 bytes per second.
 const BYTE_TIME: Duration = Duration::from_micros(31_250);
 /// The most kinds of requests that a summary tells apart.
 const KINDS_MAX: usize = 16;
@@ -16,7 +17,7 @@ const KINDS_MAX: usize = 16;
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// Lines that share a limit. A flood on one account leaves the lines of the others in the log.
+/// A class of lines that share a token bucket. A flood in one class does not suppress the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Account {
     AnonymousFailure,
@@ -54,7 +55,7 @@ pub(super) struct Omitted {
 /// What each [`Account`] has used, and what was left out.
 #[derive(Debug)]
 pub(super) struct Budget {
-    /// When each account has regained all that it has used.
+    /// When each bucket is full again.
     full_at: [Instant; 4],
     omitted: Omitted,
     summary_at: Instant,
@@ -67,7 +68,7 @@ impl Budget {
         Self { full_at: [now; 4], omitted, summary_at: now, interval: INTERVAL_MIN }
     }
 
-    pub(super) fn has_room(&self, account: Account, now: Instant) -> bool {
+    pub(super) fn has_capacity(&self, account: Account, now: Instant) -> bool {
         self.full_at[account as usize] < now + BYTE_TIME * BURST_BYTES
     }
 
@@ -120,7 +121,7 @@ mod tests {
         let mut summaries = Vec::new();
         for tenth in 0..36_000 {
             let now = start + Duration::from_millis(100 * tenth);
-            if budget.has_room(account, now) {
+            if budget.has_capacity(account, now) {
                 budget.charge(account, 1000, now);
                 lines += 1;
             } else {
@@ -131,7 +132,7 @@ mod tests {
                 budget.omit(RequestKind { method, host, user: None, result, is_outcome_unknown });
             }
             summaries.extend(budget.take_omitted_if_due(now));
-            assert!(budget.has_room(Account::UserFailure, now));
+            assert!(budget.has_capacity(Account::UserFailure, now));
         }
         summaries.extend(budget.take_omitted(start + Duration::from_secs(3600)));
         assert_eq!(lines, u64::from(BURST_BYTES + 32 * 3600).div_ceil(1000));

@@ -145,7 +145,8 @@ pub(super) fn is_write(rpc: Rpc, request: &[u8]) -> bool {
     }
 }
 
-/// Whether a request on a stream that has many is recorded: the renewal of a lease, or the creation of a watcher.
+/// Whether a request on a stream that has many is recorded: the keep-alive of a lease, or the
+/// creation of a watcher.
 pub(crate) fn is_recorded_on_stream(rpc: Rpc, request: &[u8]) -> bool {
     const CREATE_REQUEST: u32 = 1;
     match rpc {
@@ -333,8 +334,8 @@ pub(super) fn choice(message: &[u8], path: &[u32]) -> u32 {
     number(message, path) as u32
 }
 
-/// The beginning of a response: its header and the field 2, unless that has rows. The bytes of long rows are missing in
-/// a frame, so nothing after them can be read.
+/// The beginning of a response: its header and the field 2, unless that has key-value pairs. The
+/// bytes of long key-value pairs are missing in a frame, so nothing after them can be read.
 #[inline]
 pub(super) fn response_head(rpc: Rpc, response: &[u8]) -> &[u8] {
     let last_number = if of_response(rpc).is_empty() { 1 } else { 2 };

@@ -166,7 +166,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Adds a list. A brief line counts the items for which it has no room.
+    /// Adds a list. A brief line counts the items that it omits.
     pub(super) fn list<T>(
         &mut self,
         name: &str,

@@ -21,7 +21,7 @@ use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
 use crate::transport::Remote;
 
-/// The capacity that the buffer for the lines of a turn keeps.
+/// The capacity that the buffer for the lines of an event loop iteration keeps.
 const LINES_BYTES_KEPT: usize = 1 << 20;
 /// A failed transaction that is larger is not decoded for its line, because no check has limited its operations.
 const FAILED_TXN_BYTES_MAX: usize = 64 << 10;
@@ -75,7 +75,7 @@ enum Occasion {
 pub(crate) struct Logger {
     log: Arc<AccessLog>,
     state: Arc<State>,
-    /// The lines of this turn, and the time that they have.
+    /// The lines of this iteration, and the time that they have.
     lines: String,
     lines_time: LogTime,
     writes: OpenWrites,
@@ -107,24 +107,25 @@ impl Logger {
         self.log.is_behind()
     }
 
-    /// Notes that a call's write was handed over. From now on it may run, whatever becomes of the call.
+    /// Records that a call's write was submitted. From now on it may run, whatever becomes of the
+    /// call.
     #[inline]
     pub(crate) fn note_write(&mut self, call: CallKey, user: Option<Arc<str>>) {
         self.writes.open(call, user);
     }
 
-    /// Notes that the request of the call that ends next has run. The call may fail all the same, as it does when the
-    /// write has exceeded the quota.
+    /// Records that the request of the call that ends next has run. The call may fail all the same,
+    /// as it does when the write has exceeded the quota.
     pub(crate) fn note_outcome(&mut self, call: CallKey, outcome: Applied) {
         self.outcome = Some((call, outcome));
     }
 
-    /// Notes that a call's proposal has timed out after it was handed over.
+    /// Records that a call's proposal has timed out after it was submitted.
     pub(crate) fn note_expired(&mut self, proposal_id: u64, call: CallKey) {
         self.writes.expire(proposal_id, call);
     }
 
-    /// Notes the client of a task, whose steps are logged in that client's name.
+    /// Records the client of a task, whose steps are logged in that client's name.
     pub(crate) fn note_task(&mut self, call: &CallInfo, remote: &Remote) {
         self.tasks.insert(call.key, (call.rpc, remote.clone()));
     }
@@ -153,7 +154,7 @@ impl Logger {
         self.writes.abandon(Abandoned { call, request, remote, status, report: Report::Nothing });
     }
 
-    /// Notes that a call has ended.
+    /// Records that a call has ended.
     pub(crate) fn on_call_ended(&mut self, call: CallKey) {
         self.writes.end_call(call);
     }
@@ -198,7 +199,7 @@ impl Logger {
         }
     }
 
-    /// Notes that a call's write was dropped before it reached consensus, so that it never runs.
+    /// Records that a call's write was dropped before it reached consensus, so that it never runs.
     pub(crate) fn on_withdrawn(&mut self, call: CallKey, now: Instant) {
         let closed = self.writes.close(call);
         if let Some(write) = closed.and_then(|write| write.abandoned) {
@@ -223,11 +224,11 @@ impl Logger {
         self.log(Subject { call, remote, request, result, certainty }, response);
     }
 
-    /// Logs the abandoned writes that have had no outcome for `patience`. Must be called about once a second.
-    pub(crate) fn tick(&mut self, now: Instant, patience: Duration) {
+    /// Logs the abandoned writes that have had no outcome for `timeout`. Must be called about once a second.
+    pub(crate) fn tick(&mut self, now: Instant, timeout: Duration) {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {
-            if write.report == Report::Nothing && write.call.begun + patience <= now {
+            if write.report == Report::Nothing && write.call.begun + timeout <= now {
                 let has_line = self.log_unknown(write, now, Occasion::Overdue);
                 write.report = if has_line { Report::Line } else { Report::Counted };
             }
@@ -301,7 +302,7 @@ impl Logger {
             self.log_failure(subject);
         } else if self.is_anonymous(subject) {
             self.log_limited(subject, Some(Account::AnonymousRead), details);
-        } else if self.log.has_room_for_reads() {
+        } else if self.log.has_capacity_for_reads() {
             self.write_line(subject, Detail::Full, details);
         } else {
             self.log.omit(kind_of(subject));
@@ -331,15 +332,15 @@ impl Logger {
         });
     }
 
-    /// Writes a brief line if `account` has room for it, and else counts the request. Without an account, there is room.
-    /// Returns whether it has written the line.
+    /// Writes a brief line if the rate limit of `account` allows it, and otherwise counts the
+    /// request. Without an account there is no limit. Returns whether it wrote the line.
     fn log_limited(
         &mut self,
         subject: Subject<'_>,
         account: Option<Account>,
         details: impl FnOnce(&mut Line<'_>),
     ) -> bool {
-        if account.is_some_and(|account| !self.log.has_room(account)) {
+        if account.is_some_and(|account| !self.log.has_capacity(account)) {
             self.log.omit(kind_of(subject));
             return false;
         }
@@ -382,7 +383,7 @@ impl Logger {
         line.end();
     }
 
-    /// Passes the lines of this turn to the access log.
+    /// Passes the lines of this iteration to the access log.
     pub(crate) fn hand_over(&mut self) {
         self.outcome = None;
         if !self.lines.is_empty() {

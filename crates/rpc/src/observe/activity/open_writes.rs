@@ -36,12 +36,12 @@ pub(super) struct Abandoned {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Report {
     Nothing,
-    /// It was counted in a summary, because its account had no room.
+    /// It was only counted in a summary, because of the rate limit.
     Counted,
     Line,
 }
 
-/// A write that was handed over.
+/// A write that was submitted.
 #[derive(Debug, Default)]
 pub(super) struct OpenWrite {
     /// The user in its log entry. The token may not have been known when the request arrived, or be invalid by now.
@@ -54,7 +54,8 @@ pub(super) struct OpenWrite {
 #[derive(Debug, Default)]
 pub(super) struct OpenWrites {
     writes: FxHashMap<CallKey, OpenWrite>,
-    /// The calls of proposals that have timed out, by the ids of the proposals. They may still be applied.
+    /// The calls of proposals that have timed out, by the IDs of the proposals. They may still be
+    /// applied.
     expired: FxHashMap<u64, CallKey>,
 }
 
@@ -106,8 +107,8 @@ impl OpenWrites {
         abandoned
     }
 
-    /// Stops waiting for reported writes that are too old or too many. Those without a user go first, so that a client
-    /// without a login cannot displace the others. Returns them.
+    /// Stops waiting for reported writes that are too old or too many. Those without a user go
+    /// first, so that an unauthenticated client cannot displace the others. Returns them.
     pub(super) fn prune(&mut self, now: Instant) -> Vec<Abandoned> {
         let mut reported = self.abandoned();
         reported.retain(|write| write.report != Report::Nothing);

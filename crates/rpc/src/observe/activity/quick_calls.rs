@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Calls that end in one turn and have certainly taken less than a limit.
+/// Calls that end in one iteration and have certainly taken less than a limit.
 #[derive(Debug)]
 pub(super) struct QuickCalls {
-    /// When the turn has begun.
+    /// When the iteration has begun.
     pub(super) now: Instant,
     earliest_begin: Instant,
     work_limit: Duration,

@@ -23,7 +23,8 @@ use crate::{Limits, State};
 /// is cheap beside it.
 const LARGE_BYTES: usize = 16 << 10;
 const LONG_TIME: Duration = Duration::from_millis(250);
-/// Kept requests lie side by side in buffers of this size, so that they share allocations and lines of the processor's cache.
+/// Kept requests lie side by side in buffers of this size, so that they share allocations and cache
+/// lines.
 const ARENA_BYTES: usize = 4096;
 
 /// What is needed of a request when its call ends. The owner of the call keeps it.
@@ -106,7 +107,7 @@ pub(crate) struct Recorder {
     quick: QuickCalls,
     /// `None` if the access log is off.
     pub(crate) logger: Option<Box<Logger>>,
-    /// The room for further kept requests.
+    /// The unused part of the arena.
     arena: BytesMut,
     /// A request on its way into the arena.
     stripped: Vec<u8>,
@@ -233,7 +234,7 @@ impl Recorder {
         }
     }
 
-    /// Passes over an answered call, unless it is the next sample or may be slow or large.
+    /// Skips a completed call, unless it is the next sample or may be slow or large.
     #[inline]
     fn try_skip(
         &mut self,

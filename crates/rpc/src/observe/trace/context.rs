@@ -16,7 +16,8 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Begins a new trace. As in OpenTelemetry's libraries, the lower half of its id decides whether it is sampled.
+    /// Begins a new trace. As in OpenTelemetry's libraries, the lower half of its ID decides
+    /// whether it is sampled.
     pub(super) fn root(samples_per_million: u32) -> Self {
         let [high, low] = [random_id(), random_id()].map(u128::from);
         let is_sampled = (low * 1_000_000) >> 64 < u128::from(samples_per_million);
@@ -46,7 +47,10 @@ impl Context {
 
 fn parse_hex(text: &str, digits: usize) -> Option<u128> {
     let is_lower_hex = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    u128::from_str_radix(text, 16).ok().filter(|_| is_lower_hex && text.len() == digits)
+    if !is_lower_hex || text.len() != digits {
+        return None;
+    }
+    u128::from_str_radix(text, 16).ok()
 }
 
 /// A random number that is not 0. Each `RandomState` has other keys, and needs no system call.

@@ -1,4 +1,4 @@
-//! Fills in the ids, the times and the status of a span.
+//! Fills in the IDs, the times and the status of a span.
 
 use api::otlp::{Attribute, Event, Span, SpanStatus, Value};
 use api::{Code, Status};

@@ -61,18 +61,19 @@ pub(crate) struct Http2 {
     credentials: ConnectionCredentials,
     keepalive: Keepalive<Instant>,
 
-    // Back-pressure: what waits until the client has read more, or until another thread keeps up.
+    // Backpressure: what waits until the client has read more, or until another thread keeps up.
     /// Watch streams to continue when output was written: more responses may be sent on them, or the watch hub must be
     /// told what was sent. A stream with more than [`UNSENT_MAX`] unsent is taken off the list until the client has
     /// read enough.
     ready_watch_streams: Vec<StreamId>,
-    /// Watch streams that get no more flow-control window until the watch hub's queue has room.
+    /// Watch streams that get no more flow-control window until the watch hub's queue has capacity.
     blocked_watch_streams: Vec<StreamId>,
     /// The streams of requests that wait until the client has read enough of the earlier responses, oldest first.
     queued_calls: VecDeque<StreamId>,
     /// Range streams that have proved large. They wait for more responses, and must not hold up the other requests.
     paused_streams: VecDeque<StreamId>,
-    /// The streams of jobs that wait for room for their responses, or for the end of other jobs.
+    /// The streams of jobs that wait for capacity for their responses, or for the end of other
+    /// jobs.
     queued_jobs: BTreeSet<StreamId>,
     /// Those of `queued_jobs` whose responses may be small.
     untried_jobs: BTreeSet<StreamId>,
@@ -81,7 +82,8 @@ pub(crate) struct Http2 {
     /// The stream of a response that exceeds the limit for all responses by itself. It does not count against that
     /// limit, so that small calls need not wait for its end.
     oversized_response: Option<StreamId>,
-    /// Streams whose responses borrow memory of the database file, which must be given back at the end of the turn.
+    /// Streams whose responses borrow memory of the database file, which must be given back at the
+    /// end of the iteration.
     borrowed_responses: Vec<StreamId>,
     is_read_paused: bool,
 
@@ -95,9 +97,9 @@ pub(crate) struct Http2 {
     /// Bytes that wait to be written.
     unwritten_bytes: usize,
 
-    /// PINGs received in this turn.
+    /// PINGs received in this iteration.
     pings_this_turn: usize,
-    /// Whether a request of this turn waits for another part of the member.
+    /// Whether a request of this iteration waits for another part of the member.
     has_pending_request: bool,
     /// When the socket last accepted output.
     last_written: Instant,
@@ -161,8 +163,8 @@ impl Http2 {
         }
     }
 
-    /// Notes the common name in the client's verified certificate. If the member is configured so, it names the user
-    /// of calls without a token.
+    /// Records the common name in the client's verified certificate. If the member is configured
+    /// so, it names the user of calls without a token.
     pub(crate) fn on_certificate_name(&mut self, name: &str, reactor: &mut ReactorState) {
         self.credentials.on_certificate_name(name, &mut reactor.users);
     }
@@ -193,7 +195,7 @@ impl Http2 {
         if !self.ready_watch_streams.is_empty() {
             self.continue_watch_streams(reactor);
         }
-        if !self.blocked_watch_streams.is_empty() && reactor.pending.watches.has_room() {
+        if !self.blocked_watch_streams.is_empty() && reactor.pending.watches.has_capacity() {
             for stream in std::mem::take(&mut self.blocked_watch_streams) {
                 self.release_window(stream);
             }
@@ -225,13 +227,14 @@ impl Http2 {
         self.engine.output()
     }
 
-    /// Notes that the socket has accepted output.
+    /// Records that the socket has accepted output.
     pub(crate) fn on_written(&mut self, reactor: &ReactorState) {
         self.last_written = reactor.now;
     }
 
-    /// Whether writing may wait for the next turn: the only output is answers to this turn's PINGs, and a request that
-    /// came with them is about to be answered, so that one write does for both. Must be called once in each turn.
+    /// Whether writing may wait for the next iteration: the only output is answers to this
+    /// iteration's PINGs, and a request that came with them is about to be answered, so that one
+    /// write does for both. Must be called once in each iteration.
     pub(crate) fn may_write_later(&mut self, reactor: &ReactorState) -> bool {
         let pings = std::mem::take(&mut self.pings_this_turn);
         let has_asked = std::mem::take(&mut self.has_pending_request);

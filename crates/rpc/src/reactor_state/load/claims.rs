@@ -1,5 +1,5 @@
-//! The part of a reactor's load that its tasks hold for HTTP clients: requests of the gateway and of pages, WebSockets, and
-//! responses to them.
+//! The part of a reactor's load that its tasks hold for HTTP clients: requests of the gateway and
+//! of HTTP endpoints, WebSockets, and responses to them.
 
 use tokio::time::Instant;
 
@@ -7,19 +7,20 @@ use super::{Holder, Load};
 use crate::Limits;
 use crate::task::claim::{ClaimEnd, ClaimReport, Purpose};
 
-/// A claim that is not empty.
+/// A reservation that is not empty.
 #[derive(Debug)]
 pub(super) struct Counted {
     bytes: usize,
     end: ClaimEnd,
-    /// Tells this use of the claim from earlier ones, whose places in the list of incomplete requests are older.
+    /// Tells this use of the reservation from earlier ones, whose places in the list of incomplete
+    /// requests are older.
     number: u64,
-    /// When the claim began, or last became smaller.
+    /// When the reservation began, or last became smaller.
     progress: Instant,
 }
 
 impl Load {
-    /// Updates the totals after a claim has changed its size.
+    /// Updates the totals after a reservation has changed its size.
     pub(crate) fn count_claim(&mut self, report: ClaimReport, now: Instant) {
         let ClaimReport { purpose, bytes, end } = report;
         if end.is_signalled() {

@@ -1,7 +1,9 @@
-//! Commands to the apply thread, which owns the state, questions to the leader, and the calls that wait for an answer.
+//! Commands to the apply thread, which owns the state, requests to the leader, and the calls that
+//! wait for an answer.
 //!
-//! Questions to the leader only wait, so only their memory is limited. The limit is the capacity of [`Link::leader`]. From a quarter
-//! of it on, a connection with more than its share gets no further renewals begun, and from half of it on, its questions are refused.
+//! Forwarded requests only wait, so only their memory is limited, by the capacity of
+//! [`Link::leader`]. From a quarter of the limit, the keep-alives of a connection above its fair
+//! share are throttled; from half of it, that connection's requests are rejected.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
@@ -18,9 +20,9 @@ use super::proposals::Attachment;
 use crate::call::CallInfo;
 use crate::{AskLeader, LeaderRequest, Link, Token};
 
-/// Commands that may wait for room in the apply thread's queue before further ones are refused.
+/// Commands that may wait for capacity in the apply thread's queue before further ones are refused.
 const COMMAND_BACKLOG_MAX: usize = 10_000;
-/// The table of waiting calls keeps room for this many after a burst.
+/// The table of waiting calls keeps capacity for this many after a burst.
 const KEPT_WAITING_MAX: usize = 1024;
 /// The shares of all connections of a reactor are at most this part of the memory from which they count.
 const REACTORS_MIN: usize = 4;
@@ -31,9 +33,9 @@ pub(crate) struct PendingCommand {
     pub(crate) call: CallInfo,
     /// The lease to look up; 0 if the call is about something else.
     pub(crate) lease: i64,
-    /// The position of a renewal in its stream; `None` if the call is about something else.
+    /// The position of a keep-alive in its stream; `None` if the call is about something else.
     pub(crate) renewal: Option<u64>,
-    /// The revision of users and roles at which the user's permissions were checked, if the response shows keys.
+    /// The auth revision at which the user's permissions were checked, if the response shows keys.
     pub(crate) checked_at: Option<u64>,
     /// What the call needs with its proposal, if that is being prepared.
     pub(crate) attachment: Attachment,
@@ -47,7 +49,7 @@ impl PendingCommand {
     }
 }
 
-/// The commands and questions of a reactor, from their handlers until their answers.
+/// The commands and requests of a reactor, from their handlers until their answers.
 #[derive(Debug)]
 pub(crate) struct Commands {
     last_token: Token,
@@ -55,7 +57,8 @@ pub(crate) struct Commands {
     unsent: VecDeque<(u64, apply::Command)>,
     /// The waiting calls, by their tokens. Those that wait for the leader have the reference that counts them for the member.
     waiting: FxHashMap<u64, (PendingCommand, Option<Arc<()>>)>,
-    /// The number of open questions to the leader, for each connection that has some. Those of ended calls count too.
+    /// The number of open requests to the leader, for each connection that has some. Those of ended
+    /// calls count too.
     questions: FxHashMap<u32, usize>,
 }
 
@@ -69,7 +72,7 @@ impl Commands {
         }
     }
 
-    /// Sends a command to the apply thread at the end of the turn.
+    /// Sends a command to the apply thread at the end of the iteration.
     pub(crate) fn add(
         &mut self,
         waiter: PendingCommand,
@@ -85,12 +88,12 @@ impl Commands {
     }
 
     /// Whether a call that can wait should ask the leader now. `reactors` is the number of the member's reactors.
-    pub(crate) fn has_room(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
+    pub(crate) fn has_capacity(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
         open_questions(link) < link.leader.max_capacity() / 4
             || self.is_within_share(call, link, reactors)
     }
 
-    /// Whether a question of this call to the leader must be refused.
+    /// Whether a request of this call to the leader must be refused.
     pub(crate) fn is_full(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
         let open = open_questions(link);
         let max = link.leader.max_capacity();
@@ -102,7 +105,8 @@ impl Commands {
         open < link.leader.max_capacity() / 4 / reactors.max(REACTORS_MIN) / self.questions.len()
     }
 
-    /// Sends a question to the leader at once. `auth_token` is that of the user, if the leader checks that.
+    /// Sends a request to the leader at once. `auth_token` is that of the user, if the leader
+    /// checks that.
     pub(crate) fn ask_leader(
         &mut self,
         waiter: PendingCommand,
@@ -165,7 +169,8 @@ impl Commands {
         !self.waiting.is_empty()
     }
 
-    /// Sends commands to the apply thread. If its queue is full, the rest waits for the next turn.
+    /// Sends commands to the apply thread. If its queue is full, the rest waits for the next
+    /// iteration.
     pub(super) fn hand_over(&mut self, link: &Link, failures: &mut Vec<Failure>) {
         while let Some((token, command)) = self.unsent.pop_front() {
             match link.apply.try_send(apply::Input::Command { token, command }) {
@@ -184,7 +189,7 @@ impl Commands {
     }
 }
 
-/// The open questions of all reactors to the leader.
+/// The open requests of all reactors to the leader.
 fn open_questions(link: &Link) -> usize {
     Arc::strong_count(&link.state.load_board.leader_questions) - 1
 }

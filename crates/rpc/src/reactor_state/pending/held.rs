@@ -1,6 +1,8 @@
-//! Writes that wait until earlier writes to their prefix have ended, because only then is it known whether its quota has room.
+//! Writes that wait for earlier writes to their prefix, because only then is it known whether they
+//! fit its quota.
 //!
-//! [`mvcc::quota::Place`] decides when a write is judged again. This module keeps the requests, and limits their memory and time.
+//! [`mvcc::quota::Place`] decides when a write is checked again. This module keeps the requests,
+//! and limits their memory and time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -38,12 +40,13 @@ struct HeldWrite {
 struct Queue {
     writes: VecDeque<HeldWrite>,
     bytes: usize,
-    /// The last [`Place::moves`], and when it changed. No write times out while the line of its prefix moves, on any reactor.
+    /// The last [`Place::moves`], and when it changed. No write times out while the queue of its
+    /// prefix moves, on any reactor.
     moves: u64,
     moved_at: Instant,
 }
 
-/// The writes of a reactor that wait for the quotas by prefix.
+/// The writes of a reactor that wait for the prefix quotas.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     queues: BTreeMap<Arc<[u8]>, Queue>,
@@ -83,7 +86,7 @@ impl Held {
         !self.queues.is_empty()
     }
 
-    /// The prefixes whose first writes must be judged again.
+    /// The prefixes whose first writes must be checked again.
     pub(crate) fn due_prefixes(&mut self) -> Vec<Arc<[u8]>> {
         self.queues.retain(|_, queue| !queue.writes.is_empty());
         let is_due = |queue: &Queue| queue.writes.front().is_some_and(|it| it.place.is_due());

@@ -12,7 +12,7 @@ use crate::{Limits, Link, State};
 /// The leader as a tick has last seen it.
 #[derive(Debug)]
 pub(crate) struct Leader {
-    /// The leader's member id; 0 while the cluster has no leader.
+    /// The leader's member ID; 0 while the cluster has no leader.
     id: u64,
     /// When it was first seen; `None` if it has not changed since the reactor began.
     since: Option<Instant>,
@@ -34,7 +34,7 @@ impl Leader {
         Self { id, since: None, reactor_begun: now, transfers: Vec::new() }
     }
 
-    /// Notes whether the leader has changed.
+    /// Records whether the leader has changed.
     pub(super) fn refresh(&mut self, state: &State, now: Instant) {
         let id = state.leader.load(Ordering::Relaxed);
         if id != self.id {
@@ -43,9 +43,9 @@ impl Leader {
         }
     }
 
-    /// Whether streams that require a leader must end. etcd checks three times at intervals of an election timeout.
-    /// This waits for two election timeouts at least, too, because opening a stream again costs much more than
-    /// repeating a call.
+    /// Whether streams that require a leader must end. etcd checks three times at intervals of an
+    /// election timeout. This waits for two election timeouts at least, too, because opening a
+    /// stream again costs much more than retrying a call.
     pub(crate) fn is_lost(&self, limits: &Limits, now: Instant) -> bool {
         let grace = 2 * limits.election_timeout;
         self.id == 0 && now >= self.since.unwrap_or(self.reactor_begun) + grace

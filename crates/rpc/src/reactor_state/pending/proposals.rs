@@ -1,5 +1,6 @@
-//! Changes: proposals to consensus, which leave the reactor in one batch at the end of a turn, and the calls that wait for
-//! their outcome. [`Admission`] decides when a proposal goes and when it ends; this module encodes, sends and reports.
+//! Proposals to consensus, which leave the reactor in one batch at the end of an event loop
+//! iteration, and the calls that wait for their outcome. [`Admission`] decides when a proposal goes
+//! and when it ends; this module encodes, sends and reports.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -36,7 +37,7 @@ pub(crate) enum Attachment {
     Member(Box<cluster::Member>),
     /// The login whose password was checked, for an `Authenticate`.
     Login(Box<LoginAttempt>),
-    /// The room that the change may take in the quotas by prefix.
+    /// The write's reservation in the prefix quotas.
     Claim(Claim),
     /// The same for a change that visits a range of keys.
     RangeClaim(Box<(Reach, Claim)>),
@@ -65,7 +66,7 @@ impl Attachment {
         Self::Pinned(Box::new(Pinned { wrapper, entry: Bytes::new(), claim }))
     }
 
-    /// Adds a claim to the attachment of a transaction.
+    /// Adds a quota reservation to the attachment of a transaction.
     #[inline]
     pub(crate) fn with(self, claim: Option<Claim>) -> Self {
         match (claim, self.reach()) {
@@ -96,8 +97,8 @@ pub(crate) struct PendingProposal {
 }
 
 impl PendingProposal {
-    /// Whether it counts among the pending or failed proposals. As in etcd, a change of the members, which has no data
-    /// here, does not.
+    /// Whether it counts among the pending or failed proposals. As in etcd, a membership change,
+    /// which has no data here, does not.
     pub(crate) fn is_counted(&self) -> bool {
         !self.data.is_empty()
     }
@@ -195,14 +196,14 @@ impl Member for MemberView<'_> {
 pub(crate) struct Proposals {
     ids: RequestIds,
     admission: Admission<PendingProposal>,
-    /// How many of the turn's proposals no call waits for.
+    /// How many of the iteration's proposals no call waits for.
     silent: usize,
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
     doubts: Doubts,
-    /// The ids of the pinned proposals among the doubts.
+    /// The IDs of the pinned proposals that are in doubt.
     pinned_doubts: BTreeSet<u64>,
-    /// When the last probe for the doubts was proposed.
+    /// When the last probe for in-doubt proposals was proposed.
     probed_at: Option<Instant>,
 }
 
@@ -219,13 +220,13 @@ impl Proposals {
         }
     }
 
-    /// A new positive lease id. It is unique for the same reasons as the id of a proposal.
+    /// A new positive lease ID. It is unique for the same reasons as the ID of a proposal.
     pub(crate) fn next_lease_id(&mut self) -> i64 {
         (self.ids.next_id() & (u64::MAX >> 1)).cast_signed()
     }
 
-    /// The attachment of a change that visits a range. The store is not asked if the connection has shown long ones, because a flood
-    /// would take much processor time that way before it is refused.
+    /// The attachment of a change that visits a range. The store is not asked if the connection has
+    /// shown long ones, because a flood would take much CPU time that way before it is refused.
     pub(crate) fn range_attachment(
         &self,
         call: &CallInfo,
@@ -238,7 +239,7 @@ impl Proposals {
         }
     }
 
-    /// Proposes a change in the name of `user`. Returns the id under which the reply arrives.
+    /// Proposes a change in the name of `user`. Returns the ID under which the reply arrives.
     #[inline]
     pub(crate) fn add(
         &mut self,
@@ -268,7 +269,7 @@ impl Proposals {
         added.map(|()| id)
     }
 
-    /// Proposes a change of the members, under an id of this reactor.
+    /// Proposes a membership change, under an ID of this reactor.
     pub(crate) fn add_conf_change(
         &mut self,
         call: &CallInfo,
@@ -283,7 +284,7 @@ impl Proposals {
         self.admission.add_change(proposal, proposed)
     }
 
-    /// Proposes a change that no call waits for. Returns its id.
+    /// Proposes a change that no call waits for. Returns its ID.
     pub(crate) fn add_silently(&mut self, op: OpRef<'_>) -> u64 {
         let id = self.ids.next_id();
         let data = encode(id, &auth::Identity::default(), op);
@@ -292,7 +293,7 @@ impl Proposals {
         id
     }
 
-    /// Notes that a proposal is applied for which no call waits. Returns whether it was pinned.
+    /// Records that a proposal is applied for which no call waits. Returns whether it was pinned.
     pub(crate) fn on_unawaited_reply(&mut self, id: u64) -> bool {
         let was_pinned = self.pinned_doubts.remove(&id);
         self.doubts.on_applied(id);
@@ -302,7 +303,8 @@ impl Proposals {
         was_pinned
     }
 
-    /// Keeps the claim of a write that ends without a result, if it may still be applied.
+    /// Keeps the quota reservation of a write that ends without a result, if it may still be
+    /// applied.
     fn keep_claim(&mut self, ended: &mut Ended<PendingProposal>) {
         if ended.stage != Stage::Sent {
             return;
@@ -320,7 +322,8 @@ impl Proposals {
         }
     }
 
-    /// Proposes a probe for the doubts if one is due. It lists the alarms, which members of all releases apply without a user.
+    /// Proposes a probe for in-doubt proposals if one is due. It lists the alarms, which members of
+    /// all releases apply without a user.
     fn probe(&mut self, link: &Link, now: Instant) {
         if self.doubts.is_empty() || !link.state.has_leader() {
             return;
@@ -406,7 +409,7 @@ impl Proposals {
         self.may_have_orphans
     }
 
-    /// Notes that no proposal has outlived its call, if none is pending.
+    /// Records that no proposal has outlived its call, if none is pending.
     pub(crate) fn forget_orphans(&mut self) {
         self.may_have_orphans &= self.is_waiting();
     }
@@ -420,12 +423,13 @@ impl Proposals {
         !self.admission.is_empty()
     }
 
-    /// Whether the turn must end with [`Proposals::admit_waiting`].
+    /// Whether the iteration must end with [`Proposals::admit_waiting`].
     pub(super) fn has_waiting(&self) -> bool {
         self.admission.has_waiting()
     }
 
-    /// Adds the waiting proposals that may leave the queue to the batch, and sends the changes of the members to consensus.
+    /// Adds the waiting proposals that may leave the queue to the batch, and sends the membership
+    /// changes to consensus.
     pub(super) fn admit_waiting(
         &mut self,
         link: &Link,
@@ -445,7 +449,8 @@ impl Proposals {
         self.admission.batch_len()
     }
 
-    /// Sends the turn's proposals to consensus as one event. If its queue is full, their calls fail.
+    /// Sends the iteration's proposals to consensus as one event. If its queue is full, their calls
+    /// fail.
     pub(super) fn hand_over(
         &mut self,
         link: &Link,
@@ -534,7 +539,8 @@ fn report_withdrawn(ended: Ended<PendingProposal>, link: &Link, observer: &mut O
     ended.call.report(why, link, observer);
 }
 
-/// Encodes the data of a log entry: its id, the user, and the operation in the form that every release reads alike.
+/// Encodes the data of a log entry: its ID, the user, and the operation in the form that every
+/// release reads alike.
 fn encode(id: u64, user: &auth::Identity, op: OpRef<'_>) -> Bytes {
     let auth::Identity { name, revision } = user;
     let request = InternalRequestRef {

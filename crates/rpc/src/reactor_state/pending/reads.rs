@@ -1,4 +1,5 @@
-//! Linearizable reads: all reads of a turn share one read index, and are served when this member has applied it.
+//! Linearizable reads: all reads of an event loop iteration share one read index, and are served
+//! when this member has applied it.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -37,17 +38,18 @@ pub(crate) enum ReadOp {
     /// Check a change against the current members, and propose it.
     MemberChange(Box<raft::ConfChange>, Attachment),
     Downgrade(Downgrade),
-    /// Have the apply thread take the precautions for a change.
+    /// Have the apply thread run the compatibility checks for a write.
     Prepare(Box<Draft>, Attachment),
-    /// Check again whether the user may renew this lease, for the renewal at this position of its stream.
+    /// Check again whether the user may renew this lease, for the keep-alive at this position of
+    /// its stream.
     LeaseRenew(i64, u64),
-    /// Check whether the user may see the keys of this lease, and ask for its time to live.
+    /// Check whether the user may see the keys of this lease, and ask for its TTL.
     LeaseKeys(i64),
     /// Check a user's password.
     Authenticate(Box<LoginAttempt>),
     /// Handle the request in the batch's arena again: this member did not know its token the first time, or could not vouch for its users.
     Again(Range<usize>),
-    /// The same for a request of a watch stream, with the stream's id at the watch hub.
+    /// The same for a request of a watch stream, with the stream's ID at the watch hub.
     WatchAgain(u64, Range<usize>),
 }
 
@@ -74,7 +76,8 @@ pub(crate) struct PendingRead {
 }
 
 impl PendingRead {
-    /// Whether it only precedes a write. That must not wait for its client to read, because other writes wait for its claim.
+    /// Whether it only precedes a write. That must not wait for its client to read, because other
+    /// writes wait for its quota reservation.
     pub(crate) fn is_change(&self) -> bool {
         matches!(self.op, ReadOp::Prepare(..))
     }
@@ -120,13 +123,13 @@ impl PendingRead {
     }
 }
 
-/// The linearizable reads of a turn, which share one read index.
+/// The linearizable reads of an event loop iteration, which share one read index.
 #[derive(Debug, Default)]
 pub(crate) struct ReadBatch {
     /// The requests' bytes, one after another.
     pub(crate) arena: Vec<u8>,
     pub(crate) waiters: Vec<PendingRead>,
-    /// HTTP pages that only need to know that a linearizable read can be served.
+    /// HTTP requests that only need to know that a linearizable read can be served.
     pub(crate) pages: Vec<oneshot::Sender<Result<(), Error>>>,
     /// Whether reads for leases are among them. Such a batch does not get the longer timeout of reads that come
     /// while others wait.
@@ -141,11 +144,11 @@ pub(crate) struct ReadBatch {
 /// The linearizable reads of a reactor, from their handlers until their read index.
 #[derive(Debug)]
 pub(crate) struct Reads {
-    /// The reads of this turn.
+    /// The reads of this iteration.
     batch: ReadBatch,
-    /// The id under which the read index for `batch` is going to be requested.
+    /// The ID under which the read index for `batch` is going to be requested.
     batch_id: Token,
-    /// The batches that wait for their read index, by their ids.
+    /// The batches that wait for their read index, by their IDs.
     waiting: FxHashMap<u64, ReadBatch>,
     /// When the current round of reads times out; see [`Reads::next_deadline`].
     round_end: Instant,
@@ -164,7 +167,7 @@ impl Reads {
         }
     }
 
-    /// Adds a read to the turn's batch.
+    /// Adds a read to the iteration's batch.
     #[inline]
     pub(crate) fn add(&mut self, call: &CallInfo, op: ReadOp) {
         self.batch.has_leases |= op.is_for_lease();
@@ -172,7 +175,8 @@ impl Reads {
         self.batch.small_bytes += size_of::<PendingRead>();
     }
 
-    /// Counts the memory of a request that is about to join the turn's batch. The last quarter of the limit is for small ones.
+    /// Counts the memory of a request that is about to join the iteration's batch. The last quarter
+    /// of the limit is for small ones.
     #[inline]
     pub(crate) fn reserve(
         &mut self,
@@ -190,12 +194,12 @@ impl Reads {
         Ok(())
     }
 
-    /// Adds an HTTP page to the turn's batch.
+    /// Adds an HTTP request to the iteration's batch.
     pub(crate) fn add_page(&mut self, page: oneshot::Sender<Result<(), Error>>) {
         self.batch.pages.push(page);
     }
 
-    /// Copies a request into the arena of the turn's batch, and returns its part of that.
+    /// Copies a request into the arena of the iteration's batch, and returns its part of that.
     #[inline]
     pub(crate) fn copy_request(&mut self, request: &[u8]) -> Range<usize> {
         let start = self.batch.arena.len();
@@ -203,7 +207,7 @@ impl Reads {
         start..self.batch.arena.len()
     }
 
-    /// The id of the turn's batch.
+    /// The ID of the iteration's batch.
     pub(crate) fn batch_id(&self) -> u64 {
         self.batch_id.0
     }
@@ -222,7 +226,7 @@ impl Reads {
         !self.waiting.is_empty()
     }
 
-    /// Asks consensus for the read index of the turn's reads.
+    /// Asks consensus for the read index of the iteration's reads.
     pub(super) fn hand_over(
         &mut self,
         link: &Link,

@@ -1,4 +1,5 @@
-//! The watch streams of a reactor, and their requests to the watch hub, which go there in one batch each turn.
+//! The watch streams of a reactor, and their requests to the watch hub, which go there in one batch
+//! each iteration.
 
 use std::sync::mpsc::TrySendError;
 
@@ -12,7 +13,7 @@ use crate::{Link, Token, WatchInput};
 #[derive(Debug)]
 pub(crate) struct Watches {
     last_stream: Token,
-    /// The call of each stream, by the stream's id at the hub.
+    /// The call of each stream, by the stream's ID at the hub.
     calls: FxHashMap<u64, CallKey>,
     pub(crate) commands: Commands,
 }
@@ -26,7 +27,7 @@ impl Watches {
         }
     }
 
-    /// Opens a watch stream whose responses go to `call`. Returns its id at the watch hub.
+    /// Opens a watch stream whose responses go to `call`. Returns its ID at the watch hub.
     pub(crate) fn open(&mut self, call: CallKey) -> u64 {
         let stream = self.last_stream.advance();
         self.calls.insert(stream, call);
@@ -49,7 +50,7 @@ impl Watches {
     }
 
     /// Whether the watch hub keeps up with the requests of watch streams.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.commands.has_room()
     }
 
@@ -62,7 +63,8 @@ impl Watches {
         !self.commands.is_empty()
     }
 
-    /// Sends the turn's requests to the hub. If its queue is full, they wait for the next turn.
+    /// Sends the iteration's requests to the hub. If its queue is full, they wait for the next
+    /// iteration.
     pub(super) fn hand_over(&mut self, link: &Link) {
         self.commands.hand_over(|batch| match link.watch.try_send(WatchInput::Commands(batch)) {
             Err(TrySendError::Full(WatchInput::Commands(batch))) => Some(batch),

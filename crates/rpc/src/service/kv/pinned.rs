@@ -11,7 +11,7 @@ use crate::call::CallInfo;
 use crate::reactor_state::{PendingProposal, ReactorState};
 use crate::service::{self, Next, Result, quota, txn};
 
-/// What the quotas by prefix make of a request that they do not refuse.
+/// The result of the prefix quota check for a request that is not rejected.
 pub(super) struct Judged {
     pub(super) verdict: Verdict,
     /// The encoded transaction around the put, if it is pinned.
@@ -69,7 +69,7 @@ pub(crate) fn unwrap_reply(reply: &mut apply::Reply) -> bool {
 /// Handles a request again that has not run. It is not pinned this time, so a value that keeps changing cannot starve it.
 pub(crate) fn retry(reactor: &mut ReactorState, proposal: PendingProposal) -> Result<Next> {
     let PendingProposal { call, data, attachment } = proposal;
-    // The request must not wait for its own claim.
+    // The request must not wait for its own quota reservation.
     drop(attachment);
     let entry = InternalRequestRef::decode(&data).expect("this reactor has encoded it");
     let Some(OpRef::Put(request)) = entry.op else { unreachable!("only puts are pinned") };

@@ -1,4 +1,4 @@
-//! Checks and converts the settings that apply gets at the start, and anew after each change.
+//! Validates and converts the state machine's settings, at startup and on each change.
 
 use settings::ExtraSettings;
 
@@ -7,7 +7,7 @@ use crate::{Config, LaunchError};
 /// The settings of the state machine that can change while it runs.
 ///
 /// # Errors
-/// If the quotas by prefix are malformed, or the retention is too short.
+/// If the prefix quotas are malformed, or the retention is too short.
 pub(crate) fn apply_settings(
     config: &Config,
     extra: &ExtraSettings,

@@ -1,5 +1,6 @@
-//! Checks the TLS files of a change before they are loaded. A start waits for a pipe and accepts a missing revocation list.
-//! In a running member, the first would block all further changes, and the second would lock out every client.
+//! Checks the TLS files of a change before they are loaded. Startup waits for a pipe and accepts a
+//! missing revocation list. In a running member, the first would block all further changes, and the
+//! second would lock out every client.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,7 +12,8 @@ use crate::Config;
 /// The size in bytes above which no file is loaded. `tls` has lower limits for some kinds of files.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The TLS files that were pipes or devices at the start. They were read then, and are not read again.
+/// The TLS files that were pipes or devices at startup. They were read then, and are not read
+/// again.
 #[derive(Clone, Debug)]
 pub(crate) struct StartPipes(Vec<PathBuf>);
 
@@ -45,7 +47,9 @@ impl StartPipes {
             for (old, new) in
                 [(&running.cert, &wanted.cert), (&running.client_cert, &wanted.client_cert)]
             {
-                if let Some(path) = new.as_ref().filter(|_| old != new) {
+                if let Some(path) = new
+                    && old != new
+                {
                     wanted.check_dates(path).map_err(|error| error.to_string())?;
                 }
             }

@@ -25,7 +25,7 @@ pub(super) struct Peer {
 pub(super) struct Answers {
     /// The members that [count](counts).
     pub(super) peers: Vec<Peer>,
-    /// The ids of those that do not count, and have other data.
+    /// The IDs of those that do not count, and have other data.
     pub(super) differing_learners: Vec<u64>,
 }
 
@@ -99,7 +99,8 @@ pub(super) async fn fetch_all(
     answers
 }
 
-/// Whether a member's hash can raise CORRUPT or stop a start; `None` for a learner that does not say whether it is a standby.
+/// Whether a member's hash can raise CORRUPT or fail startup; `None` for a learner that does not
+/// say whether it is a standby.
 // DIFF(etcd): in etcd every learner counts.
 async fn counts(member: &Member, pages: &PageClient) -> Option<bool> {
     if !member.is_learner {

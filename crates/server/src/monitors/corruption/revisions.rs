@@ -1,4 +1,4 @@
-//! The comparison of all revisions at intervals.
+//! The periodic corruption check, over all revisions.
 
 use cluster::hex;
 use mvcc::KvHash;

@@ -1,4 +1,4 @@
-//! The comparison with the other members before clients are served.
+//! The initial corruption check, which runs before clients are served.
 
 use std::fmt;
 use std::time::Duration;

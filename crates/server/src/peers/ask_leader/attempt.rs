@@ -1,4 +1,4 @@
-//! Carries one attempt of the relay to the leader, and reports the answers.
+//! Sends one attempt of the relay to the leader, and reports the responses.
 
 use std::io;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(super) struct Sender {
 impl Sender {
     pub(super) async fn run(self) {
         let end = if self.attempt.leader == self.requests.state.member_id {
-            // Whatever has no answer by then is asked again.
+            // Requests without a response by then are retried.
             let _ = tokio::time::timeout(self.timeout(), self.ask_here()).await;
             End::Whole
         } else {
@@ -123,7 +123,7 @@ async fn answer_here(request: Request, requests: &PeerRequests) -> Option<Leader
     }
 }
 
-/// `Some(None)` if the lease does not exist, and `None` if the question must be asked again.
+/// `Some(None)` if the lease does not exist, and `None` if the request must be retried.
 fn conclusive<T>(result: Result<T, LeaseRefusal>) -> Option<Option<T>> {
     match result {
         Ok(value) => Some(Some(value)),

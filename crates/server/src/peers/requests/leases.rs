@@ -1,4 +1,4 @@
-//! Passes questions about leases to consensus, for this member's clients and for other members.
+//! Passes lease requests to consensus, for this member's clients and for other members.
 
 use replica::{Event, LeaseAnswer, LeaseQuestion};
 use transport::LeaseRefusal;
@@ -6,11 +6,12 @@ use transport::LeaseRefusal;
 use super::PeerRequests;
 use crate::shared::failpoint::reach_in_task;
 
-/// The most lists of keys that apply is asked for at a time, so that a burst leaves room in its queue.
+/// The maximum number of concurrent key-list requests to apply, so that a burst cannot fill its
+/// queue.
 pub(super) const KEY_LISTS_MAX: usize = 64;
 
 impl PeerRequests {
-    /// Notes that consensus has taken one of these questions from its queue.
+    /// Records that consensus has dequeued a lease request.
     pub(crate) fn on_lease_question_taken(&self) {
         self.queued_questions.add_permits(1);
     }
@@ -20,7 +21,7 @@ impl PeerRequests {
         self.waiting.lock().leases.answer(token, answer);
     }
 
-    /// Renews a lease. Returns its new time to live.
+    /// Renews a lease. Returns its new TTL.
     pub(crate) async fn renew(&self, id: i64) -> Result<i64, LeaseRefusal> {
         reach_in_task!(beforeServeHTTPLeaseRenew);
         reach_in_task!(beforeCheckpointInLeaseRenew);
@@ -29,7 +30,7 @@ impl PeerRequests {
         Ok(lease.ttl)
     }
 
-    /// The remaining time to live of a lease, with its keys if they are wanted.
+    /// The remaining TTL of a lease, with its keys if they are wanted.
     pub(crate) async fn time_to_live(
         &self,
         id: i64,
@@ -42,7 +43,7 @@ impl PeerRequests {
         }
         let lease = self.ask_consensus(LeaseQuestion::TimeToLiveBeforeKeys(id)).await?;
         let _permit = self.key_lists.acquire().await;
-        // Without the box, every renewal would have room for a command.
+        // Without the box, every keep-alive future would be large enough for a command.
         let listing = Box::pin(self.command(apply::Command::KeysOfLease(id)));
         let Some(apply::Answer::KeysOfLease(keys)) = listing.await else {
             return Err(LeaseRefusal::Timeout);
@@ -50,7 +51,8 @@ impl PeerRequests {
         Ok(apply::LeaseTtl { keys: keys.ok_or(LeaseRefusal::NotFound)?, ..lease })
     }
 
-    /// The lease after the question, without its keys. The sender limits the wait, and repeats a question that is refused.
+    /// Returns the lease's state after the request, without its keys. The sender sets the timeout,
+    /// and retries a rejected request.
     async fn ask_consensus(
         &self,
         question: LeaseQuestion,
@@ -59,7 +61,7 @@ impl PeerRequests {
         let queued = self.queued_questions.acquire().await.map_err(|_| LeaseRefusal::NotPrimary)?;
         let place = self.consensus.reserve().await.map_err(|_| LeaseRefusal::NotPrimary)?;
         let (token, answer) = self.waiting.lock().add_lease_question();
-        // Consensus gives the permit back, so a question holds none while it waits for a quorum.
+        // Consensus gives the permit back, so a request holds none while it waits for a quorum.
         queued.forget();
         place.send(Event::Lease { token, question });
         match answer.await {

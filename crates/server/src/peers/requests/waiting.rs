@@ -38,7 +38,7 @@ impl Waiting {
         self.last_token.0
     }
 
-    /// Adds a task that waits for a read index. Returns the read's id.
+    /// Adds a task that waits for a read index. Returns the read's ID.
     pub(super) fn add_read(&mut self) -> (u64, oneshot::Receiver<Result<(), Error>>) {
         let id = self.next_token();
         (id, self.reads.add(id))
@@ -50,20 +50,21 @@ impl Waiting {
         (token, self.answers.add(token))
     }
 
-    /// Adds a task that waits for the answer of consensus about a lease. Returns the question's token.
+    /// Registers a task that waits for consensus to handle a lease request. Returns the request's
+    /// token.
     pub(super) fn add_lease_question(&mut self) -> (u64, oneshot::Receiver<LeaseAnswer>) {
         let token = self.next_token();
         (token, self.leases.add(token))
     }
 
-    /// Adds a task that waits until its proposal is applied. Returns the proposal's id.
+    /// Adds a task that waits until its proposal is applied. Returns the proposal's ID.
     pub(super) fn add_proposal(&mut self) -> (u64, oneshot::Receiver<Result<(), Error>>) {
         let id = self.ids.next_id();
         (id, self.proposals.add(id))
     }
 }
 
-/// Tasks that wait for answers of one kind, by the ids of their requests.
+/// Tasks that wait for answers of one kind, by the IDs of their requests.
 pub(super) struct Waiters<T>(BTreeMap<u64, oneshot::Sender<T>>);
 
 impl<T> Default for Waiters<T> {
@@ -74,7 +75,7 @@ impl<T> Default for Waiters<T> {
 
 impl<T> Waiters<T> {
     fn add(&mut self, id: u64) -> oneshot::Receiver<T> {
-        // Ids ascend, and each task gives up after a while, so those that have are soon the first.
+        // IDs ascend, and each task gives up after a while, so those that have are soon the first.
         while let Some(oldest) = self.0.first_entry().filter(|it| it.get().is_closed()) {
             oldest.remove();
         }
@@ -83,7 +84,7 @@ impl<T> Waiters<T> {
         receiver
     }
 
-    /// Ends the wait of a task, if there is one with this id.
+    /// Ends the wait of a task, if there is one with this ID.
     pub(super) fn answer(&mut self, id: u64, answer: T) {
         if let Some(sender) = self.0.remove(&id) {
             // The task may have given up.

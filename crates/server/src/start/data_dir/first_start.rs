@@ -1,4 +1,4 @@
-//! Finds out how a member without a log begins: it founds a cluster with others, or joins one that runs.
+//! Decides whether a member without a WAL bootstraps a new cluster or joins an existing one.
 
 use cluster::Cluster;
 use replica::boot::Beginning;
@@ -7,7 +7,7 @@ use transport::Tls;
 use crate::start::{discovery, join, resolve};
 use crate::{Config, LaunchError};
 
-/// Finds the beginning from the flags and from the other members.
+/// Makes that decision from the flags and from the other members.
 pub(super) fn by_flags(
     config: &Config,
     joins_only_once: bool,

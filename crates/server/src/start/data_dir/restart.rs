@@ -1,4 +1,4 @@
-//! The start of a member that has run before.
+//! Restarts a member from its existing data.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use super::launch_error;
 use crate::LaunchError;
 use crate::start::version_check;
 
-/// Makes the parts of a member whose log has this state.
+/// Makes the parts of a member whose WAL has this state.
 pub(super) fn resume<D: Disk>(
     opened: Opened<D>,
     state: State,

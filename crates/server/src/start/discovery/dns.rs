@@ -9,7 +9,8 @@ use tracing::{info, warn};
 
 use crate::{Config, LaunchError, Url};
 
-/// As in etcd, only `resolv.conf` limits the lookups: a member that skips a slow record would found another cluster.
+/// As in etcd, only `resolv.conf` limits the lookups: a member that skips a slow record would
+/// bootstrap another cluster.
 const NO_LIMIT: Duration = Duration::MAX;
 
 /// Looks up the members. Records have no member names: this member recognizes its own by the address, and numbers the
@@ -65,7 +66,8 @@ pub(super) fn members(
     Ok(initial)
 }
 
-/// `host:port` as in a peer URL. As in etcd it has no final dot, which would change the member's id.
+/// `host:port` as in a peer URL. As in etcd it has no final dot, which would change the member's
+/// ID.
 fn address(endpoint: &Endpoint) -> String {
     format!("{}:{}", endpoint.record.target, endpoint.record.port)
 }

@@ -10,7 +10,7 @@ use std::num::NonZeroUsize;
 use client::KeyValue;
 use cluster::InitialCluster;
 
-/// Why a member can't found a cluster with this token.
+/// Why a member can't bootstrap a cluster with this token.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error("discovery: size key not found")]
@@ -21,7 +21,7 @@ pub(super) enum Error {
     Full,
     #[error("discovery: invalid peer URL in {0:?}")]
     InvalidUrl(String),
-    // DIFF(etcd): etcd merges them into one member, whose id none of them has.
+    // DIFF(etcd): etcd merges them into one member, whose ID none of them has.
     #[error(
         "discovery: several members are named {0:?}; give each its own --name, and use a new token"
     )]
@@ -76,7 +76,7 @@ impl Registry {
         self.founders.len() == self.size
     }
 
-    /// Whether this is the key of a founder.
+    /// Whether this is the key of an initial member.
     pub(super) fn has(&self, key: &str) -> bool {
         self.founders.iter().any(|(found, _)| found == key)
     }

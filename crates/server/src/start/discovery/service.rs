@@ -1,4 +1,5 @@
-//! v3 discovery: registers this member at another etcd cluster, and waits until all founders have done so.
+//! v3 discovery: registers this member at another etcd cluster, and waits until all initial members
+//! have done so.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -14,13 +15,14 @@ use super::registry::{Error, Keys, Registry};
 use crate::shared::spawn::new_runtime;
 use crate::{Config, DiscoveryLogin, DiscoveryService, LaunchError};
 
-/// The pause after a failed request doubles from the first to the second, as in etcd.
+/// The bounds of the exponential backoff after a failed request, as in etcd.
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(256);
 /// Servers disconnect clients that ping too often, and Go's library raises lower values to this, too.
 const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
 
-/// Returns the founders. Blocks for as long as some are missing, or the service is unavailable.
+/// Returns the initial members. Blocks for as long as some are missing, or the service is
+/// unavailable.
 pub(super) fn members(
     config: &Config,
     settings: &DiscoveryService,
@@ -71,7 +73,7 @@ async fn join(
     }
 }
 
-/// A member that wants to be a founder.
+/// A member that wants to be an initial member.
 struct Candidate<'a> {
     client: Client,
     keys: &'a Keys,
@@ -79,13 +81,14 @@ struct Candidate<'a> {
     registration: String,
     /// Whether this run has written the value. An earlier one may have used another name.
     has_registered: bool,
-    /// The keys of the founders that the log has shown.
+    /// The keys of the initial members that the log has shown.
     logged: BTreeSet<String>,
 }
 
 impl Candidate<'_> {
-    /// Reads the registry. Then returns the cluster, registers, or waits for a change. Each step begins with what the
-    /// service has, so that neither a lost connection nor a compaction can hide a founder.
+    /// Reads the registry. Then returns the cluster, registers, or waits for a change. Each step
+    /// begins with what the service has, so that neither a lost connection nor a compaction can
+    /// hide an initial member.
     async fn step(&mut self) -> Result<Option<InitialCluster>, Error> {
         let Keys { size, members, own } = self.keys;
         let size = self.client.get(size.as_str()).await?;

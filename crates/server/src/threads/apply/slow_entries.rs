@@ -24,7 +24,7 @@ pub(super) struct Stopwatch<'a, C> {
     pub(super) expected: Duration,
     /// When the previous entry was applied.
     pub(super) since: Duration,
-    /// The ids of the requests that took at least [`COSTLY`], with their times.
+    /// The IDs of the requests that took at least [`COSTLY`], with their times.
     pub(super) costly: Vec<(u64, Duration)>,
 }
 

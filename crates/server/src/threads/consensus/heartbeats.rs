@@ -1,5 +1,5 @@
-//! Detects heartbeats that are sent late, which is the first sign of a leader that lacks processor time or was
-//! suspended for a while.
+//! Detects heartbeats that are sent late, which is the first sign of a leader that lacks CPU time
+//! or was suspended for a while.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,8 +24,8 @@ impl Heartbeats {
         2 * self.interval
     }
 
-    /// Notes that a heartbeat to `follower` is sent at `now`. Returns by how much the time since the last one exceeds
-    /// the expected time.
+    /// Records that a heartbeat to `follower` is sent at `now`. Returns by how much the time since
+    /// the last one exceeds the expected time.
     pub(super) fn on_sent(&mut self, follower: u64, now: Duration) -> Option<Duration> {
         let Some(before) = self.sent_at.insert(follower, now) else {
             let oldest = now.saturating_sub(self.interval * FORGOTTEN_INTERVALS);

@@ -1,4 +1,4 @@
-//! Reads entries from the log's files for followers that are far behind.
+//! Reads entries from the WAL for followers that are far behind.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use tokio::sync::mpsc::Sender;
 use tracing::{info, warn};
 use wal::Lookup;
 
-/// Performs lookups on helper threads, so that neither consensus nor the log's writes wait for them.
+/// Performs lookups on helper threads, so that neither consensus nor WAL writes wait for them.
 #[derive(Clone)]
 pub(super) struct LogReader {
     pub(super) wal_dir: PathBuf,

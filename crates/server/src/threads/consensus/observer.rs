@@ -14,7 +14,7 @@ use tracing::{debug, info, warn};
 
 use super::heartbeats::Heartbeats;
 
-/// A transfer of leadership that is under way.
+/// A transfer of leadership that is in progress.
 struct Transfer {
     from: u64,
     to: u64,

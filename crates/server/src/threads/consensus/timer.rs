@@ -1,6 +1,7 @@
 //! The thread `ticks`, which runs consensus when its time has come and no event has.
 //!
-//! A timer of tokio would wake its thread twice for each tick, and once more whenever a visitor of consensus sets it.
+//! A timer of tokio would wake its thread twice for each tick, and once more whenever a thread that
+//! runs consensus inline sets it.
 
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use rpc::SharedTask;
 use crate::LaunchError;
 use crate::shared::spawn::start_thread;
 
-/// Gives consensus a turn at a given time. The thread ends when this is dropped.
+/// Runs consensus at a given time. The thread ends when this is dropped.
 pub(super) struct Timer {
     thread: Sender<Duration>,
     /// The time that the thread was last told.

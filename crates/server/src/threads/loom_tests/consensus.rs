@@ -40,8 +40,8 @@ fn run_apply(applied: &AppliedIndex, queue: &SyncSender<Event>, change: Option<u
     }
 }
 
-/// Takes batches as `Consensus::receive` does, and waits for the applied index from its turn `first_waiting` on. Returns the
-/// index that it knows when it sleeps for good.
+/// Takes batches as `Consensus::receive` does, and waits for the applied index from its iteration
+/// `first_waiting` on. Returns the index that it knows when it sleeps for good.
 fn run_consensus(
     applied: &AppliedIndex,
     queue: &Receiver<Event>,

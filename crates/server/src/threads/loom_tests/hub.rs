@@ -18,8 +18,9 @@ use super::{model, spawn};
 /// All schedules share the metrics, because creating them takes longer than a schedule.
 static METRICS: LazyLock<Arc<Metrics>> = LazyLock::new(|| Arc::new(Metrics::new()));
 
-/// Checks that a watcher of all revisions has got each event when the watch thread sleeps for good. Apply's events lack the
-/// previous row, so with `prev_kv` each of them makes the watcher fall behind.
+/// Checks that a watcher of all revisions has got each event when the watch thread sleeps for good.
+/// Apply's events lack the previous key-value pair, so with `prev_kv` each of them makes the
+/// watcher fall behind.
 fn check(puts: usize, prev_kv: bool) {
     model(4, move || {
         let (mut backend, _committer) =

@@ -10,7 +10,7 @@ use rpc::State;
 use tracing::info;
 use transport::human_size;
 
-/// Measures the compaction that is under way.
+/// Measures the compaction that is in progress.
 #[derive(Debug, Default)]
 pub(super) struct CompactionMeter {
     began: Option<Duration>,
@@ -21,7 +21,8 @@ pub(super) struct CompactionMeter {
 }
 
 impl CompactionMeter {
-    /// Measures a tick, which took this long. `was_busy` says whether a compaction was under way before it.
+    /// Measures a tick, which took this long. `was_busy` says whether a compaction was in progress
+    /// before it.
     pub(super) fn on_tick(
         &mut self,
         metrics: &Metrics,
@@ -33,7 +34,9 @@ impl CompactionMeter {
         let steps = std::mem::replace(&mut self.steps, stats.compaction_steps);
         let index_steps = std::mem::replace(&mut self.index_steps, stats.index_prunes);
         if self.steps == steps {
-            self.began = self.began.filter(|_| was_busy);
+            if !was_busy {
+                self.began = None;
+            }
             return;
         }
         self.began.get_or_insert(now);

@@ -1,4 +1,4 @@
-//! Logs changes of the members, in etcd's words.
+//! Logs membership changes, in etcd's words.
 
 use cluster::{Cluster, Member};
 use daemon::log::List;

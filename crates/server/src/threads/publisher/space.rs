@@ -1,4 +1,5 @@
-//! Shows the quotas by prefix, and what a member does to free space, in its log and its metrics. Without these settings it has neither.
+//! Shows the prefix quotas, and what a member does to free space, in its log and its metrics.
+//! Without these settings it has neither.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 
 use super::retry::Failure;
 
-/// The time limit for connecting and for one call together.
+/// The timeout for connecting and for one call together.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// This is shorter, so that a lookup without an answer fails with its own error.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(9);

@@ -111,7 +111,7 @@ impl WatchStage {
             }
             WatchInput::Restored(reader) => self.hub.handle_restore(reader),
             WatchInput::WatchedKeys { from, key_bytes_max, answer } => {
-                // The page may have stopped waiting.
+                // The endpoint may have stopped waiting.
                 let _ = answer.send(self.hub.watched_keys(from, key_bytes_max));
             }
             WatchInput::Commands(commands) => {
@@ -139,7 +139,8 @@ impl WatchStage {
         self.metrics.debugging_mvcc_pending_events_total.set(stats.pending_events as i64);
     }
 
-    /// Records how long sending took. etcd measures each message; here, all messages of a turn are sent together.
+    /// Records how long sending took. etcd measures each message; here, all messages of an event
+    /// loop iteration are sent together.
     fn measure(&self, sent: &Sent, took: Duration) {
         let metrics = &self.metrics;
         metrics.debugging_mvcc_events_total.inc_by(sent.events);
@@ -193,7 +194,7 @@ fn reach_responses(responses: &[Response]) {
     }
 }
 
-/// The numbers of events and messages that a turn sends.
+/// The numbers of events and messages that an event loop iteration sends.
 #[derive(Default)]
 struct Sent {
     events: u64,

@@ -1,4 +1,4 @@
-//! The events that wait for room in the queue of the watch thread.
+//! The events that wait for capacity in the queue of the watch thread.
 
 use std::sync::Arc;
 use std::sync::mpsc::TrySendError;

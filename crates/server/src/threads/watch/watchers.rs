@@ -1,4 +1,4 @@
-//! Apply's way to the watch hub, on which it never waits for the hub's work.
+//! Apply's non-blocking interface to the watch hub.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,7 +38,7 @@ impl Watchers {
         Self { queue, queued: 0, unsent: UnsentEvents::default(), stage, is_watched }
     }
 
-    /// Whether events wait for room in the queue. [`Watchers::notify`] offers them again.
+    /// Whether events wait for capacity in the queue. [`Watchers::notify`] offers them again.
     pub(crate) fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
@@ -84,7 +84,7 @@ impl Watchers {
     }
 }
 
-/// Makes the hub's thread take a turn. With a full queue it does anyway.
+/// Wakes the hub's thread. If the queue is full, it runs anyway.
 fn wake(queue: &SyncSender<WatchInput>, queued: &mut u64) {
     *queued += u64::from(queue.try_send(WatchInput::Events(Vec::new())).is_ok());
 }

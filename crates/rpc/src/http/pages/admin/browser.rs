@@ -11,8 +11,8 @@ use http::{HeaderMap, Method};
 const FROM_WEB_PAGE: &str = "this page does not accept requests from web pages (with an Origin, Referer or Sec-Fetch-Site header, or from a browser's script); use etcdctl or curl";
 const UNKNOWN_HOST: &str = "a browser may not open this page under a host name that the member does not know, because of DNS rebinding; use the member's address, add the name to --host-whitelist, or use etcdctl or curl";
 
-/// Accepts the requests of programs, and an address that the user has typed into a browser. `is_own_name` tells whether a
-/// host name is certain to belong to this member.
+/// Accepts the requests of non-browser clients, and an address that the user has typed into a
+/// browser. `is_own_name` tells whether a host name is certain to belong to this member.
 ///
 /// # Errors
 /// The reason for the client.

@@ -97,36 +97,36 @@ impl Line<'_> {
         let branch =
             |at: usize, succeeded| txns.get(at).map_or(&[][..], |txn| txn.branch(succeeded)).iter();
         let mut open = vec![branch(0, outcome.succeeded).zip(&outcome.responses)];
-        let mut reads_room = READS_BYTES_MAX;
-        let mut deletions_room = EMPTY_DELETIONS_BYTES_MAX;
+        let mut reads_budget = READS_BYTES_MAX;
+        let mut deletions_budget = EMPTY_DELETIONS_BYTES_MAX;
         let mut left_out = 0;
         while let Some(ops) = open.last_mut() {
             let Some((op, done)) = ops.next() else {
                 open.pop();
                 continue;
             };
-            let (room, deleted) = match (op, done) {
+            let (budget, deleted) = match (op, done) {
                 (CommittedOp::Txn(at), OpOutcome::Txn { succeeded, responses }) => {
                     open.push(branch(*at, *succeeded).zip(responses));
                     continue;
                 }
                 (CommittedOp::Empty | CommittedOp::Txn(_), _) => continue,
-                (_, OpOutcome::Range(_)) => (Some(&mut reads_room), 0),
+                (_, OpOutcome::Range(_)) => (Some(&mut reads_budget), 0),
                 (_, OpOutcome::DeleteRange(delete)) if delete.deleted == 0 => {
-                    (Some(&mut deletions_room), 0)
+                    (Some(&mut deletions_budget), 0)
                 }
                 (_, OpOutcome::DeleteRange(delete)) => (None, delete.deleted),
                 _ => (None, 0),
             };
-            if matches!(room, Some(0)) {
+            if matches!(budget, Some(0)) {
                 left_out += 1;
                 continue;
             }
             let before = self.out.len();
             self.out.push_str(if self.out.ends_with('[') { "" } else { "," });
             self.operation(op, deleted);
-            if let Some(room) = room {
-                *room = room.saturating_sub(self.out.len() - before);
+            if let Some(budget) = budget {
+                *budget = budget.saturating_sub(self.out.len() - before);
             }
         }
         self.out.push(']');

@@ -11,10 +11,10 @@ use crate::call::users::CredentialsId;
 use crate::call::{CANCELED, ConnectionKey};
 use crate::observe::KeptMessage;
 
-const PATIENCE: Duration = Duration::from_secs(7);
+const TIMEOUT: Duration = Duration::from_secs(7);
 const PUT: Outcome = Outcome::Put(PutOutcome { revision: 5, prev_kv: None });
 
-/// A logger with one call, whose put ann has handed over.
+/// A logger with one call, whose put ann has submitted.
 struct Fixture {
     logger: Logger,
     call: CallInfo,
@@ -95,13 +95,13 @@ fn a_write_that_has_timed_out_is_unknown_until_it_is_applied() {
         it.logger.note_expired(9, it.call.key);
         it.logger.on_result(it.call.key, Err(&status), begun);
         it.end(&status);
-        it.logger.tick(begun + PATIENCE / 2, PATIENCE);
+        it.logger.tick(begun + TIMEOUT / 2, TIMEOUT);
         assert_eq!(it.lines(), json!([]));
-        it.logger.tick(begun + PATIENCE, PATIENCE);
-        it.logger.tick(begun + 2 * PATIENCE, PATIENCE);
+        it.logger.tick(begun + TIMEOUT, TIMEOUT);
+        it.logger.tick(begun + 2 * TIMEOUT, TIMEOUT);
         assert_eq!(it.lines(), json!([[status.code.name(), "unknown", null, null]]));
         it.logger.on_late_result(9, Applied::new(Some(PUT), None), &Status::OK, begun);
-        it.logger.close(begun + 3 * PATIENCE);
+        it.logger.close(begun + 3 * TIMEOUT);
         assert_eq!(it.lines(), json!([["OK", null, 5, true]]));
     }
 }
@@ -125,7 +125,7 @@ fn the_end_of_a_call_does_not_decide_the_outcome_of_its_write() {
 fn a_write_without_an_outcome_is_not_kept_for_ever() {
     let mut it = Fixture::new();
     it.end(&CANCELED);
-    it.logger.tick(it.call.begun + Duration::from_secs(60 * 60), PATIENCE);
+    it.logger.tick(it.call.begun + Duration::from_secs(60 * 60), TIMEOUT);
     assert!(!it.logger.is_open(it.call.key));
     assert_eq!(it.lines(), json!([["Canceled", "unknown", null, null]]));
 }
@@ -133,18 +133,18 @@ fn a_write_without_an_outcome_is_not_kept_for_ever() {
 #[test]
 fn a_flood_cannot_take_the_only_line_of_a_write_that_may_have_run() {
     let ends: [fn(&mut Logger, Instant); 2] =
-        [Logger::close, |logger, now| logger.tick(now + Duration::from_secs(60 * 60), PATIENCE)];
+        [Logger::close, |logger, now| logger.tick(now + Duration::from_secs(60 * 60), TIMEOUT)];
     for end in ends {
         let mut it = Fixture::new();
         it.logger.log.charge(Account::UnknownOutcome, 1 << 20);
         it.end(&CANCELED);
-        it.logger.tick(it.call.begun + PATIENCE, PATIENCE);
+        it.logger.tick(it.call.begun + TIMEOUT, TIMEOUT);
         let mut summary = Lines::default();
         it.logger.hand_over();
         it.logger.log.take(&mut summary);
         let summary: Value = serde_json::from_str(&summary.text).expect("one line");
         assert_eq!(summary["method"], "AccessLog/Omitted");
-        end(&mut it.logger, it.call.begun + PATIENCE);
+        end(&mut it.logger, it.call.begun + TIMEOUT);
         assert_eq!(it.lines(), json!([["Canceled", "unknown", null, null]]));
     }
 }

@@ -1,9 +1,9 @@
-//! Limits what a client can make this member keep in memory: incomplete requests, requests whose responses have no room
-//! yet, and responses that it does not read.
+//! Backpressure: bounds the memory that a client can occupy with incomplete requests, queued
+//! requests and unread responses.
 //!
-//! Unsent large ranges hold up only further large ranges. Since only its response shows the size of a range, a congested
-//! connection gives each range a *trial*: it is read until it exceeds [`Account::SMALL_BYTES_MAX`]. If it does, it waits
-//! for room and is read again.
+//! Unsent large ranges hold up only further large ranges. Since only its response shows the size of
+//! a range, a congested connection reads each range speculatively (a *trial*), until it exceeds
+//! [`Account::SMALL_BYTES_MAX`]. If it does, it waits for capacity and is read again.
 
 use api::service::Rpc;
 use http2::{Account, ErrorCode, Server, StreamId};
@@ -28,19 +28,20 @@ pub(super) const RESPONSES_MAX: usize = 32 << 20;
 /// complete, and other connections need workers, too.
 const JOBS_MAX: usize = 4;
 
-/// The stream id under which an incomplete header block is counted as an incomplete request; no stream has it.
+/// The stream ID under which an incomplete header block is counted as an incomplete request; no
+/// stream has it.
 const UNFINISHED_HEAD: StreamId = StreamId(0);
 
-/// The requests for whose responses a connection has room.
+/// Which responses a connection has buffer capacity for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Room {
+pub(super) enum Capacity {
     All,
     /// All but ranges that prove large.
     Small,
     Nothing,
 }
 
-/// Prepares a call that begins with [`Room::Small`]. What it sends counts as small, even if it is a range stream:
+/// Prepares a call that begins with [`Capacity::Small`]. What it sends counts as small, even if it is a range stream:
 /// otherwise nothing would limit the number of such calls.
 #[cold]
 pub(super) fn begin_congested(engine: &mut Server, call: &mut CallInfo) {
@@ -59,21 +60,21 @@ impl Http2 {
         if total <= max || max < RESPONSES_MAX {
             return total > max;
         }
-        let free = self.oversized_response.filter(|_| account == Account::Bulk);
+        let exempt = if account == Account::Bulk { self.oversized_response } else { None };
         self.engine.unsent_up_to(account)
-            > max + free.map_or(0, |stream| self.engine.unsent(stream))
+            > max + exempt.map_or(0, |stream| self.engine.unsent(stream))
     }
 
     /// Which new requests may begin.
-    pub(super) fn room(&self, reactor: &ReactorState) -> Room {
+    pub(super) fn capacity(&self, reactor: &ReactorState) -> Capacity {
         match self.is_full(Account::Bulk, reactor) {
-            false => Room::All,
-            true if self.is_full(Account::Calls, reactor) => Room::Nothing,
-            true => Room::Small,
+            false => Capacity::All,
+            true if self.is_full(Account::Calls, reactor) => Capacity::Nothing,
+            true => Capacity::Small,
         }
     }
 
-    /// Keeps a request until there is room for a small response.
+    /// Keeps a request until there is capacity for a small response.
     pub(super) fn queue_call(
         &mut self,
         stream: StreamId,
@@ -108,9 +109,9 @@ impl Http2 {
         Some(request)
     }
 
-    /// Resumes queued requests as long as there is room for small responses.
+    /// Resumes queued requests as long as there is capacity for small responses.
     pub(super) fn resume_queued_calls(&mut self, reactor: &mut ReactorState) {
-        while let room @ (Room::All | Room::Small) = self.room(reactor)
+        while let capacity @ (Capacity::All | Capacity::Small) = self.capacity(reactor)
             && let Some(stream) = self.queued_calls.pop_front()
         {
             match (self.take_queued(stream, reactor), self.calls.get_mut(&stream)) {
@@ -118,7 +119,7 @@ impl Http2 {
                     self.on_read_ready(stream, read, &request, reactor);
                 }
                 (Some(QueuedRequest::Request(request)), Some(call)) => {
-                    if room == Room::Small {
+                    if capacity == Capacity::Small {
                         begin_congested(&mut self.engine, &mut call.info);
                     }
                     let result = service::dispatch(reactor, &call.info, &request);
@@ -129,7 +130,7 @@ impl Http2 {
         }
     }
 
-    /// Keeps a range stream that has proved large until there is room for it.
+    /// Keeps a range stream that has proved large until there is capacity for it.
     pub(super) fn queue_paused_stream(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         let Some((_, CallState::Stream(CallStream::Range(range)))) = self.call(stream) else {
             return;
@@ -140,7 +141,7 @@ impl Http2 {
         self.resume_paused_streams(reactor);
     }
 
-    /// Resumes range streams as long as there is room for large responses.
+    /// Resumes range streams as long as there is capacity for large responses.
     pub(super) fn resume_paused_streams(&mut self, reactor: &mut ReactorState) {
         while !self.is_full(Account::Bulk, reactor)
             && let Some(stream) = self.paused_streams.pop_front()
@@ -154,7 +155,7 @@ impl Http2 {
         }
     }
 
-    /// Lets further reads of the gateway begin if there is room for responses.
+    /// Lets further reads of the gateway begin if there is capacity for responses.
     pub(super) fn resume_gateway_reads(&mut self, reactor: &ReactorState) {
         if !self.is_full(Account::Calls, reactor)
             && let Some(pages) = &mut self.pages
@@ -187,14 +188,15 @@ impl Http2 {
         self.start_queued_jobs(reactor);
     }
 
-    /// Starts the oldest jobs as long as there is room for responses, or their trials if there is room only for small ones.
+    /// Starts the oldest jobs as long as there is capacity for responses, or their trials if there
+    /// is capacity only for small ones.
     pub(super) fn start_queued_jobs(&mut self, reactor: &mut ReactorState) {
         self.running_jobs.retain(|stream| self.calls.contains_key(stream));
         while self.running_jobs.len() < JOBS_MAX {
-            let (oldest, start): (_, fn(Job)) = match self.room(reactor) {
-                Room::All => (self.queued_jobs.first(), Job::start),
-                Room::Small => (self.untried_jobs.first(), Job::start_trial),
-                Room::Nothing => return,
+            let (oldest, start): (_, fn(Job)) = match self.capacity(reactor) {
+                Capacity::All => (self.queued_jobs.first(), Job::start),
+                Capacity::Small => (self.untried_jobs.first(), Job::start_trial),
+                Capacity::Nothing => return,
             };
             let Some(&stream) = oldest else { return };
             self.unqueue_job(stream);
@@ -211,7 +213,8 @@ impl Http2 {
         }
     }
 
-    /// Whether output refers to memory of the database file, and is copied unless it is written in this turn.
+    /// Whether output refers to memory of the database file, and is copied unless it is written in
+    /// this iteration.
     pub(crate) fn has_borrowed_responses(&self) -> bool {
         !self.borrowed_responses.is_empty()
     }

@@ -9,7 +9,7 @@ use crate::reactor_state::{PendingRead, ReactorState};
 use crate::service::CallState;
 use crate::task::Job;
 
-/// A call from its head to its status.
+/// A call from its headers to its status.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) info: CallInfo,
@@ -18,7 +18,7 @@ pub(super) struct Call {
     /// What is recorded when the call ends; `None` until the one request has arrived.
     pub(super) kept: Option<Kept>,
     pub(super) response: ResponseWriter,
-    /// Whether the response's head is sent.
+    /// Whether the response headers were sent.
     pub(super) head_sent: bool,
     /// Bytes of flow-control window that the client does not get back until the requests in them are handled.
     pub(super) unreleased_window_bytes: usize,

@@ -14,8 +14,9 @@ use crate::reactor::call_owner::CallOwner as _;
 use crate::reactor_state::ReactorState;
 use crate::service::{CallState, CallStream};
 
-/// A client has a round trip to answer the PING of a graceful shutdown before it gets the final GOAWAY anyway, within these
-/// bounds. DIFF(etcd): there it always has the longer time, so a client that is not reading holds up each shutdown for that long.
+/// A client has one RTT to acknowledge the PING of a graceful shutdown before it gets the final
+/// GOAWAY anyway, within these bounds. DIFF(etcd): there it always has the longer time, so a client
+/// that is not reading holds up each shutdown for that long.
 const DRAIN_PING_MIN: Duration = Duration::from_secs(1);
 const DRAIN_PING_MAX: Duration = Duration::from_secs(5);
 

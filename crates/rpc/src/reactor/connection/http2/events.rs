@@ -1,4 +1,4 @@
-//! Events of the HTTP/2 engine: heads and data of requests, resets, PINGs and free windows.
+//! Events of the HTTP/2 engine: headers and data of requests, resets, PINGs and window updates.
 
 use api::service::Rpc;
 use daemon::log::HTTP2_FIELDS_TARGET;
@@ -95,7 +95,7 @@ impl Http2 {
         }
     }
 
-    /// The page requests of this connection, if `stream` is one of them.
+    /// The HTTP requests of this connection, if `stream` is one of them.
     fn page_of(&mut self, stream: StreamId) -> Option<&mut PageStreams> {
         self.pages.as_mut().filter(|pages| pages.has(stream))
     }
@@ -120,7 +120,7 @@ impl Http2 {
         self.engine.limit_streams(reactor.load.streams_max(&reactor.link.limits));
     }
 
-    /// Handles progress of a task that answers a page request.
+    /// Handles progress of a task that serves an HTTP request.
     pub(crate) fn on_page_part(&mut self, part: PagePart, reactor: &mut ReactorState) {
         self.keepalive.on_send();
         let max = reactor.load.unwritten_max(&reactor.link.limits, RESPONSES_MAX);

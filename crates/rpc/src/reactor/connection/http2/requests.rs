@@ -6,7 +6,7 @@ use grpc::server::{Head, MessageReader, Refusal, check_end, missing_request};
 use http2::{Account, StreamId};
 
 use super::Http2;
-use super::back_pressure::{Room, begin_congested};
+use super::back_pressure::{Capacity, begin_congested};
 use super::call::{Call, QueuedRequest};
 use crate::call::users::CredentialsId;
 use crate::call::{CallInfo, CallKey, Flow};
@@ -63,7 +63,7 @@ impl Http2 {
         refusal.send(&mut self.engine, stream);
     }
 
-    /// Handles a piece of a request's body; with `end`, the last one.
+    /// Handles a chunk of a request's body; with `end`, the last one.
     pub(super) fn on_data(
         &mut self,
         stream: StreamId,
@@ -75,7 +75,7 @@ impl Http2 {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         call.unreleased_window_bytes += data.len();
         loop {
-            let room = self.room(reactor);
+            let capacity = self.capacity(reactor);
             let Some(call) = self.calls.get_mut(&stream) else { return };
             let message = match call.input.next(&mut data, max) {
                 Ok(Some(message)) => message,
@@ -95,10 +95,10 @@ impl Http2 {
             );
             match &mut call.state {
                 CallState::Request => {
-                    match room {
-                        Room::All => {}
-                        Room::Small => begin_congested(&mut self.engine, &mut call.info),
-                        Room::Nothing => {
+                    match capacity {
+                        Capacity::All => {}
+                        Capacity::Small => begin_congested(&mut self.engine, &mut call.info),
+                        Capacity::Nothing => {
                             call.kept = reactor.observer.keep(
                                 &call.info,
                                 message,

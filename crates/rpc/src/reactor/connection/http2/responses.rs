@@ -6,7 +6,7 @@ use grpc::server::StatusFields;
 use http2::{Account, Field, StreamId};
 use mvcc::watch::Response;
 
-use super::back_pressure::{RESPONSES_MAX, Room, begin_congested};
+use super::back_pressure::{Capacity, RESPONSES_MAX, begin_congested};
 use super::call::{Call, QueuedRequest};
 use super::{Http2, UNSENT_MAX};
 use crate::call::CallInfo;
@@ -78,7 +78,7 @@ impl CallOwner for Http2 {
         let Some(call) = self.calls.get(&stream) else { return };
         let unsent = self.engine.unsent(stream);
         match &call.state {
-            CallState::Stream(CallStream::Watch(_)) if !reactor.pending.watches.has_room() => {
+            CallState::Stream(CallStream::Watch(_)) if !reactor.pending.watches.has_capacity() => {
                 self.blocked_watch_streams.push(stream);
             }
             CallState::Stream(CallStream::LeaseKeepAlive(keep_alive))
@@ -102,13 +102,14 @@ impl CallOwner for Http2 {
             return;
         }
         let request = read.range_request(arena);
-        match self.room(reactor) {
-            Room::All => {}
-            // A call can queue only one request. A stream of requests is held back by its window instead.
-            Room::Nothing if read.call.rpc.method().kind == Kind::Bidi => {}
-            Room::Nothing if read.is_change() => {}
-            Room::Small => begin_congested(&mut self.engine, &mut read.call),
-            Room::Nothing => {
+        match self.capacity(reactor) {
+            Capacity::All => {}
+            // A call can queue only one request. A stream of requests is throttled by flow control
+            // instead.
+            Capacity::Nothing if read.call.rpc.method().kind == Kind::Bidi => {}
+            Capacity::Nothing if read.is_change() => {}
+            Capacity::Small => begin_congested(&mut self.engine, &mut read.call),
+            Capacity::Nothing => {
                 self.replace_place(stream, request.unwrap_or_default(), reactor);
                 let (read, request) = read.detach(arena);
                 return self.queue_call(stream, QueuedRequest::Read(read, request), reactor);
@@ -173,8 +174,8 @@ impl Http2 {
         }
     }
 
-    /// Chooses the account of a large response. Only ranges can be put off when they prove large, so the responses of
-    /// other calls must hold up those calls.
+    /// Chooses the account of a large response. Only ranges can be deferred when they prove large,
+    /// so the responses of other calls must hold up those calls.
     fn on_large_response(&mut self, stream: StreamId, rpc: Rpc, bytes: usize) {
         let is_oversized = bytes > RESPONSES_MAX
             && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0);
@@ -196,7 +197,7 @@ impl Http2 {
         }
     }
 
-    /// Sends the reactor's frame on a stream, after the response's head if that was not sent yet.
+    /// Sends the reactor's frame on a stream, after the response headers if they were not sent yet.
     pub(super) fn send_frame(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         self.keepalive.on_send();

@@ -13,7 +13,8 @@ use crate::service::{CallState, CallStream, watch};
 const GATHERED_MAX: usize = 15 << 10;
 
 impl Http2 {
-    /// Sends responses of the watch hub, after those that wait already. What the client has no room for waits, too.
+    /// Sends responses of the watch hub, after those that wait already. What the client has no
+    /// capacity for waits, too.
     pub(super) fn send_or_keep_events(
         &mut self,
         stream: StreamId,
@@ -34,9 +35,10 @@ impl Http2 {
             self.send_events(stream, &[], reactor);
             let unsent = self.unsent_events(stream);
             let Some(watch) = self.watch(stream) else { continue };
-            let has_room = watch.outbox.acknowledge(unsent, &mut reactor.pending.watches.commands);
+            let has_capacity =
+                watch.outbox.acknowledge(unsent, &mut reactor.pending.watches.commands);
             // The engine reports when a stream is below its own limit again, but not when the connection is.
-            watch.is_listed = !has_room && unsent.stream <= Unsent::STREAM_MAX;
+            watch.is_listed = !has_capacity && unsent.stream <= Unsent::STREAM_MAX;
             if watch.is_listed {
                 self.ready_watch_streams.push(stream);
             }
