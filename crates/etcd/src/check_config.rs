@@ -1,7 +1,8 @@
-//! `etcd check-config`: says in JSON whether a member would start with these settings. `etcdctl doctor config` shows the result.
+//! `etcd check-config`: reports in JSON whether a member would start with these settings.
+//! `etcdctl doctor config` shows the result.
 //!
-//! The settings pass through the same code as at a start, and the warnings are the lines that this code logs. No file is written,
-//! and no socket is opened.
+//! The settings pass through the same code as at startup, and the warnings are the lines that this
+//! code logs. No file is written, and no socket is opened.
 //!
 //! DIFF(etcd): etcd has no such command.
 
@@ -112,7 +113,8 @@ fn check(arguments: &[String], environment: &Environment) -> Vec<Problem> {
     problems
 }
 
-/// Returns the arguments without the flags that the parser refuses, and its error for each. A start ends at the first.
+/// Returns the arguments without the flags that the parser rejects, and its error for each. A real
+/// startup fails at the first error.
 fn separate_refused(mut arguments: &[String]) -> (Vec<String>, Vec<Problem>) {
     let mut accepted = Vec::new();
     let mut problems = Vec::new();
@@ -144,7 +146,7 @@ fn usage_problem(error: UsageError) -> Problem {
     }
 }
 
-/// Makes the checks of `run` and of the member's launch, and returns their errors.
+/// Runs the checks of `run` and of the member's launch, and returns their errors.
 fn check_options(options: &Options) -> Vec<Problem> {
     options.log_notes();
     if let Some(why) = options.invalid.clone().or(platform::Resources::check_variable().err()) {

@@ -29,7 +29,7 @@ impl goflag::Flag for Flag {
     }
 }
 
-/// Why a command line is refused.
+/// Why a command line is rejected.
 #[derive(Debug)]
 pub(crate) enum UsageError {
     /// `-h` or `-help` was given.
@@ -84,7 +84,7 @@ pub(crate) fn values(parsed: &Parsed) -> Values {
     Values(given.collect())
 }
 
-/// Checks that a text is a valid value for the flag; the error is Go's reason.
+/// Checks that a string is a valid value for the flag; the error is Go's reason.
 pub(crate) fn check(flag: &Declaration, value: &str) -> Result<(), String> {
     match flag.kind {
         _ if flag.is_ignored() => Ok(()),
@@ -112,7 +112,7 @@ pub(crate) fn check(flag: &Declaration, value: &str) -> Result<(), String> {
                 None => Ok(()),
             }
         }
-        // Checked later, as in etcd, with other error texts.
+        // Checked later, as in etcd, with other error messages.
         Kind::Choice(_) if flag.is(&table::LOG_LEVEL) || flag.is(&table::LOG_FORMAT) => Ok(()),
         Kind::Choice(_) => Err("invalid value".to_owned()),
     }

@@ -1,8 +1,8 @@
 //! Reads the configuration file: YAML or JSON whose keys are the names of flags.
 //!
-//! It accepts all that etcd accepts, including keys in any letter case and duplicate keys. It also accepts some
-//! unambiguous forms that etcd refuses: numbers in quotes, durations written as for flags, and a single text instead of
-//! a list.
+//! It accepts all that etcd accepts, including keys in any letter case and duplicate keys. It also
+//! accepts some unambiguous forms that etcd rejects: numbers in quotes, durations written as for
+//! flags, and a single string instead of a list.
 
 mod go_fields;
 mod value;
@@ -31,7 +31,7 @@ pub(crate) struct Contents {
     errors: Vec<String>,
 }
 
-/// Reads a file; the error is the text for the log.
+/// Reads a file. The error is a message to log.
 pub(crate) fn read(path: &str) -> Result<Contents, String> {
     let bytes = read_bytes(path).map_err(|err| match err.kind() {
         io::ErrorKind::IsADirectory => format!("read {path}: is a directory"),
@@ -110,7 +110,7 @@ impl Contents {
         }
     }
 
-    /// Warns of quotas by prefix after the first document, which is the only one that is read.
+    /// Warns of per-prefix quotas after the first document, which is the only one that is read.
     fn check_later_documents(&mut self, text: &str, first_line: usize) {
         let key = table::PREFIX_QUOTAS.name;
         let lines = (1..).zip(text.lines()).skip(first_line);
@@ -122,7 +122,7 @@ impl Contents {
         }
     }
 
-    /// Warns of a second key for the quotas by prefix, which drops the rules of the first.
+    /// Warns of a second key for the per-prefix quotas, which drops the rules of the first.
     fn check_repeated_rules(&mut self, entries: &[(String, Rc<Node>)]) {
         let setting = &table::PREFIX_QUOTAS;
         let mut given = entries.iter().filter(|(key, _)| fold(key) == setting.name);

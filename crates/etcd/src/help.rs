@@ -1,8 +1,8 @@
-//! The texts of `--help` and `--version`, and the usage that follows a command-line error.
+//! The output of `--help` and `--version`, and the usage that follows a command-line error.
 
 use std::fmt::Write as _;
 
-/// etcd's four lines, and one with this program's own version.
+/// etcd's four lines, and one with quorate's own version.
 pub(crate) fn version() -> String {
     let (system, architecture) = platform::go_target();
     format!(

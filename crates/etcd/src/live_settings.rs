@@ -1,5 +1,5 @@
-//! Changes settings while the member runs, at the request of a client or after SIGHUP. New values pass the same checks
-//! as at a start.
+//! Changes settings at runtime, at the request of a client or after SIGHUP. New values pass the
+//! same checks as at startup.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,10 +23,10 @@ use crate::options::{self, Note};
 use crate::restart::Restarter;
 use crate::{file, size};
 
-/// The most requests that wait. Further ones are told to try again.
+/// The capacity of the request queue. Further clients are told to retry.
 pub(crate) const REQUESTS_MAX: usize = 16;
 
-/// The most unknown keys that the answer to a reload names. The log has all.
+/// The maximum number of unknown keys in a reload response. All of them are logged.
 const UNKNOWN_KEYS_MAX: usize = 100;
 
 static REVOCATION_LISTS: [&Setting<Optional<PathBuf>>; 2] =
@@ -38,7 +38,7 @@ pub(crate) struct LiveSettings {
     /// The configuration file, if the settings came from one.
     pub(crate) file: Option<String>,
     pub(crate) member: Reconfigurer,
-    /// Set if the program may restart itself.
+    /// Set if the process may re-exec itself.
     pub(crate) restarter: Option<Arc<Restarter>>,
 }
 
@@ -48,14 +48,15 @@ type Wanted = BTreeMap<String, String>;
 /// What a change may do.
 #[derive(Clone, Copy)]
 struct Permit {
-    /// The rights of the client that has chosen the values; `None` if they are from the configuration file.
+    /// The permissions of the client that has chosen the values; `None` if they are from the
+    /// configuration file.
     rights: Option<SettingsRights>,
     /// Whether the quota may be below the size of the database.
     force: bool,
 }
 
 impl LiveSettings {
-    /// Answers requests on a thread of its own, which ends with the process.
+    /// Serves requests on a dedicated thread until the process exits.
     pub(crate) fn serve(mut self, requests: Receiver<SettingsCall>) -> io::Result<()> {
         let serve = move || requests.into_iter().for_each(|request| self.answer(request));
         thread::Builder::new().name("settings".to_owned()).spawn(serve).map(drop)
@@ -80,7 +81,7 @@ impl LiveSettings {
             Err(refusal) => {
                 let error = refusal.to_string();
                 warn!(error, "refused to change settings; all stay as they were");
-                // A refused value may be a password.
+                // A rejected value may be a password.
                 let names = match action {
                     SettingsAction::Set(wanted) => wanted.into_keys().collect(),
                     SettingsAction::List | SettingsAction::Reload => Vec::new(),
@@ -89,7 +90,7 @@ impl LiveSettings {
             }
         }
         if let Some(answer) = answer {
-            // The client may be gone.
+            // The client may have disconnected.
             let _ = answer.send(result);
         }
     }
@@ -126,7 +127,7 @@ impl LiveSettings {
         });
         let unknown_keys: Vec<String> = unknown_keys.take(UNKNOWN_KEYS_MAX).collect();
         let mut in_file = contents.values;
-        // A setting that counts beside the file stays as it is.
+        // A setting that the file does not override keeps its value.
         let beside = self.values.0.iter().filter(|given| {
             given.setting.is(&table::MAX_CLUSTER_VERSION)
                 && !matches!(given.source, Source::File { .. })
@@ -174,7 +175,7 @@ impl LiveSettings {
         }
     }
 
-    /// Changes all of these settings, or none.
+    /// Applies these settings atomically.
     fn change(
         &mut self,
         wanted: &Wanted,
@@ -194,7 +195,8 @@ impl LiveSettings {
         }
         let (config, extra, log) = options::convert(&values)?;
         let config = self.member.preview(&config)?;
-        // This comes before any file is opened, so that a client without the right learns nothing about files.
+        // This comes before any file is opened, so that an unauthorised client learns nothing about
+        // files.
         if let Some(rights) = permit.rights {
             changed.iter().try_for_each(|change| rights.check_change(change.name))?;
         }
@@ -204,7 +206,7 @@ impl LiveSettings {
             restarter.note_values(values.clone());
         }
         self.values = values;
-        // The lines about the change are written with the more talkative of the two levels.
+        // The change is logged at the more verbose of the old and new levels.
         server::log::set_level(log.level.max(server::log::level()));
         for SettingChange { name, from, to } in &changed {
             info!(name, from, to, "changed a setting");
@@ -229,7 +231,8 @@ impl LiveSettings {
             .with_warnings(warnings))
     }
 
-    /// Checks a new quota. One that the database has reached stops the writes of the whole cluster.
+    /// Validates a new quota. A quota that the database has already reached stops writes across the
+    /// cluster.
     fn check_quota(&self, config: &Config, permit: Permit) -> Result<(), SettingsRefusal> {
         let running = self.member.config().quota();
         let Some(quota) = config.quota().filter(|quota| Some(*quota) != running) else {
@@ -257,8 +260,9 @@ fn needing_restart() -> impl Iterator<Item = &'static Declaration> {
     })
 }
 
-/// Checks that a setting exists and can change, and that the value is of its kind. A size with a unit becomes bytes,
-/// and days become hours, so that the answer shows a value that also works as a flag.
+/// Checks that a setting exists and can change, and that the value is of its kind. A size with a
+/// unit becomes bytes, and days become hours, so that the response shows a value that also works as
+/// a flag.
 fn check(name: &str, value: &str) -> Result<Given, String> {
     let advice = "`etcdctl settings list` shows the settings that can change";
     let setting = settings::find(name).ok_or_else(|| {

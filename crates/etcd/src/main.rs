@@ -41,12 +41,12 @@ use crate::signals::{ImmediateExit, Signals};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A freed buffer of this many KiB returns to the system at once. With mimalloc's default of 32 MiB, a buffer that grows
-/// with a client's request leaves as much again behind for seconds.
+/// Freed buffers of at least this many KiB are returned to the OS immediately. With mimalloc's
+/// default of 32 MiB, a buffer that grows with a request doubles its footprint for seconds.
 const RETURNED_BUFFER_KIB: u64 = 8 << 10;
 
-/// Under a memory limit, so does a buffer of 1 KiB for each so many bytes of the limit: one of 64 KiB with 128 MiB. Large values
-/// would otherwise leave half as much again behind as the member uses.
+/// Under a memory limit, the threshold is 1 KiB per this many bytes of the limit: 64 KiB at 128
+/// MiB. With large values, retained memory would otherwise add 50 % to the member's usage.
 const LIMIT_BYTES_PER_RETURNED_KIB: u64 = 2 << 20;
 
 /// How often freed memory is returned to the system. mimalloc does that only while threads free more, so an idle member
@@ -162,8 +162,9 @@ fn start_failpoints() -> Result<(), failpoints::StartError> {
 /// Names and values of environment variables.
 type Environment = Vec<(String, String)>;
 
-/// The command line, and the environment variables that begin with `ETCD_`. Text that is not UTF-8 is refused: it may
-/// be a path, and a converted one could make the member start with a new, empty data directory.
+/// The command line, and the environment variables that begin with `ETCD_`. Text that is not UTF-8
+/// is rejected: it may be a path, and a converted one could make the member start with a new, empty
+/// data directory.
 fn read_process() -> Result<(Vec<String>, Environment), String> {
     let arguments = std::env::args_os().map(|argument| {
         let text = argument.into_string();
@@ -211,7 +212,7 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     let notify = move |notice| {
         // The member may serve before its launch has returned.
         exit.disable();
-        // If nothing receives the event, the process is about to end.
+        // If nothing receives the event, the process is about to exit.
         let _ = notices.send(Event::Member(notice));
     };
     let launch = LaunchOptions::default()
@@ -240,12 +241,14 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     serve(member, &event_queue, purge)
 }
 
-/// Opens the log, and installs the handlers for panics and signals. Returns `None` after a failure, which it has reported.
+/// Initialises logging, and installs the handlers for panics and signals. Returns `None` after a
+/// failure, which it has reported.
 fn prepare_process(
     program: &str,
     options: &mut Options,
 ) -> Option<(Signals, ImmediateExit, Option<Arc<Restarter>>)> {
-    // This comes first, because a restart holds signals back until then, and opening the log may take seconds.
+    // This comes first, because a restart blocks signals until then, and opening the log may take
+    // seconds.
     let caught = signals::catch(options.file.is_some());
     if let Err(err) = open_log(program, options) {
         daemon::log::print_error(&format!(
@@ -276,7 +279,8 @@ fn prepare_process(
     Some((signals, exit, restarter))
 }
 
-/// Passes each signal to the thread that handles it. A fatal one ends the process at once.
+/// Passes each signal to the thread that handles it. A fatal one terminates the process
+/// immediately.
 fn forward_signals(
     mut signals: Signals,
     immediate_exit: &ImmediateExit,
@@ -290,7 +294,7 @@ fn forward_signals(
             std::process::exit(EXIT_PANIC);
         }
         if signal.is_reload() {
-            // This thread must not wait, because it would miss a signal to end.
+            // This thread must not block, or it would miss a termination signal.
             let _ = reloads.try_send(SettingsCall::signal());
             continue;
         }
@@ -355,12 +359,13 @@ fn open_log(program: &str, options: &mut Options) -> io::Result<()> {
 enum Event {
     /// The member serves clients, or was removed from its cluster.
     Member(MemberNotice),
-    /// The process received a signal to end.
+    /// The process received a termination signal.
     Signal(signals::Signal),
 }
 
-/// Makes a panic in any thread write its message and stack trace to the log, and end the process with Go's exit code.
-/// With a `restarter`, the program starts again instead: for a takeover, and after any panic if it `heals`.
+/// Installs a panic hook that logs the message and stack trace, and exits with Go's exit code. With
+/// a `restarter`, the process re-execs instead: for a failover, and after any panic if `heals` is
+/// set.
 fn end_on_panic(restarter: Option<Arc<Restarter>>, heals: bool) {
     std::panic::set_hook(Box::new(move |panic| {
         let takes_over = panic.payload().is::<server::RestartToTakeOver>();

@@ -1,4 +1,4 @@
-//! Makes a [`Config`] from the command line, the environment and the configuration file.
+//! Builds a [`Config`] from the command line, the environment and the configuration file.
 
 mod config;
 mod discovery;
@@ -44,7 +44,7 @@ pub(crate) struct Options {
     pub(crate) values: Values,
     /// The configuration file, if the settings came from one.
     pub(crate) file: Option<String>,
-    /// The data directory that the member had before the program restarted itself.
+    /// The data directory that the member had before the process restarted itself.
     pub(crate) former_directory: Option<DirectoryId>,
     /// Whether the log also goes to systemd's journal.
     pub(crate) uses_journal: bool,
@@ -54,7 +54,7 @@ pub(crate) struct Options {
     pub(crate) invalid: Option<String>,
 }
 
-/// Why the program ends without running a member.
+/// Why the process exits without running a member.
 #[derive(Debug)]
 pub(crate) enum Refusal {
     /// Print an error and the usage to stderr and exit with code 2, or print the help.
@@ -105,7 +105,8 @@ pub(crate) fn read(
     let file = values.non_empty(&table::CONFIG_FILE);
     let file = file.or(variable.map(|(_, path)| path.as_str()).filter(|path| !path.is_empty()));
     if let Some(path) = file.map(str::to_owned) {
-        // A configuration file replaces all flags and variables, except for the held version.
+        // A configuration file replaces all flags and variables, except for the pinned cluster
+        // version.
         options.notes.extend(Note::ignored_beside_file(&values, environment));
         let held = held_version(&values, environment);
         values = Values::default();
@@ -166,7 +167,7 @@ pub(crate) fn rule_warnings(rules: &str) -> impl Iterator<Item = String> {
     mvcc::quota::Rules::warnings(rules).into_iter().map(|why| format!("--prefix-quotas: {why}"))
 }
 
-/// The options of the pages under `/debug`.
+/// The options of the `/debug` HTTP endpoints.
 pub(crate) fn debug_pages(values: &Values) -> DebugPages {
     DebugPages::default()
         .enabled(values.get(&table::ENABLE_DEBUG_PAGES))

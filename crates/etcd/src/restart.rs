@@ -1,8 +1,9 @@
-//! Restarts the program in its own process after a panic, so that `--self-heal` and a takeover need no supervisor.
+//! Re-execs the binary after a panic, so that `--self-heal` and failover need no supervisor.
 //!
-//! Storage code panics at a damaged page. The start checks all data, and so finds out whether damage was the cause. The other threads
-//! cannot be stopped in order after a panic, so the program is replaced. It then reads no setting and no pipe again, since those may have
-//! changed or be empty. They are handed over instead.
+//! Storage code panics on a corrupted page. Startup verifies all data, and so determines whether
+//! corruption was the cause. The other threads cannot shut down gracefully after a panic, so the
+//! process calls `exec`. The new process inherits its settings and the contents of pipes instead of
+//! rereading them, since settings may have changed and pipes may be empty.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -21,23 +22,25 @@ use crate::signals::ImmediateExit;
 
 /// The environment variable that counts the restarts after short runs.
 const COUNT_VARIABLE: &str = "QUORATE_RESTARTS";
-/// A run that is longer than this sets the count back.
+/// A run longer than this resets the count.
 const SHORT_RUN: Duration = Duration::from_secs(60);
-/// The most restarts in a row after short runs. Repeated replacements stay below this, because their pauses grow.
+/// The crash loop limit: the maximum number of consecutive restarts after short runs. Repeated
+/// member replacements stay below it because they back off.
 const COUNT_MAX: u32 = 8;
 
 /// The device and the inode of a directory.
 pub(crate) type DirectoryId = (u64, u64);
 /// The name of a setting, its text, and its key and line if it is from the configuration file.
 type Row = (String, String, Option<(String, usize)>);
-/// What the restarted program gets, as JSON: the settings, the path of their file, the data directory, and the contents of pipes.
+/// What the restarted process gets, as JSON: the settings, the path of their file, the data
+/// directory, and the contents of pipes.
 type Handover = (Vec<Row>, Option<String>, Option<DirectoryId>, Vec<(PathBuf, Vec<u8>)>);
 
-/// Restarts the program with the settings that it runs with.
+/// Re-execs the binary with its current settings.
 #[derive(Debug)]
 pub(crate) struct Restarter {
     program: Program,
-    /// A second thread that panics waits for this lock until the program is replaced.
+    /// A second thread that panics waits for this lock until the `exec`.
     current: Mutex<Current>,
     file: Option<String>,
     data_dir: PathBuf,
@@ -47,7 +50,7 @@ pub(crate) struct Restarter {
     started: Instant,
 }
 
-/// What changes while the program runs.
+/// State that changes at runtime.
 #[derive(Debug)]
 struct Current {
     values: Values,
@@ -69,12 +72,12 @@ impl Restarter {
         })
     }
 
-    /// Notes the data directory, which the launch may have created.
+    /// Records the data directory, which the launch may have created.
     pub(crate) fn note_directory(&self) {
         self.current().directory = identify(&self.data_dir);
     }
 
-    /// Notes settings that have changed.
+    /// Records settings that have changed.
     pub(crate) fn note_values(&self, values: Values) {
         self.current().values = values;
     }
@@ -83,10 +86,10 @@ impl Restarter {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Restarts the program, or ends it. The lines in the log begin with `feature`.
+    /// Restarts the process, or exits. Log messages are prefixed with `feature`.
     pub(crate) fn restart(&self, feature: &str) -> ! {
         let current = self.current();
-        // From `enable` on, a signal ends the process without a flush.
+        // From `enable` on, a signal terminates the process without a flush.
         daemon::log::flush_briefly();
         if let Some(signal) = self.exit.enable() {
             warn!(signal = signal.name(), "{feature}: ending instead of a restart");
@@ -97,7 +100,7 @@ impl Restarter {
         process::exit(EXIT_PANIC);
     }
 
-    /// Returns only if the program is not replaced, with the reason.
+    /// Returns only if there was no `exec`, with the reason.
     fn replace_program(&self, current: &Current, feature: &str) -> String {
         let count = env::var(COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
         let count = if self.started.elapsed() < SHORT_RUN { count.unwrap_or(0) } else { 0 };
@@ -117,7 +120,7 @@ impl Restarter {
     }
 }
 
-/// The options that a [`Restarter`] has handed over to this program; `None` after any other start.
+/// The options inherited from a [`Restarter`]; `None` after a normal startup.
 pub(crate) fn take_options() -> Option<Options> {
     let taken = Program::take_handover().transpose()?;
     Some(taken.and_then(|bytes| to_options(&bytes)).unwrap_or_else(|error| {
@@ -150,13 +153,14 @@ fn from_row((name, text, place): Row) -> Option<Given> {
     Some(Given { setting: settings::find(&name)?, text, source })
 }
 
-/// Keeps a restarted program from making a new cluster, and from using another data directory. This does not count on the handover,
-/// because an earlier release that was replaced on the disk restarts as this one without any.
+/// Prevents a restarted process from bootstrapping a new cluster or using another data directory.
+/// This does not rely on inherited state: an earlier release whose binary was replaced on disk
+/// re-execs into this one without passing any.
 pub(crate) fn guard(options: &mut Options) -> Result<(), String> {
     if env::var_os(COUNT_VARIABLE).is_none() {
         return Ok(());
     }
-    // The operator has asked for a new cluster at one start, not at each that the member makes itself.
+    // `--force-new-cluster` applies to the operator's startup only, not to automatic restarts.
     options.config.force_new_cluster = false;
     options.config.initial_cluster_existing = true;
     let path = options.config.data_dir();

@@ -1,4 +1,4 @@
-//! Keeps passwords out of the log lines that show settings.
+//! Redacts passwords from logged settings.
 //!
 //! DIFF(etcd): etcd logs them with its command line and its variables.
 

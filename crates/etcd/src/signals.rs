@@ -1,10 +1,11 @@
 //! Handles signals as etcd, a Go program, does.
 //!
-//! SIGTERM and SIGINT stop the member gracefully, and further ones do not cut that short. While the member is still
-//! starting there is nothing to stop, so they end the process at once. Most other signals are ignored, as in Go programs;
-//! they may be sent to a whole process group, or by mistake.
+//! SIGTERM and SIGINT stop the member gracefully, and further ones do not cut that short. While the
+//! member is still starting there is nothing to stop, so they terminate the process immediately.
+//! Most other signals are ignored, as in Go programs; they may be sent to a whole process group, or
+//! by mistake.
 //!
-//! DIFF(etcd): with a configuration file, SIGHUP reads it again. It ends etcd.
+//! DIFF(etcd): SIGHUP reloads the configuration file, if there is one. etcd exits on SIGHUP.
 
 use std::io;
 use std::sync::Arc;
@@ -19,12 +20,12 @@ use signal_hook::low_level::emulate_default_handler;
 use signal_hook::{flag, iterator};
 use stdio::stop::is_first_process;
 
-/// Signals that end a process by default, but that Go programs ignore.
+/// Signals that terminate a process by default, but that Go programs ignore.
 const IGNORED: [i32; 8] = [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGXFSZ, SIGVTALRM, SIGPROF, SIGIO];
-/// Signals that end Go programs with exit code 2 and a stack trace.
+/// Signals that terminate Go programs with exit code 2 and a stack trace.
 const FATAL: [i32; 5] = [SIGQUIT, SIGTRAP, SIGABRT, FAULT.0, SIGSYS];
 
-/// A signal that ends the member, or makes it read its configuration file again.
+/// A signal that stops the member or reloads its configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Signal(i32);
 
@@ -32,12 +33,14 @@ pub(crate) struct Signal(i32);
 #[derive(Debug)]
 pub(crate) struct Signals(iterator::Signals);
 
-/// Whether SIGTERM and SIGINT end the process at once.
+/// Whether SIGTERM and SIGINT terminate the process immediately.
 #[derive(Clone, Debug)]
 pub(crate) struct ImmediateExit {
-    /// During the start, the thread that waits for signals ends the process, so that it can flush the log.
+    /// During startup, the thread that waits for signals terminates the process, so that it can
+    /// flush the log.
     is_starting: Arc<AtomicBool>,
-    /// During a restart, the signal handler ends the process, because that thread may not run again.
+    /// During a restart, the signal handler terminates the process, because that thread may not run
+    /// again.
     is_restarting: Arc<AtomicBool>,
     /// The last of the two signals that has arrived, or 0.
     received: Arc<AtomicUsize>,
@@ -62,7 +65,8 @@ impl ImmediateExit {
     }
 }
 
-/// Installs the handlers for all signals. SIGHUP ends the process unless it `reloads` its settings.
+/// Installs the handlers for all signals. SIGHUP terminates the process unless it `reloads` its
+/// settings.
 pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
     // This comes first, so that no signal finds only the handlers below, and is lost.
     let awaited = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
@@ -99,7 +103,7 @@ impl Signal {
         self.0 == SIGHUP
     }
 
-    /// Whether the process must end without stopping the member gracefully.
+    /// Whether the process must exit without stopping the member gracefully.
     pub(crate) fn is_fatal(self) -> bool {
         FATAL.contains(&self.0)
     }
@@ -116,8 +120,8 @@ impl Signal {
         }
     }
 
-    /// Ends the process with the signal's default action, so that the parent process sees the signal. The first process
-    /// of a container exits with code 0, as in etcd.
+    /// Terminates the process with the signal's default action, so that the parent process sees the
+    /// signal. PID 1 in a container exits with code 0, as in etcd.
     pub(crate) fn raise(self) -> ! {
         daemon::log::flush_briefly();
         if !is_first_process() {

@@ -1,5 +1,5 @@
-//! Access to a cluster: the user's credentials and the TLS options, read from flags by the same rules as in etcd's
-//! tool.
+//! Access to a cluster: the user's credentials and the TLS options, read from flags by the same
+//! rules as in upstream etcdctl.
 
 use cobra::Input;
 use tls::{Connector, Options};
@@ -71,8 +71,8 @@ impl Access {
         Ok(destination)
     }
 
-    /// The user as whom a cluster with authentication sees this client. As in the server, a login or a token comes before
-    /// the certificate.
+    /// The user that this client authenticates as. As in the server, a password or token takes
+    /// precedence over the certificate.
     pub(crate) fn user_name(&self) -> Option<String> {
         match &self.credentials {
             Credentials::Password { name, .. } => Some(name.clone()),
@@ -94,18 +94,19 @@ impl Access {
         Peer { endpoint: endpoint.to_owned(), speaks_tls }
     }
 
-    /// Checks the TLS files. etcd's tool does this before anything else, and has a separate exit code for it.
+    /// Checks the TLS files. Upstream etcdctl does this before anything else, and has a separate
+    /// exit code for it.
     pub(crate) fn check(&self) -> Result<(), Exit> {
         let Some(options) = &self.tls else { return Ok(()) };
         match Connector::new(options, &[]) {
             Ok(connector) => {
-                // A server would only answer that the certificate is bad.
+                // A server would only report that the certificate is bad.
                 if let Some(text) = connector.weak_signature() {
                     output::stderr(&format!("Warning: {text}\n"));
                 }
                 Ok(())
             }
-            // etcd's error texts do not include the file's name.
+            // etcd's error messages do not include the file's name.
             Err(tls::Error::Content(_, text)) if text.starts_with(MISMATCH) => {
                 Err(Exit::arguments(MISMATCH))
             }
@@ -166,7 +167,7 @@ fn credentials(input: &Input, target: Target) -> Result<Credentials, Exit> {
     } else {
         (user, terminal::ask(prompt, |error| Exit::new(ERROR, error))?)
     };
-    // As in etcd's tool, there is no login without a name and a password.
+    // As in upstream etcdctl, authentication requires both a name and a password.
     Ok(match name.is_empty() || password.is_empty() {
         true => Credentials::Anonymous,
         false => Credentials::Password { name, password },

@@ -1,6 +1,7 @@
-//! Lets the commands in advice reach the same cluster as the command that prints them.
+//! Makes suggested commands target the same cluster as the command that prints them.
 //!
-//! They get variables instead of global flags, because `etcdctl` refuses a flag whose variable is exported.
+//! They get variables instead of global flags, because `etcdctl` rejects a flag whose variable is
+//! exported.
 
 use std::env;
 
@@ -14,7 +15,7 @@ const ENDPOINT_FLAGS: [&str; 4] =
 const ACCESS_FLAGS: [&str; 6] =
     ["cacert", "cert", "key", "insecure-skip-tls-verify", "insecure-transport", "user"];
 
-/// The assignments for TLS and the login, for a command that names its own endpoints.
+/// The assignments for TLS and authentication, for a command that names its own endpoints.
 pub(crate) fn access_variables(input: &Input) -> Vec<String> {
     let mut variables = assignments(input, &ACCESS_FLAGS);
     // The SRV records would take precedence over those endpoints.

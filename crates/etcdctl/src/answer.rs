@@ -1,4 +1,5 @@
-//! The answers that commands print: those of the server, with additional information from the command.
+//! The responses that commands print: those of the server, with additional information from the
+//! command.
 
 use api::etcdserverpb as pb;
 

@@ -1,5 +1,5 @@
-//! The commands. Each checks its flags and arguments in the same order as etcd's tool, since only the first error is
-//! reported.
+//! The commands. Each checks its flags and arguments in the same order as upstream etcdctl, since
+//! only the first error is reported.
 
 pub(crate) mod alarm;
 pub(crate) mod auth;

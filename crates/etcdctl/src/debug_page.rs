@@ -1,4 +1,5 @@
-//! Requests a member's JSON pages under `/debug`, and explains each failure in one line that says what to do.
+//! Requests a member's JSON endpoints under `/debug`, and explains each failure in one line that
+//! says what to do.
 
 use client::{Client, Error, HttpResponse};
 use serde::de::DeserializeOwned;
@@ -10,18 +11,18 @@ use crate::printable::{escape, shorten};
 /// The most columns of an explanation, which may quote a server.
 const EXPLANATION_COLUMNS_MAX: usize = 600;
 
-/// A page that Go's etcd does not have.
+/// An HTTP endpoint that upstream etcd does not have.
 #[derive(Debug)]
 pub(crate) struct DebugPage {
     pub(crate) path: &'static str,
     /// The largest accepted body.
     pub(crate) bytes_max: usize,
-    /// What the user can do if a member lacks the page.
+    /// What the user can do if a member lacks the endpoint.
     pub(crate) alternative: &'static str,
 }
 
 impl DebugPage {
-    /// Requests the page, with POST if there is a `json_body`.
+    /// Sends the request, with POST if there is a `json_body`.
     ///
     /// # Errors
     /// A printable line, without the endpoint.
@@ -40,7 +41,7 @@ impl DebugPage {
         }
     }
 
-    /// Reads the result of a request for the page. The errors are those of [`Self::ask`].
+    /// Reads the response. The errors are those of [`Self::ask`].
     pub(crate) fn interpret<T: DeserializeOwned>(
         &self,
         result: Result<HttpResponse, Error>,
@@ -65,7 +66,7 @@ impl DebugPage {
                 let page = serde_json::from_slice(&response.body);
                 return page.map_err(|error| invalid(error.to_string()));
             }
-            // Go's answer to plain text on a TLS port.
+            // Go's response to plaintext on a TLS port.
             400 if text().contains("HTTPS server") => {
                 "speaks TLS: use https:// in its endpoint, and --cacert".to_owned()
             }

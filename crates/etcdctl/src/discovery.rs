@@ -7,7 +7,8 @@ use cobra::Input;
 use crate::exit::{ERROR, Exit};
 use crate::output;
 
-/// DIFF(etcd): the lookup ends after `limit`. etcd's tool waits as long as `resolv.conf` allows.
+/// DIFF(etcd): the lookup times out after `limit`. Upstream etcdctl waits as long as `resolv.conf`
+/// allows.
 pub(crate) fn endpoints(input: &Input, limit: Duration) -> Result<Vec<String>, Exit> {
     let discovered = look_up(input, limit).map_err(|error| Exit::new(ERROR, error))?;
     if !discovered.is_empty() {

@@ -25,7 +25,7 @@ impl Object {
         self.raw(name, &text(value))
     }
 
-    /// Adds a text, unless it is empty.
+    /// Adds a string, unless it is empty.
     pub(crate) fn some_text(self, name: &str, value: &str) -> Self {
         if value.is_empty() { self } else { self.text(name, value) }
     }

@@ -1,5 +1,5 @@
-//! Hints that may help with an error. They follow the error on a terminal. etcd's commands print them only with `--debug`,
-//! so that scripts get the same output as from etcd's tool.
+//! Hints that may help with an error. They follow the error on a terminal. etcd's commands print
+//! them only with `--debug`, so that scripts get the same output as from upstream etcdctl.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::session::Session;
 use crate::terminal::{Paint, Style};
 use crate::{advice, output};
 
-/// A probe has `--dial-timeout` to connect, and again for the answer, but at least this long.
+/// A probe has `--dial-timeout` to connect, and again for the response, but at least this long.
 const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// Number of endpoints that are probed; the first few are enough to find the problem.
 const PROBED_MAX: usize = 3;
 
-/// Parts of etcd's error texts, and the hints for them.
+/// Parts of etcd's error messages, and the hints for them.
 #[rustfmt::skip]
 const KNOWN: [(&str, &str); 7] = [
     ("database space exceeded", "if `etcdctl alarm list` shows NOSPACE: `etcdctl doctor` prints the commands that end it; otherwise `etcdctl usage` shows the prefix that is full"),
@@ -32,7 +32,7 @@ const KNOWN: [(&str, &str); 7] = [
     ("no available endpoints", "name one with --endpoints, such as 127.0.0.1:2379"),
 ];
 
-/// Parts of the texts of Go and gRPC for a call that got no answer.
+/// Parts of the texts of Go and gRPC for an RPC that got no response.
 const UNANSWERED: [&str; 4] = ["deadline exceeded", "connection", "Unavailable", "transport"];
 
 /// What a probe has found at an address.
@@ -76,7 +76,8 @@ pub(crate) fn write(message: &str, session: &Session) {
     }
 }
 
-/// `reason` is what the message omits, `cause` the last failure to connect, and `limit` the time limit of a probe's steps.
+/// `reason` is what the message omits, `cause` the last failure to connect, and `limit` the timeout
+/// of a probe's steps.
 fn hints(
     message: &str,
     reason: &str,
@@ -149,14 +150,14 @@ async fn probe(address: &str, limit: Duration) -> io::Result<Found> {
     if found != Found::ClientPort {
         return Ok(found);
     }
-    // Both ports of a member have the page with the versions, and only that for peers has this one.
+    // Both ports of a member serve `/version`, but only the peer port serves this path.
     let answer = get(address, PeerPage::Probe.path(), limit).await?.unwrap_or_default();
     let status = answer.split(|byte| *byte == b' ').nth(1);
     Ok(if status == Some(b"200") { Found::PeerPort } else { Found::ClientPort })
 }
 
-/// The beginning of the answer to a request, as far as it arrives in time. It is empty if the server has closed the
-/// connection instead, and `None` if nothing has happened.
+/// The beginning of the response to a request, as far as it arrives in time. It is empty if the
+/// server has closed the connection instead, and `None` if nothing has happened.
 async fn get(address: &str, path: &str, limit: Duration) -> io::Result<Option<Vec<u8>>> {
     let mut stream = dial::connect(address, limit).await?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
@@ -165,12 +166,12 @@ async fn get(address: &str, path: &str, limit: Duration) -> io::Result<Option<Ve
     Ok((ended.is_ok() || !bytes.is_empty()).then_some(bytes))
 }
 
-/// Determines the kind of server from its answer to a request for the versions.
+/// Determines the kind of server from its response to a request for the versions.
 fn judge(answer: &[u8]) -> Found {
     /// The first byte of a TLS alert record.
     const TLS_ALERT: u8 = 21;
     let text = String::from_utf8_lossy(answer);
-    // A member's port with TLS closes the connection without an answer.
+    // A member's port with TLS closes the connection without a response.
     if matches!(answer.first(), None | Some(&TLS_ALERT)) || text.contains("HTTPS server") {
         Found::Tls
     } else if text.contains("etcdserver") {
@@ -183,7 +184,7 @@ fn judge(answer: &[u8]) -> Found {
 }
 
 impl Found {
-    /// The text after the address. `used_tls` is how the failed call has connected.
+    /// The text after the address. `used_tls` is how the failed RPC has connected.
     fn hint(self, used_tls: bool) -> &'static str {
         match self {
             Self::Tls if used_tls => {

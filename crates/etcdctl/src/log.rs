@@ -20,7 +20,7 @@ const STREAM: &str = "v3@v3.7.5/retry_interceptor.go:134";
 pub(crate) struct Record<'a>(Line<'a>);
 
 impl<'a> Record<'a> {
-    /// Adds a text.
+    /// Adds a string.
     pub(crate) fn text(self, name: &'a str, value: &str) -> Self {
         self.with(Field::raw(name, json::to_string(value, Style::Plain)))
     }
@@ -50,14 +50,14 @@ pub(crate) fn write(record: Record<'_>) {
     output::stderr(&(line + "\n"));
 }
 
-/// The server to which a call was sent.
+/// The server to which an RPC was sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) endpoint: String,
     pub(crate) speaks_tls: bool,
 }
 
-/// Logs a failed call. `cause` is its client's last failure to connect.
+/// Logs a failed RPC. `cause` is its client's last failure to connect.
 pub(crate) fn failed_call(
     logger: &str,
     peer: &Peer,
@@ -98,7 +98,7 @@ fn unconnected(error: &Error) -> Option<&str> {
     (!is_answer).then_some(why)
 }
 
-/// gRPC's error text for a missing connection, with the reason.
+/// gRPC's error message for a missing connection, with the reason.
 fn balancer_error(why: &str, cause: Option<&ConnectError>) -> String {
     let in_go = cause.and_then(|cause| {
         // The client adds a note to the cause if the call may have taken effect.

@@ -1,8 +1,8 @@
 //! etcd's command-line tool `etcdctl`, with the same commands, flags and output.
 //!
-//! [`table::PROGRAM`] has the commands as data, and [`session::Session`] is the environment of a running command. The
-//! tool works on one thread and reaches servers through the crate `client`. `cargo xtask conformance ctl` compares it with
-//! etcd's tool.
+//! [`table::PROGRAM`] has the commands as data, and [`session::Session`] is the environment of a
+//! running command. The tool works on one thread and reaches servers through the crate `client`.
+//! `cargo xtask conformance ctl` compares it with upstream etcdctl.
 //!
 //! A command is a function that takes a session and may return an [`exit::Exit`]. It reads its flags and arguments,
 //! calls the server through `client`, and passes the result as an [`answer::Answer`] to one of five printers.

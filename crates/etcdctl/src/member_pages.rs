@@ -1,4 +1,5 @@
-//! Reads the same [`DebugPage`] from each endpoint of a command, and prints the answers in the simple, table or JSON format.
+//! Reads the same [`DebugPage`] from each endpoint of a command, and prints the responses in the
+//! simple, table or JSON format.
 
 use gotext::json;
 use serde::Serialize;
@@ -16,7 +17,7 @@ use crate::terminal::{Paint, Style};
 /// The most columns of a table's cell. The other formats show a longer value in full.
 const CELL_COLUMNS_MAX: usize = 200;
 
-/// The answer of one endpoint.
+/// The response of one endpoint.
 #[derive(Debug, Serialize)]
 pub(crate) struct Answer<T> {
     pub(crate) endpoint: String,
@@ -24,7 +25,7 @@ pub(crate) struct Answer<T> {
     pub(crate) page: T,
 }
 
-/// The answers of the endpoints that gave one, and how the command ends.
+/// The responses of the endpoints that gave one, and how the command ends.
 pub(crate) type Answers<T> = (Vec<Answer<T>>, Result<(), Exit>);
 
 /// A fact about an endpoint, as the simple format and the table show it.
@@ -40,8 +41,8 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Asks each endpoint in turn. A failure is printed and does not stop the others, so that a member that is down does
-/// not block a change to the rest.
+/// Queries each endpoint in turn. A failure is printed and does not stop the others, so that a
+/// member that is down does not block a change to the rest.
 pub(crate) fn ask_each<T: DeserializeOwned>(
     session: &mut Session,
     page: &DebugPage,

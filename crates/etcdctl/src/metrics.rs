@@ -1,20 +1,20 @@
-//! Requests a member's page `/metrics`. [`Readings`] interprets it.
+//! Scrapes a member's `/metrics`. [`Readings`] interprets it.
 
 use client::{Client, HttpResponse};
 use metrics::Readings;
 
 use crate::exit::as_in_etcd;
 
-/// Requests and parses a member's page.
+/// Scrapes and parses a member's metrics.
 ///
 /// # Errors
-/// The text to print if there is no valid response, in the words of etcd's tool.
+/// The text to print if there is no valid response, in the words of upstream etcdctl.
 pub(crate) async fn fetch(client: &Client, endpoint: &str) -> Result<Readings, String> {
-    // DIFF(etcd): etcd's tool ignores the user's CAs here.
+    // DIFF(etcd): upstream etcdctl ignores the user's CAs here.
     read(client.http(endpoint, "/metrics", None).await.map_err(as_in_etcd))
 }
 
-/// Parses the response to a request for the page.
+/// Parses a `/metrics` response.
 ///
 /// # Errors
 /// The text to print if there is no valid response.

@@ -43,28 +43,28 @@ pub(crate) fn char_width(c: char) -> usize {
     }
 }
 
-/// The columns that a text takes.
+/// The columns that a string takes.
 pub(crate) fn width(text: &str) -> usize {
     text.chars().map(char_width).sum()
 }
 
-/// Shortens a text to `columns` by leaving out its middle: keys often differ only at their end.
+/// Shortens a string to `columns` by leaving out its middle: keys often differ only at their end.
 pub(crate) fn shorten(text: &str, columns: usize) -> String {
     if width(text) <= columns {
         return text.to_owned();
     }
-    let room = columns.saturating_sub(1);
-    let head = &text[..bytes_that_fit(text.chars(), room / 2)];
-    let tail = &text[text.len() - bytes_that_fit(text.chars().rev(), room - width(head))..];
+    let max_width = columns.saturating_sub(1);
+    let head = &text[..bytes_that_fit(text.chars(), max_width / 2)];
+    let tail = &text[text.len() - bytes_that_fit(text.chars().rev(), max_width - width(head))..];
     format!("{head}{ELLIPSIS}{tail}")
 }
 
-/// The length in bytes of the first characters that fit into `room` columns.
-fn bytes_that_fit(chars: impl Iterator<Item = char>, room: usize) -> usize {
+/// The length in bytes of the first characters that fit into `max_width` columns.
+fn bytes_that_fit(chars: impl Iterator<Item = char>, max_width: usize) -> usize {
     let mut used = 0;
     let fits = |c: &char| {
         used += char_width(*c);
-        used <= room
+        used <= max_width
     };
     chars.take_while(fits).map(char::len_utf8).sum()
 }

@@ -1,4 +1,4 @@
-//! The five output formats. A printer converts an answer to bytes, and does not write them itself.
+//! The five output formats. A printer converts a response to bytes, and does not write them itself.
 
 mod fields;
 mod json;
@@ -28,8 +28,8 @@ pub(crate) enum Format {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Printer {
     pub(crate) format: Format,
-    /// Print keys and values as hexadecimal escapes in the simple format, and ids as hexadecimal numbers in other
-    /// formats.
+    /// Print keys and values as hexadecimal escapes in the simple format, and IDs as hexadecimal
+    /// numbers in other formats.
     pub(crate) hex: bool,
     /// Omit the keys in the simple format.
     pub(crate) values_only: bool,
@@ -52,10 +52,10 @@ impl Printer {
         Ok(Self { format, hex, values_only: false })
     }
 
-    /// Formats the answer.
+    /// Formats the response.
     ///
     /// # Errors
-    /// If the format does not support this answer.
+    /// If the format does not support this response.
     pub(crate) fn print(&self, answer: &Answer<'_>) -> Result<Vec<u8>, Exit> {
         let unsupported = |format: &str| {
             Exit::new(BAD_FEATURE, format!("{format} not supported as output format"))

@@ -1,7 +1,8 @@
 //! Shows the progress of a slow command on standard error, if that is a terminal.
 //!
-//! DIFF(etcd): etcd's tool shows none for `defrag` and `snapshot save`. Scripts read terminals, too, so a quick command
-//! shows nothing, and the progress of a slow one keeps to a line of its own.
+//! DIFF(etcd): upstream etcdctl shows none for `defrag` and `snapshot save`. Scripts read
+//! terminals, too, so a quick command shows nothing, and the progress of a slow one keeps to a line
+//! of its own.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Runs the program `etcd`, and tells quorate's from Go's. The doctor and the shadow both need quorate's.
+//! Runs the `etcd` binary, and distinguishes quorate's from upstream's. `doctor config` and
+//! `migrate shadow` both need quorate's.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -17,7 +18,8 @@ pub(crate) fn command(program: &Path) -> Command {
     command
 }
 
-/// Whether the program is quorate's server. Every etcd ends after `--version`, and only ours prints a line about quorate.
+/// Whether the binary is quorate's server. Every etcd exits after `--version`, and only ours prints
+/// a line about quorate.
 pub(crate) fn is_quorate(program: &Path) -> io::Result<bool> {
     let output = command(program).arg("--version").output()?;
     let text = String::from_utf8_lossy(&output.stdout);

@@ -21,7 +21,7 @@ pub(crate) type Action = fn(&mut Session) -> Result<(), Exit>;
 
 /// The logger name of etcd's client library.
 pub(crate) const CLIENT_LOG: &str = "etcd-client";
-/// The logger name for commands in which etcd's tool sets one.
+/// The logger name for commands in which upstream etcdctl sets one.
 pub(crate) const NAMED_LOG: &str = "client";
 
 const PREFIX: &str = "ETCDCTL";
@@ -51,14 +51,14 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// Connects and logs in.
+    /// Connects and authenticates.
     pub(crate) async fn client(self, logger: &str) -> client::Result<Client> {
         let client = Client::connect(self.config.clone()).await?;
         self.log_in(client, logger).await
     }
 
-    /// The login is a separate call, so that its failure can be logged, even if the reason is that authentication is
-    /// disabled.
+    /// Authentication is a separate RPC, so that its failure can be logged, even if the reason is
+    /// that authentication is disabled.
     async fn log_in(self, client: Client, logger: &str) -> client::Result<Client> {
         if let Credentials::Password { name, password } = self.credentials {
             let hasty = client.with_timeout(self.login_timeout);
@@ -108,13 +108,13 @@ impl Session {
         String::from_utf8_lossy(bytes).into_owned()
     }
 
-    /// Refuses a command line that does not have exactly `count` arguments.
+    /// Rejects a command line that does not have exactly `count` arguments.
     pub(crate) fn expect_args(&self, count: usize, message: impl Display) -> Result<(), Exit> {
         if self.args().len() == count { Ok(()) } else { Err(Exit::arguments(message)) }
     }
 
-    /// Reads the environment variables and the global flags, in the same order as etcd's tool. `known` are the
-    /// variables that the command reads itself.
+    /// Reads the environment variables and the global flags, in the same order as upstream etcdctl.
+    /// `known` are the variables that the command reads itself.
     pub(crate) fn configure(&mut self, known: &[&str]) -> Result<(), Exit> {
         self.read_environment(known)?;
         if self.input.bool("debug") {
@@ -148,8 +148,8 @@ impl Session {
             if let Some((_, value)) = value
                 && !changed
             {
-                // DIFF(etcd): etcd's tool treats invalid values as zero, even for timeouts, and most commands use the
-                // command timeout before ETCDCTL_COMMAND_TIMEOUT is read.
+                // DIFF(etcd): upstream etcdctl treats invalid values as zero, even for timeouts,
+                // and most commands use the command timeout before ETCDCTL_COMMAND_TIMEOUT is read.
                 let _ = self.input.set_from_environment(name, value);
             }
         }
@@ -219,7 +219,7 @@ impl Session {
         Ok(self.connect(&[endpoint.to_owned()])?.with_timeout(self.timeout()))
     }
 
-    /// Like [`Self::client_at`], without a login or a token.
+    /// Like [`Self::client_at`], without credentials.
     pub(crate) fn anonymous_client_at(&self, endpoint: &str) -> Result<Client, Exit> {
         let access = Access { credentials: Credentials::Anonymous, ..self.access.clone() };
         Ok(self.connect_as(&[endpoint.to_owned()], &access)?.with_timeout(self.timeout()))
@@ -251,7 +251,7 @@ impl Session {
         self.last_client.borrow().clone()
     }
 
-    /// The last failure to connect that made a call fail.
+    /// The last failure to connect that made an RPC fail.
     pub(crate) fn connect_error(&self) -> Option<ConnectError> {
         let last = self.last_client.borrow().as_ref().and_then(Client::last_connect_error);
         last.or_else(|| self.earlier_connect_error.borrow().clone())
@@ -288,7 +288,8 @@ impl Session {
     fn config(&self, endpoints: &[String], access: &Access) -> Config {
         let mut config =
             Config::new(endpoints.iter().map(String::as_str)).dial_timeout(self.dial_timeout());
-        // Servers refuse more frequent pings, and Go's library does not send them more often either.
+        // Servers reject more frequent pings, and Go's library does not send them more often
+        // either.
         let pause = self.duration("keepalive-time").max(Duration::from_secs(10));
         config = config.keep_alive(pause, self.duration("keepalive-timeout"));
         let bytes = |name| usize::try_from(self.input.int(name)).ok().filter(|&max| max > 0);
@@ -316,7 +317,8 @@ impl Session {
         self.runtime.block_on(async { work.await })
     }
 
-    /// Waits for a call of the client that was made last, and logs its failure as etcd's client library does.
+    /// Waits for an RPC of the client that was made last, and logs its failure as etcd's client
+    /// library does.
     pub(crate) fn ask<T>(
         &self,
         method: &str,
@@ -326,7 +328,7 @@ impl Session {
         self.ask_at(CLIENT_LOG, endpoint, method, work)
     }
 
-    /// Like [`Self::ask`], for a call to one endpoint.
+    /// Like [`Self::ask`], for an RPC to one endpoint.
     pub(crate) fn ask_at<T>(
         &self,
         logger: &str,
@@ -355,13 +357,13 @@ impl Session {
         self.reason.borrow().clone()
     }
 
-    /// Prints an answer in the selected format.
+    /// Prints a response in the selected format.
     pub(crate) fn print(&self, answer: &Answer<'_>) -> Result<(), Exit> {
         output::stdout(&self.printer.print(answer)?);
         Ok(())
     }
 
-    /// Prints an answer that has nothing but a header. `line` is what the simple format says.
+    /// Prints a response that has nothing but a header. `line` is what the simple format says.
     pub(crate) fn print_done(
         &self,
         line: impl AsRef<[u8]>,
@@ -382,7 +384,7 @@ pub(crate) fn variable(flag: &str) -> String {
 }
 
 /// The value of a flag as `--debug` shows it.
-/// DIFF(etcd): etcd's tool also shows passwords and tokens.
+/// DIFF(etcd): upstream etcdctl also shows passwords and tokens.
 fn shown(flag: &str, value: &str) -> String {
     const HIDDEN: &str = "***";
     match (flag, value.split_once(':')) {

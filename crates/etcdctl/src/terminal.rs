@@ -25,7 +25,7 @@ use crate::printable::char_width;
 /// Disables colours if it is set to any non-empty value.
 const NO_COLOR: &str = "NO_COLOR";
 
-/// The meaning of a text, which determines its colour.
+/// The meaning of a string, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Style {
     Plain,
@@ -78,7 +78,8 @@ pub(crate) fn ask(prompt: &str, failed: impl Fn(io::Error) -> Exit) -> Result<St
     })
 }
 
-/// Shows at once that one of our own commands is running. etcd's commands use [`crate::progress`].
+/// Shows immediately that one of our own commands is running. etcd's commands use
+/// [`crate::progress`].
 pub(crate) fn spinner(what: String) -> ProgressBar {
     const TURN: Duration = Duration::from_millis(100);
     let spinner = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
@@ -162,7 +163,7 @@ fn cut(line: &str, columns: usize) -> String {
     out
 }
 
-/// Reads keys in a thread, which ends with the program.
+/// Reads keys in a thread, which runs until the process exits.
 fn read_keys() -> mpsc::UnboundedReceiver<u8> {
     let (sender, keys) = mpsc::unbounded_channel();
     std::thread::spawn(move || {

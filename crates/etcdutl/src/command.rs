@@ -53,7 +53,7 @@ pub(crate) fn version(_: &Input) -> Result {
     Ok(())
 }
 
-/// The lines that etcd's tool prints for `version`.
+/// The lines that the upstream tool prints for `version`.
 pub(crate) fn version_lines() -> String {
     format!("etcdutl version: {}\nAPI version: {}", api::ETCD_VERSION, api::API_VERSION)
 }
@@ -68,7 +68,8 @@ pub(crate) fn completion(input: &Input) -> Result {
 fn path(bytes: &[u8]) -> &Path {
     Path::new(match stdio::words::os_str(bytes) {
         Cow::Borrowed(path) => path,
-        // This is an argument that is not valid text on Windows. Like the others, it is kept until the program ends.
+        // This is an argument that is not valid text on Windows. Like the others, it is kept until
+        // the process exits.
         Cow::Owned(path) => path.leak(),
     })
 }

@@ -1,6 +1,7 @@
-//! Finds damage in a database, and tells the operator which data can still be read.
+//! Finds corruption in a database, and tells the operator which data can still be read.
 //!
-//! DIFF(etcd): etcd's tool lists damaged pages in `snapshot status`, and panics or copies the damage in other commands.
+//! DIFF(etcd): the upstream tool lists corrupted pages in `snapshot status`, and panics or copies
+//! the corruption in other commands.
 
 use backend::Bucket;
 use bolt::{ReadTx, Scope};
@@ -10,7 +11,7 @@ use crate::failure::{Failure, Result};
 use crate::progress;
 use crate::rows::{self, Direction};
 
-/// How many damaged pages a report lists.
+/// How many corrupted pages a report lists.
 const LISTED_MAX: usize = 10;
 
 /// The advice for a file that does not open at all.
@@ -29,12 +30,12 @@ pub(crate) fn find(file: &ReadTx, scope: Scope) -> Vec<bolt::Damage> {
     progress::step("checking the pages of the database", || bolt::check_scope(file, scope))
 }
 
-/// Fails unless every row of every bucket can be read.
+/// Fails unless every record of every bucket can be read.
 pub(crate) fn check_buckets(file: &ReadTx) -> Result {
     find(file, Scope::Buckets).first().map_or(Ok(()), |damage| Err(explain(damage)))
 }
 
-/// Fails if a page is damaged. The message then says what is left of each bucket.
+/// Fails if a page is corrupted. The message then says what is left of each bucket.
 pub(crate) fn check(file: &ReadTx) -> Result {
     let damages = bolt::check(file);
     if damages.is_empty() {
@@ -72,12 +73,12 @@ fn describe(file: &ReadTx, bucket: Bucket) -> String {
     format!("the first {} rows{until} and the last {} rows{since}", front.rows, back.rows)
 }
 
-/// The rows between one end of a bucket and the nearest damage.
+/// The records between one end of a bucket and the nearest corruption.
 #[derive(Debug, Default)]
 struct Readable<'a> {
     rows: u64,
     last_key: Option<&'a [u8]>,
-    /// Whether these rows reach the other end.
+    /// Whether these records reach the other end.
     is_complete: bool,
 }
 

@@ -46,8 +46,8 @@ impl LockTimeout {
 
     /// Calls `open` until the file is no longer locked by another process.
     ///
-    /// DIFF(etcd): etcd's tool panics after the timeout, waits forever in `snapshot status`, and takes no lock in
-    /// `snapshot restore`.
+    /// DIFF(etcd): the upstream tool panics after the timeout, waits forever in `snapshot status`,
+    /// and takes no lock in `snapshot restore`.
     fn retry<T>(self, open: impl Fn() -> std::result::Result<T, backend::Error>) -> Result<T> {
         let begun = Instant::now();
         progress::step("waiting for the lock of the database", || {
@@ -71,7 +71,7 @@ impl LockTimeout {
     }
 }
 
-/// Refuses folders, and pipes, on which `open` would wait forever.
+/// Rejects directories, and pipes, on which `open` would wait forever.
 fn expect_regular_file(path: &Path) -> Result {
     if !fs::metadata(path).map_err(Failure::disk("stat", path))?.is_file() {
         let advice = "Name a backup, or the file member/snap/db of a data directory.";
@@ -88,7 +88,8 @@ pub(crate) fn open_raw(path: &Path, timeout: LockTimeout) -> Result<RawFile> {
     timeout.retry(|| Ok(RawFile::open(&OsDisk, path)?))
 }
 
-/// Waits until no member uses a database, and returns a file that keeps members out. Returns `None` for a missing or damaged one.
+/// Waits until no member uses a database, and returns a file that keeps members out. Returns `None`
+/// for a missing or corrupted one.
 pub(crate) fn lock(path: &Path, timeout: LockTimeout) -> Result<Option<RawFile>> {
     if !path.is_file() {
         return Ok(None);
@@ -99,7 +100,7 @@ pub(crate) fn lock(path: &Path, timeout: LockTimeout) -> Result<Option<RawFile>>
     })
 }
 
-/// Opens a database whose pages are to be mended, and keeps members out. Returns `None` if it is missing or does not open.
+/// Opens and locks a database for page repair. Returns `None` if it is missing or cannot be opened.
 pub(crate) fn open_to_mend(path: &Path, timeout: LockTimeout) -> Result<Option<bolt::ReadTx>> {
     if !path.is_file() {
         return Ok(None);
@@ -110,13 +111,14 @@ pub(crate) fn open_to_mend(path: &Path, timeout: LockTimeout) -> Result<Option<b
     })
 }
 
-/// Opens any bbolt database without changing it. Its pages may be damaged.
+/// Opens any bbolt database without changing it. Its pages may be corrupted.
 pub(crate) fn open_unchecked(path: &Path, timeout: LockTimeout) -> Result<bolt::ReadTx> {
     expect_regular_file(path)?;
     timeout.retry(|| Ok(bolt::open_read_only(&OsDisk, path)?))
 }
 
-/// Opens an intact database of etcd without changing it. No member can start on it while the result exists.
+/// Opens an intact etcd database without changing it. No member can start on it while the result
+/// exists.
 pub(crate) fn open_for_reading(path: &Path, timeout: LockTimeout) -> Result<bolt::ReadTx> {
     let file = open_unchecked(path, timeout)?;
     progress::step("checking the pages of the database", || damage::check(&file))?;
@@ -137,7 +139,7 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    /// Opens an intact database of etcd.
+    /// Opens an intact etcd database.
     pub(crate) fn open(path: &Path, timeout: LockTimeout) -> Result<Self> {
         // A backend would replace a missing or empty file by a new database.
         drop(open_for_reading(path, timeout)?);

@@ -20,9 +20,9 @@ pub(crate) struct Column {
     title: &'static str,
     json_name: &'static str,
     field_name: &'static str,
-    /// The value for programs, in the formats `json` and `fields`.
+    /// The machine-readable value, in the formats `json` and `fields`.
     value: Value,
-    /// The value for people, in the formats `simple` and `table`.
+    /// The human-readable value, in the formats `simple` and `table`.
     text: String,
 }
 

@@ -1,6 +1,6 @@
 //! Reports the progress of long steps in the log.
 //!
-//! DIFF(etcd): etcd's tool is silent while it works.
+//! DIFF(etcd): the upstream tool is silent while it works.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};

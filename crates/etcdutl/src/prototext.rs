@@ -1,6 +1,7 @@
 //! Formats a stored message in protobuf's text format, as `String()` does in Go.
 //!
-//! Unlike `api::loggable`, this shows values and unknown fields, and refuses bytes that are not such a message.
+//! Unlike `api::loggable`, this shows values and unknown fields, and rejects bytes that are not
+//! such a message.
 
 use api::schema::{Field, Kind, Message};
 use api::wire::{self, Reader, Value};
@@ -43,7 +44,7 @@ fn is_unset(field: &Field, value: Value<'_>) -> bool {
 
 fn typed(field: &Field, value: Value<'_>, depth: usize) -> Option<String> {
     Some(match (field.kind, value) {
-        // DIFF(etcd): etcd's tool removes only the password of a request that changes one.
+        // DIFF(etcd): the upstream tool removes only the password of a request that changes one.
         _ if field.name == "password" => quote(b"<value removed>"),
         (Kind::Message(inner), Value::Bytes(bytes)) => {
             format!("{{{}}}", format_nested(inner, bytes, depth)?)

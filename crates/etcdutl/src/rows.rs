@@ -10,7 +10,7 @@ pub(crate) enum Direction {
     Backward,
 }
 
-/// The rows from one end of a bucket on. The caller stops at the first error.
+/// The records from one end of a bucket on. The caller stops at the first error.
 pub(crate) fn of(
     bucket: Bucket<'_>,
     direction: Direction,
@@ -24,7 +24,8 @@ pub(crate) fn of(
             (Direction::Backward, Some(_)) => cursor.prev()?,
         };
         let Some(Item { key, .. }) = row else { return Ok(None) };
-        // A key out of order is damage, too. This also ends the walk if the tree leads to a page twice.
+        // A key out of order is corruption, too. This also ends the walk if the tree leads to a
+        // page twice.
         let is_in_order = last_key.replace(key).is_none_or(|last| match direction {
             Direction::Forward => last < key,
             Direction::Backward => last > key,

@@ -1,4 +1,4 @@
-//! The salvage of a damaged database: what etcd's rows look like, and the words for what is lost.
+//! Salvages a corrupted database: recognises etcd's records, and describes what is lost.
 
 use api::key_value::KeyValueRef;
 use api::leasepb::Lease;
@@ -15,13 +15,13 @@ use crate::command::Out;
 use crate::failure::Result;
 use crate::progress;
 
-/// How many damaged pages are named for one range of rows.
+/// How many corrupted pages are named for one range of records.
 const PAGES_NAMED_MAX: usize = 10;
 
 const LOCKED_OUT: &str = "The user root is lost, so the salvage can only be managed if --disable-auth turns authentication off. \
     Keep other clients away from the member until you have added the users, and have run `etcdctl auth enable`.";
 
-/// The rows of etcd's buckets.
+/// The records of etcd's buckets.
 struct Etcd;
 
 impl Schema for Etcd {
@@ -31,7 +31,8 @@ impl Schema for Etcd {
 
     fn accepts(&self, name: &[u8], key: &[u8], value: &[u8]) -> bool {
         let bucket = Bucket::ALL.into_iter().find(|bucket| bucket.name() == name);
-        // The version of a later release is no damage. Without it, this release would take the file for one of its own.
+        // The version of a later release is not corruption. Without it, this release would take the
+        // file for one of its own.
         let is_version = || str::from_utf8(value).ok().and_then(Version::parse).is_some();
         bucket.is_none_or(|bucket| {
             check_row(bucket, key, value).is_ok()
@@ -39,7 +40,7 @@ impl Schema for Etcd {
         })
     }
 
-    /// A put has its revision twice: in the row's key, and in its value.
+    /// A put has its revision twice: in the record's key, and in its value.
     fn guesses(&self, name: &[u8], key: &[u8], value: &[u8]) -> Vec<Row> {
         if name != Bucket::Key.name() {
             return Vec::new();
@@ -67,7 +68,7 @@ impl Schema for Etcd {
     }
 }
 
-/// Finds what can be kept of a database of etcd.
+/// Finds what can be kept of a etcd database.
 pub(crate) fn plan(file: &RawFile) -> Salvage<'_> {
     progress::step("finding the rows that can be kept", || Salvage::plan(file, &Etcd))
 }
@@ -77,7 +78,7 @@ pub(crate) fn plan_for_any(file: &RawFile) -> Salvage<'_> {
     progress::step("finding the rows that can be kept", || Salvage::plan(file, &()))
 }
 
-/// Says what a salvage corrects, and names each range of rows that it may lose.
+/// Says what a salvage corrects, and names each range of records that it may lose.
 pub(crate) fn describe(salvage: &Salvage<'_>, out: Out<'_>) -> Result {
     for page in &salvage.corrected {
         writeln!(out, "Page {page} is damaged, and the salvage corrects it.")?;
@@ -170,7 +171,7 @@ fn list_rows<'a>(
     Ok(())
 }
 
-/// Names the rows of a loss.
+/// Names the records of a loss.
 pub(crate) fn range_name(loss: &Loss) -> String {
     let rows = rows_name(&loss.bucket);
     match loss.between.each_ref().map(|key| Some(key_name(&loss.bucket, key.as_ref()?))) {
@@ -182,7 +183,7 @@ pub(crate) fn range_name(loss: &Loss) -> String {
     }
 }
 
-/// Names the rows of the bucket at the end of `path`.
+/// Names the records of the bucket at the end of `path`.
 pub(crate) fn rows_name(path: &[Vec<u8>]) -> String {
     match Vec::from_iter(path.iter().map(|name| gotext::quote(name))).join("/") {
         names if names.is_empty() => "buckets and the rows of small buckets".to_owned(),
@@ -190,7 +191,7 @@ pub(crate) fn rows_name(path: &[Vec<u8>]) -> String {
     }
 }
 
-/// Names the key of a row.
+/// Names the key of a record.
 pub(crate) fn key_name(path: &[Vec<u8>], key: &[u8]) -> String {
     match (Rev::from_key(key), <[u8; 8]>::try_from(key)) {
         (Some((rev, _)), _) if path == [Bucket::Key.name()] => format!("revision {}", rev.main),

@@ -46,7 +46,7 @@ impl Trailer {
     }
 }
 
-/// Fails if a file whose pages are sound ends with a wrong hash.
+/// Fails if a file whose pages are intact ends with a wrong hash.
 ///
 /// DIFF(etcd): etcd's tools check the hash only in a restore.
 pub(crate) fn check_hash(path: &Path) -> Result<Trailer> {
@@ -59,7 +59,7 @@ pub(crate) fn check_hash(path: &Path) -> Result<Trailer> {
     }
 }
 
-/// Like [`check_hash`], for commands that must keep etcd's exit code, or work on damaged files.
+/// Like [`check_hash`], for commands that must keep etcd's exit code, or work on corrupted files.
 pub(crate) fn warn_of_wrong_hash(path: &Path) {
     if matches!(Trailer::of(path), Ok(Trailer::Wrong(_))) {
         let message =
@@ -125,7 +125,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Returns etcd's error text if the hash is missing or wrong.
+    /// Returns etcd's error message if the hash is missing or wrong.
     fn hash_mismatch(&self) -> Result<Option<String>> {
         if !self.has_hash {
             return Ok(Some("snapshot missing hash but --skip-hash-check=false".to_owned()));

@@ -45,7 +45,7 @@ const COMMANDS: &[Command<Action>] = &[
     backup::BACKUP.extra(),
     // DIFF(etcd): etcd's pages have no checksums.
     inspection::VERIFY.extra(),
-    // DIFF(etcd): these are separate programs in etcd.
+    // DIFF(etcd): these are separate binaries in etcd.
     inspection::BBOLT.extra(),
     inspection::DUMP_DB.extra(),
     Command { extra: true, single_dash: true, ..inspection::DUMP_LOGS },
@@ -87,7 +87,8 @@ const RESTORE: &[Flag] = &[
     Flag::new("initial-memory-map-size", Kind::Uint, "10737418240", "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0"),
     member::BUMP,
     member::MARK_COMPACTED,
-    // DIFF(etcd): etcd's tool has no such flag. It is hidden here, so that the help stays the same.
+    // DIFF(etcd): the upstream tool has no such flag. It is hidden here, so that the help stays the
+    // same.
     member::SET_ASIDE.hidden(),
 ];
 

@@ -34,7 +34,7 @@ impl<T> Deref for Setting<T> {
 pub struct Declaration {
     /// The name of the flag, without dashes. No two settings have the same.
     pub name: &'static str,
-    /// The texts that are valid values.
+    /// The strings that are valid values.
     pub kind: Kind,
     /// The default, as it is written on a command line.
     pub default: &'static str,
@@ -58,10 +58,10 @@ pub struct Declaration {
     pub(crate) changeable_position: Option<u32>,
 }
 
-/// The texts that are valid values of a setting.
+/// The strings that are valid values of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Any text.
+    /// Any string.
     Text,
     /// `true` or `false`; without a value on the command line, it means `true`.
     Bool,
@@ -73,7 +73,7 @@ pub enum Kind {
     Uint32,
     /// A duration in Go's form, `1h2m3.5s`; in a configuration file also a whole number of nanoseconds.
     Duration,
-    /// Comma-separated texts.
+    /// Comma-separated strings.
     List,
     /// Comma-separated names in certificates. In a configuration file, a name may contain a comma.
     Names,
@@ -92,7 +92,7 @@ pub enum Destination {
     Derived(&'static str),
     /// To [`ExtraSettings`](crate::ExtraSettings), where the method of this name returns it.
     Extra(&'static str),
-    /// To this part of the program `etcd`.
+    /// To this part of the binary `etcd`.
     Program(&'static str),
     /// Nowhere. A warning gives this reason.
     Nowhere(&'static str),
@@ -124,7 +124,7 @@ pub enum FileSection {
     Discovery,
     /// TLS for the discovery service.
     DiscoveryTls,
-    /// The login at the discovery service.
+    /// Credentials for the discovery service.
     DiscoveryLogin,
 }
 
@@ -184,7 +184,7 @@ impl Declaration {
         self == other
     }
 
-    /// Whether the setting can change while the member runs.
+    /// Whether the setting can change at runtime.
     #[must_use]
     pub fn is_changeable(&self) -> bool {
         self.changeable_position.is_some()
@@ -251,7 +251,7 @@ impl Declaration {
     }
 }
 
-/// What the rows of the table are made with.
+/// Builder methods for the rows of the table.
 impl Declaration {
     pub(crate) const fn new(
         heading: &'static str,
@@ -281,12 +281,12 @@ impl Declaration {
         Self::new("", name, Kind::Text, "", "", Destination::Ignored).not_in_file()
     }
 
-    /// The setting can change while the member runs. `etcdctl settings list` sorts by `position`.
+    /// The setting can change at runtime. `etcdctl settings list` sorts by `position`.
     pub(crate) const fn changeable(self, position: u32) -> Self {
         Self { changeable_position: Some(position), ..self }
     }
 
-    /// Only these texts are valid.
+    /// Only these strings are valid.
     pub(crate) const fn one_of(self, words: &'static [&'static str]) -> Self {
         assert!(matches!(self.kind, Kind::Text), "only a text can be a choice");
         Self { kind: Kind::Choice(words), ..self }

@@ -1,7 +1,7 @@
 //! The macro that turns the rows of the table into items.
 
-/// Makes of the rows: a [`Setting`](crate::Setting) for each, the list `DECLARED`, the struct `ExtraSettings`, and the
-/// macro `with_config_fields`. The table describes their form.
+/// Generates from the rows: a [`Setting`](crate::Setting) for each, the list `DECLARED`, the struct
+/// `ExtraSettings`, and the macro `with_config_fields`. The table describes their form.
 macro_rules! declare {
     ($($heading:literal {$(
         $(#[doc = $help:literal])+
@@ -36,7 +36,8 @@ macro_rules! declare {
 
         pub(crate) static DECLARED: &[&$crate::Declaration] = &[$($(&$item.declaration,)*)*];
 
-        /// The settings that `Config` has no field for, as a builder. The defaults are those of the program `etcd`.
+        /// The settings that `Config` has no field for, as a builder. The defaults are those of the
+        /// binary `etcd`.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct ExtraSettings {
             $($($($getter: <$type as $crate::types::Type>::Value,)?)*)*
@@ -65,7 +66,7 @@ macro_rules! declare {
                 Self { $($($($getter: values.get(&$item),)?)*)* }
             }
 
-            /// Takes the settings that can change while the member runs from `wanted`.
+            /// Takes the settings that can change at runtime from `wanted`.
             #[doc(hidden)]
             pub fn take_changeable(&mut self, wanted: &Self) {
                 $($($(if $item.is_changeable() {

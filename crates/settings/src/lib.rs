@@ -1,12 +1,14 @@
 //! The settings of the server, each declared once.
 //!
-//! A row of [`table`] gives a setting its name, type, default and help, says whether it can change while the member
-//! runs, and where its value goes. The flags, the variables, the configuration file, `/debug/settings`, the help, the
-//! man page and `docs/reference/configuration.md` all come from these rows.
+//! A row of [`table`] gives a setting its name, type, default and help, says whether it can change
+//! at runtime, and where its value goes. The flags, the variables, the configuration file,
+//! `/debug/settings`, the help, the man page and `docs/reference/configuration.md` all come from
+//! these rows.
 //!
-//! The program `etcd` collects what its user gives as [`Values`]. These become a `server::Config` and
-//! [`ExtraSettings`]. `Config` cannot gain fields, so new settings go to `ExtraSettings`, which the front door
-//! receives as a whole, at the start and after each change.
+//! The `etcd` binary collects the user's input as [`Values`], which are converted to a
+//! `server::Config` and [`ExtraSettings`]. `Config` cannot gain fields, so new settings go into
+//! `ExtraSettings`. The client-facing server receives the whole struct at startup and after each
+//! change.
 //!
 //! ```
 //! use settings::{Values, table};
@@ -38,7 +40,7 @@ pub fn flags() -> impl Iterator<Item = &'static Declaration> {
     all().filter(|setting| setting.sources != Sources::FileOnly)
 }
 
-/// The settings that can change while the member runs, in the order of `etcdctl settings list`.
+/// The settings that can change at runtime, in the order of `etcdctl settings list`.
 #[must_use]
 pub fn changeable() -> Vec<&'static Declaration> {
     let mut settings: Vec<_> = all().filter(|setting| setting.is_changeable()).collect();

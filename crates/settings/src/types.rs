@@ -1,4 +1,4 @@
-//! The types of settings. Each says which texts are valid, and which Rust value a text becomes.
+//! The types of settings. Each says which strings are valid, and which Rust value a string becomes.
 
 use std::marker::PhantomData;
 use std::time;
@@ -9,10 +9,10 @@ use crate::Kind;
 pub trait Type {
     /// The type of the value.
     type Value;
-    /// The texts that are valid.
+    /// The strings that are valid.
     const KIND: Kind;
 
-    /// Converts a text; `None` if it is not valid.
+    /// Converts a string; `None` if it is not valid.
     fn read(text: &str) -> Option<Self::Value>;
 }
 
@@ -29,7 +29,7 @@ impl Type for Bool {
     }
 }
 
-/// A signed number of 64 bits, which becomes the nearest `N`.
+/// A signed 64-bit integer, converted to `N` with saturation.
 #[derive(Debug)]
 pub struct Int<N>(PhantomData<N>);
 
@@ -42,7 +42,7 @@ impl<N: Number> Type for Int<N> {
     }
 }
 
-/// An unsigned number of 64 bits, which becomes the nearest `N`.
+/// An unsigned 64-bit integer, converted to `N` with saturation.
 #[derive(Debug)]
 pub struct Uint<N>(PhantomData<N>);
 
@@ -55,7 +55,7 @@ impl<N: Number> Type for Uint<N> {
     }
 }
 
-/// An unsigned number that is refused if it has more than 32 bits.
+/// An unsigned number that is rejected if it has more than 32 bits.
 #[derive(Debug)]
 pub struct Uint32;
 
@@ -95,7 +95,7 @@ impl Type for Seconds {
     }
 }
 
-/// Any text, as a `String` or a path.
+/// Any string, as a `String` or a path.
 #[derive(Debug)]
 pub struct Text<S = String>(PhantomData<S>);
 
@@ -108,7 +108,7 @@ impl<S: From<String>> Type for Text<S> {
     }
 }
 
-/// Like [`Text`], but an empty text becomes `None`.
+/// Like [`Text`], but an empty string becomes `None`.
 #[derive(Debug)]
 pub struct Optional<S = String>(PhantomData<S>);
 
@@ -121,7 +121,7 @@ impl<S: From<String>> Type for Optional<S> {
     }
 }
 
-/// Comma-separated texts. They are trimmed, and empty ones are left out.
+/// Comma-separated strings. They are trimmed, and empty ones are left out.
 #[derive(Debug)]
 pub struct List;
 
@@ -148,7 +148,8 @@ impl Type for Names {
     }
 }
 
-/// Comma-separated URLs. They stay a text here, because the type of URLs belongs to a higher crate.
+/// Comma-separated URLs. They stay a string here, because the type of URLs belongs to a higher
+/// crate.
 #[derive(Debug)]
 pub struct Urls;
 
@@ -163,7 +164,7 @@ impl Type for Urls {
 
 /// A Rust type for the value of an [`Int`] or a [`Uint`].
 pub trait Number {
-    /// The value of this type that is nearest to `number`.
+    /// Converts `number` with saturation.
     fn nearest(number: i128) -> Self;
 }
 

@@ -1,4 +1,4 @@
-//! The values that a user has given, as texts with their sources.
+//! The values that a user has given, as strings with their sources.
 
 use std::fmt;
 
@@ -43,7 +43,8 @@ impl fmt::Display for Given {
     }
 }
 
-/// All given values, in order. Of several for a setting, the last one is used. Without any, it has its default.
+/// All given values, in order. The last value of a setting wins, and a setting without one has its
+/// default.
 #[derive(Clone, Debug, Default)]
 pub struct Values(pub Vec<Given>);
 
@@ -68,32 +69,32 @@ impl Values {
         gotext::parse_duration(self.text(setting)).expect(CHECKED)
     }
 
-    /// The given text, or the default.
+    /// The given string, or the default.
     #[must_use]
     pub fn text(&self, setting: &Declaration) -> &str {
         self.given(setting).unwrap_or(setting.default)
     }
 
-    /// The given text, if there is one.
+    /// The given string, if there is one.
     #[must_use]
     pub fn given(&self, setting: &Declaration) -> Option<&str> {
         self.all(setting).last()
     }
 
-    /// The given text, unless it is empty.
+    /// The given string, unless it is empty.
     #[must_use]
     pub fn non_empty(&self, setting: &Declaration) -> Option<&str> {
         self.given(setting).filter(|text| !text.is_empty())
     }
 
-    /// All given texts of a setting, in order.
+    /// All given strings of a setting, in order.
     pub fn all<'a>(&'a self, setting: &Declaration) -> impl Iterator<Item = &'a str> + use<'a> {
         let name = setting.name;
         let given = self.0.iter().filter(move |given| given.setting.name == name);
         given.map(|given| given.text.as_str())
     }
 
-    /// Whether a text or a boolean is given, and is neither empty nor the default.
+    /// Whether a string or a boolean is given, and is neither empty nor the default.
     #[must_use]
     pub fn is_changed(&self, setting: &Declaration) -> bool {
         self.non_empty(setting).is_some_and(|text| match setting.kind {

@@ -1,17 +1,18 @@
 //! Reads a file of environment variables.
 //!
-//! A file with a line that begins with `export` is read as a shell reads it, and any other as systemd's `EnvironmentFile=`.
-//! The two agree on quotation marks around a value and on backslashes. Only a shell replaces `$NAME` and `${NAME}`, and ends a
-//! value at a space.
+//! A file with a line that begins with `export` is read as a shell reads it, and any other as
+//! systemd's `EnvironmentFile=`. The two agree on quotes around a value and on backslashes. Only a
+//! shell expands `$NAME` and `${NAME}`, and ends a value at a space.
 
 use super::source::Variables;
 
-/// The longest value. Replacements could otherwise double it with each line.
+/// The maximum length of a value. Variable expansion could otherwise double it on each line.
 const VALUE_BYTES_MAX: usize = 128 << 10;
 
 /// Adds the assignments in a file to `variables`, and returns warnings. No message has a value, which may be a password.
 pub(super) fn read(bytes: &[u8], variables: &mut Variables) -> Result<Vec<String>, String> {
-    // The verdict must hold for what the member gets, so nothing is repaired that its reader would stumble over.
+    // The result must apply to what the member really gets, so input that systemd or a shell would
+    // misread is not corrected.
     let text = stdio::encoding::decode(bytes)?;
     if text.as_bytes() != bytes {
         return Err(
@@ -100,7 +101,8 @@ impl<'a> Reader<'a> {
     fn value(&mut self, variables: &Variables) -> Result<String, String> {
         let is_shell = self.is_shell;
         let mut value = String::new();
-        // systemd drops spaces at both ends, and knows quotation marks only before the first plain character.
+        // systemd drops spaces at both ends, and knows quotes only before the first plain
+        // character.
         let mut kept = 0;
         let mut has_plain = false;
         let ends = |c| c == '\n' || is_shell && (is_blank(c) || c == ';');
@@ -148,7 +150,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Replaces the variable after `sign` by the value that an earlier line has given it.
+    /// Expands the variable after `sign` to the value assigned on an earlier line.
     fn replace(
         &mut self,
         sign: char,

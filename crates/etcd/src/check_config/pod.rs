@@ -1,11 +1,11 @@
-//! Reads how the manifest of a pod starts a member, such as the one that kubeadm writes.
+//! Extracts a member's command line and environment from a pod manifest, such as kubeadm's.
 
 use std::rc::Rc;
 
 use super::source::{Launch, Variables, flags_of, is_server};
 use crate::file::yaml::{self, Node, Value};
 
-/// The most bytes of all words and variables after their references are replaced. Linux takes no more.
+/// The maximum total size of the arguments and environment after expansion. This is Linux's limit.
 const BYTES_MAX: usize = 2 << 20;
 
 pub(super) fn parse(manifest: &str) -> Result<Launch, String> {

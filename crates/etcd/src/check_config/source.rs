@@ -15,7 +15,7 @@ const FLAGS_VARIABLE: &str = "DAEMON_ARGS";
 pub(super) struct Launch {
     pub(super) flags: Vec<String>,
     pub(super) variables: Variables,
-    /// The directory in which its relative paths begin, if the source names one.
+    /// The working directory, if the source names one.
     pub(super) directory: Option<PathBuf>,
     pub(super) warnings: Vec<String>,
 }
@@ -118,7 +118,8 @@ impl Launch {
     }
 }
 
-/// The words after the program. A script or a container engine would make other flags of its own.
+/// The arguments after the binary. A wrapper script or a container runtime would generate flags of
+/// its own.
 pub(super) fn flags_of(mut command: Vec<String>) -> Result<Vec<String>, String> {
     let program = command.first().ok_or("it names no program")?;
     if !is_server(program) {
@@ -129,7 +130,7 @@ pub(super) fn flags_of(mut command: Vec<String>) -> Result<Vec<String>, String> 
     Ok(command.split_off(1))
 }
 
-/// Whether a program has a name such as `etcd` or `etcd-3.5`.
+/// Whether a binary has a name such as `etcd` or `etcd-3.5`.
 pub(super) fn is_server(program: &str) -> bool {
     let rest = Path::new(program).file_name().and_then(|name| name.to_str()?.strip_prefix("etcd"));
     rest.is_some_and(|rest| !rest.contains(|c: char| c.is_alphabetic() && c != 'v'))

@@ -1,11 +1,12 @@
-//! Reads how a unit of systemd starts a member: its command, its variables and their files, with its drop-ins.
+//! Extracts a member's command line and environment from a systemd unit, its drop-ins and its
+//! environment files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::source::{Launch, Reader, Variables, flags_of, read_text};
 
-/// Where systemd looks for units and their drop-ins. Of two files with one name, the earlier counts.
+/// systemd's search path for units and drop-ins, in order of precedence.
 const FOLDERS: [&str; 5] = [
     "/etc/systemd/system",
     "/run/systemd/system",
@@ -13,7 +14,7 @@ const FOLDERS: [&str; 5] = [
     "/usr/lib/systemd/system",
     "/lib/systemd/system",
 ];
-/// The most bytes of a command after its variables are replaced. Linux takes no more.
+/// The maximum size of a command after variable expansion. This is Linux's limit.
 const COMMAND_BYTES_MAX: usize = 2 << 20;
 
 /// Reads a unit, given its name or its path.
@@ -26,7 +27,8 @@ pub(super) fn read(given: &str) -> Result<Launch, String> {
     }
     let mut folders = FOLDERS.map(PathBuf::from).to_vec();
     let parent = if is_path { path.parent() } else { None };
-    // A unit in another folder is not installed, so the drop-ins of this machine are not its own.
+    // A unit in another directory is not installed, so the drop-ins of this machine are not its
+    // own.
     if let Some(parent) = parent.filter(|parent| !folders.iter().any(|it| it == parent)) {
         folders = vec![parent.to_owned()];
     }
@@ -48,7 +50,7 @@ pub(super) fn read(given: &str) -> Result<Launch, String> {
     parse(&name, &platform::host_name(), &texts?).map_err(|why| format!("{given}: {why}"))
 }
 
-/// `files` are the texts of the unit and of its drop-ins, in their order.
+/// `files` holds the contents of the unit and its drop-ins, in order.
 pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Launch, String> {
     let mut launch = Launch::default();
     let assignments: Vec<_> =
@@ -132,7 +134,7 @@ fn replace_specifiers(text: &str, name: &str, host: &str) -> Result<String, Stri
     Ok(replaced)
 }
 
-/// Splits a text at spaces outside quotation marks, as systemd does.
+/// Splits a string at spaces outside quotes, as systemd does.
 pub(super) fn words(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

@@ -1,4 +1,4 @@
-//! Says what to write instead of the name of a setting that is misspelt, or that only an earlier release of etcd has.
+//! Suggests a replacement for a setting that is misspelt or was removed from etcd.
 //!
 //! DIFF(etcd): etcd only says that it does not know the name.
 
@@ -13,7 +13,7 @@ pub(crate) enum Place {
     Variable,
     /// In the configuration file. The name follows those of its sections and dots.
     Key,
-    /// In a change of a running member.
+    /// In a runtime change.
     Change,
 }
 

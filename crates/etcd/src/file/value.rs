@@ -1,4 +1,5 @@
-//! Converts the values of a configuration file into the texts that they would have on the command line.
+//! Converts the values of a configuration file into the strings that they would have on the command
+//! line.
 
 use std::rc::Rc;
 
@@ -40,7 +41,7 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
         Value::List(_) => return Err(format!("expected {}, not a list", flag.expected())),
         Value::Section(_) => return Err(format!("expected {}, not a section", flag.expected())),
     };
-    // An empty value means the default, except for texts.
+    // An empty value means the default, except for strings.
     if text.trim().is_empty() && (flag.kind != Kind::Text || flag.is(&table::NAME)) {
         return Ok(None);
     }
@@ -65,7 +66,7 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
     commandline::check(flag, &value).map_err(|why| match flag.kind {
         // For these kinds, the error already contains the value and the reason.
         Kind::Text | Kind::List | Kind::Names | Kind::Urls => why,
-        // The value is a whole number by now, so it can only be outside the setting's range.
+        // The value is an integer by now, so it can only be outside the setting's range.
         Kind::Int | Kind::Uint | Kind::Uint32 if !value.starts_with('-') => {
             format!("{text:?} is too large")
         }
@@ -106,7 +107,7 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Parses a whole number in any of YAML's forms: `5000`, `5_000`, `0x1388`, `5e3`, `5000.0`.
+/// Parses an integer in any of YAML's forms: `5000`, `5_000`, `0x1388`, `5e3`, `5000.0`.
 pub(super) fn whole_number(text: &str) -> Option<i128> {
     /// Above this, a floating-point number cannot represent every whole number.
     const EXACT_MAX: f64 = (1_u64 << 53) as f64;

@@ -1,4 +1,4 @@
-//! Parses YAML, and therefore also JSON, into a tree of texts.
+//! Parses YAML, and therefore also JSON, into a tree of strings.
 //!
 //! Scalars keep their original text, because their meaning depends on the setting: `010` can be a name or a number.
 //! Each value has its line number, for error messages.
@@ -38,7 +38,7 @@ impl Node {
     }
 }
 
-/// Parses the first document of a text; `None` if the text has no document.
+/// Parses the first document of a string; `None` if the text has no document.
 pub(crate) fn parse(text: &str) -> Result<Option<Rc<Node>>, String> {
     let mut options = Options::default();
     options.emit_comments = false;

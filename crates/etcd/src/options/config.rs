@@ -95,7 +95,7 @@ fn advertise_default_host(
 
 /// The member's own name and advertised URLs, with which etcd replaces the default of `--initial-cluster`.
 fn cluster_of_one(config: &Config) -> String {
-    // A member with an empty name is not in this list, and is refused for that reason.
+    // A member with an empty name is not in this list, and is rejected for that reason.
     let name = if config.name.is_empty() { table::NAME.default } else { &config.name };
     let pairs = config.advertise_peer_urls.iter().map(|url| format!("{name}={url}"));
     pairs.collect::<Vec<_>>().join(",")
@@ -139,7 +139,7 @@ fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, String> {
     }
 }
 
-/// Makes the checks that need the values as they were given, then those of the configuration itself.
+/// Validates the raw values first, and then the resulting configuration.
 fn validate(values: &Values, config: &Config) -> Result<(), String> {
     security::check(values)?;
     if values.text(&table::DISCOVERY_FALLBACK) == "proxy" {
@@ -168,7 +168,7 @@ fn validate(values: &Values, config: &Config) -> Result<(), String> {
 #[cfg(test)]
 mod tests;
 
-/// Refuses what would silently leave a protection off. The server checks the values themselves.
+/// Rejects what would silently leave a protection off. The server checks the values themselves.
 fn check_space(values: &Values) -> Result<(), String> {
     if values.nanos(&table::AUTO_FREE_RETENTION) < 0 {
         return Err(

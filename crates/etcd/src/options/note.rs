@@ -1,4 +1,4 @@
-//! Log lines about settings, which are kept until the log is open.
+//! Log messages about settings, buffered until logging is initialised.
 
 use std::net::IpAddr;
 
@@ -42,7 +42,8 @@ impl Note {
         Self::UnknownKey { key: key.to_owned(), line }
     }
 
-    /// The warning about flags and variables that are given beside a configuration file, if there are any.
+    /// The warning about flags and variables that are given together with a configuration file, if
+    /// there are any.
     ///
     /// DIFF(etcd): etcd does not name them.
     pub(crate) fn ignored_beside_file(

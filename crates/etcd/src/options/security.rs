@@ -6,7 +6,7 @@ use settings::{Setting, Values, table};
 
 use super::Note;
 
-/// The settings that clients and peers each have their own of.
+/// The TLS settings that exist separately for clients and peers.
 pub(super) struct Side {
     auto_tls: &'static Setting<Bool>,
     allowed_common_names: &'static Setting<Names>,
@@ -90,7 +90,7 @@ fn version(values: &Values, setting: &Setting<Text>) -> Result<Option<Version>, 
     Version::parse(values.text(setting)).map_err(|error| error.to_string())
 }
 
-/// Makes the checks that etcd makes even if TLS is not used.
+/// Runs the checks that etcd runs even if TLS is disabled.
 pub(super) fn check(values: &Values) -> Result<(), String> {
     let min = version(values, &table::TLS_MIN_VERSION)?;
     let max = version(values, &table::TLS_MAX_VERSION)?;

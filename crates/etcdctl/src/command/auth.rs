@@ -13,7 +13,8 @@ pub(crate) fn enable(session: &mut Session) -> Result<(), Exit> {
     loop {
         match session.ask("Auth/AuthEnable", client.auth_enable()) {
             Ok(_) => break,
-            // The user `root` does not have the role `root` yet. It gets the role, and the call is repeated.
+            // The user `root` does not have the role `root` yet. It gets the role, and the request
+            // is retried.
             Err(error) if error.is(EtcdError::RootRoleNotExist) => {
                 session.ask("Auth/RoleAdd", client.role_add("root"))?;
                 session.ask("Auth/UserGrantRole", client.user_grant_role("root", "root"))?;

@@ -1,5 +1,6 @@
-//! The command `auth apply`, which brings users and roles to the state in a file, and enables authentication. Unlike the
-//! single commands it may be repeated, so a job needs no shell around it.
+//! The `auth apply` command: reconciles RBAC users and roles with a file, and enables
+//! authentication. Unlike the individual commands it is idempotent, so a job needs no wrapper
+//! script.
 
 mod file;
 
@@ -81,7 +82,8 @@ async fn apply(client: &Client, wanted: &Wanted, has_certificate: bool) -> Resul
     Ok(())
 }
 
-/// Refuses a file after which no one could log in as root, for a cluster that does not have this user yet.
+/// Rejects a file after which no one could authenticate as root, for a cluster that does not have
+/// this user yet.
 fn check_new_root(root: Option<&User>, has_certificate: bool) -> Result<(), &'static str> {
     match root {
         None => Err("authentication needs the user root; add it to the file"),
@@ -139,7 +141,8 @@ async fn set_user(client: &Client, name: &str, user: &User, exists: bool) -> cli
     Ok(())
 }
 
-/// Whether a login succeeds. Setting a password ends the user's sessions, so the same one is not set again.
+/// Whether the password authenticates. Setting a password invalidates the user's tokens, so an
+/// unchanged one is not set again.
 async fn has_password(client: &Client, name: &str, password: &str) -> client::Result<bool> {
     match client.authenticate(name, password).await {
         Ok(_) => Ok(true),

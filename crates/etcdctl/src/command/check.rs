@@ -117,7 +117,8 @@ fn check_empty(session: &Session, client: &Client, hint: &str) -> Result<(), Exi
     Err(Exit::new(INVALID_INPUT, format!("prefix {quoted} has keys. Delete with {hint} first")))
 }
 
-/// A unique key of the given length. Its encoding differs from etcd's tool, which uses Go's varints.
+/// A unique key of the given length. Its encoding differs from upstream etcdctl, which uses Go's
+/// varints.
 fn key(prefix: &[u8], length: usize, number: u64) -> Vec<u8> {
     let mut key = prefix.to_vec();
     // The keys are spread over the whole range, so that the tree does not only grow at its end.

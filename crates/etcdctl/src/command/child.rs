@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::ERROR;
 
-/// The exit code and the error text of a failed command.
+/// The exit code and the error message of a failed command.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Failure {
     pub(super) code: u8,
@@ -42,7 +42,7 @@ pub(super) fn failure(program: &[u8], status: io::Result<ExitStatus>) -> Option<
     }
 }
 
-/// Only on Unix can a process end without an exit code.
+/// Only on Unix can a process terminate without an exit code.
 #[cfg(not(unix))]
 fn signal_name(status: ExitStatus) -> String {
     status.to_string()

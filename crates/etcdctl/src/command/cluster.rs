@@ -115,7 +115,7 @@ pub(crate) fn promote(session: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
-    // In this error, etcd's tool prints the flag of `get`, which has its default value here.
+    // In this error, upstream etcdctl prints the flag of `get`, which has its default value here.
     let serializable = is_serializable(&session.input.text("consistency"), "l")?;
     let client = session.timed_client()?;
     let answer = if serializable {
@@ -146,7 +146,7 @@ pub(crate) fn move_leader(session: &mut Session) -> Result<(), Exit> {
     Err(Exit::arguments(format!("no leader endpoint given at [{endpoints}]")))
 }
 
-/// Completes a sentence about a member that has client URLs, but none for [`Client::urls_of`].
+/// Completes a message about a member that has client URLs, but none for [`Client::urls_of`].
 pub(crate) const NO_URL: &str = "advertises no client URL of the kind of --endpoints. If those all have TLS, no login is sent without it";
 
 /// Connects to the endpoints, and lists the members.

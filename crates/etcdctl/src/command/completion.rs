@@ -24,7 +24,7 @@ pub(crate) fn version(_: &mut Session) -> Result<(), Exit> {
     Ok(())
 }
 
-/// The lines that etcd's tool prints for `version`.
+/// The lines that upstream etcdctl prints for `version`.
 pub(crate) fn version_lines() -> String {
     format!("etcdctl version: {}\nAPI version: {}", api::ETCD_VERSION, api::API_VERSION)
 }

@@ -87,7 +87,7 @@ pub(crate) fn elect(session: &mut Session) -> Result<(), Exit> {
 async fn observe(session: &Session, client: &Client, name: &str) -> Result<(), Exit> {
     let mut stop = Stop::new()?;
     let held = stop.begin(client.session()).await?;
-    // The header of the member that answers, for the formats that print it.
+    // The header of the member that responds, for the formats that print it.
     let header = client.get(name).count_only().await?.header.unwrap_or_default();
     let mut observer = Election::new(&held, name).observe();
     loop {
@@ -134,7 +134,7 @@ impl Stop {
         stdio::stop::Stop::new().map(Self).map_err(|error| Exit::new(ERROR, error))
     }
 
-    /// Opens a session. Without an answer from a server, this can be interrupted.
+    /// Opens a session. Without a response from a server, this can be interrupted.
     async fn begin(
         &mut self,
         session: client::concurrency::SessionBuilder,

@@ -1,4 +1,5 @@
-//! The command `doctor`, which shows the findings of the crate `doctor`. etcd's tool does not have this command.
+//! The command `doctor`, which shows the findings of the crate `doctor`. Upstream etcdctl does not
+//! have this command.
 
 mod config;
 mod view;
@@ -115,7 +116,8 @@ fn options(session: &Session) -> Result<Options, Exit> {
     })
 }
 
-/// A login needs a quorum, and the lack of one must still be found. So a failed login does not end the command.
+/// Authentication needs a quorum, and quorum loss must still be diagnosed. An authentication
+/// failure is therefore not fatal.
 fn connect(session: &Session) -> Result<Client, Exit> {
     let endpoints = session.endpoints();
     match (session.connect(endpoints), endpoints.first()) {

@@ -18,14 +18,16 @@ pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
     if session.input.bool("cluster") {
         Ok(cluster::members(session)?.1.into_iter().flat_map(|member| member.client_urls).collect())
     } else if !session.input.text("discovery-srv").is_empty() {
-        // DIFF(etcd): etcd's tool looks up the records, and then asks `--endpoints` all the same.
+        // DIFF(etcd): upstream etcdctl looks up the records, and then asks `--endpoints` all the
+        // same.
         Ok(session.endpoints().to_vec())
     } else {
         Ok(session.input.list("endpoints").to_vec())
     }
 }
 
-/// Like [`endpoints`], for the commands that etcd's tool lacks. That tool also logs in at URLs without TLS; these do not.
+/// Like [`endpoints`], for the commands that upstream etcdctl lacks. That tool also authenticates
+/// at URLs without TLS; these do not.
 pub(crate) fn safe_endpoints(session: &Session) -> Result<Vec<String>, Exit> {
     if !session.input.bool("cluster") {
         return endpoints(session);
@@ -60,7 +62,7 @@ pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
             let timeout = session.timeout();
             asked.spawn(async move { look(endpoint, entry, timeout).await });
         }
-        // The results are in the order in which the endpoints answer.
+        // The results are in the order in which the endpoints respond.
         asked.join_all().await
     });
     if !session.is_simple() {
@@ -83,7 +85,8 @@ pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Checks an endpoint by reading a key, which need not exist: any answer shows that the cluster can reach consensus.
+/// Checks an endpoint by reading a key, which need not exist: any response shows that the cluster
+/// can reach consensus.
 async fn look(endpoint: String, entry: Entry, timeout: Duration) -> Health {
     let mut health = Health { endpoint, healthy: false, took: String::new(), error: String::new() };
     let peer = entry.peer.clone();
@@ -124,10 +127,11 @@ async fn look(endpoint: String, entry: Entry, timeout: Duration) -> Health {
     health
 }
 
-/// Answers with their endpoints.
+/// Responses with their endpoints.
 type Answers<T> = Vec<(String, T)>;
 
-/// Asks each endpoint in turn. Returns the answers and the last error; every error is printed as one about `what`.
+/// Queries each endpoint in turn. Returns the responses and the last error; every error is printed
+/// as one about `what`.
 fn ask_each<T>(
     session: &Session,
     method: &str,

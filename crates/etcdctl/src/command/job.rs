@@ -1,6 +1,7 @@
-//! Runs the command of `lock`, and ends it before the lock's lease can expire.
+//! Runs the command given to `lock`, and terminates it before the lock's lease can expire.
 //!
-//! DIFF(etcd): etcd lets the command run on beside that of the next holder, and does not report the loss.
+//! DIFF(etcd): etcd lets the command keep running concurrently with that of the next holder, and
+//! does not report the loss.
 
 mod schedule;
 #[cfg(unix)]
@@ -37,9 +38,9 @@ pub(super) struct Job<'a> {
 /// How a job has ended.
 #[derive(Debug, Deserialize, Serialize)]
 enum Outcome {
-    /// It has ended by itself, or could not be started.
+    /// It exited, or could not be started.
     Finished(Option<Failure>),
-    /// Its time was over, and it was ended.
+    /// It was terminated at its deadline.
     Ended,
     /// Some of its processes could not be killed.
     Survived,

@@ -70,7 +70,7 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     session.print(&Answer::Get(&answer))
 }
 
-/// Combines the parts of a streamed range into one response.
+/// Combines the chunks of a streamed range into one response.
 async fn collect(get: Get<client::Client>) -> client::Result<api::etcdserverpb::RangeResponse> {
     let mut stream = get.stream().await?;
     let mut whole = api::etcdserverpb::RangeResponse::default();
@@ -194,7 +194,8 @@ fn refuse_end(prefix: bool, from_key: bool) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Whether the consistency is serializable, so that one member answers alone. `shown` is the value in the error text.
+/// Whether the consistency is serializable, so that a member serves the read locally. `shown` is
+/// the value in the error message.
 pub(crate) fn is_serializable(consistency: &str, shown: &str) -> Result<bool, Exit> {
     match consistency {
         "s" => Ok(true),

@@ -29,7 +29,7 @@ pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn time_to_live(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "lease timetolive command needs lease ID as argument")?;
     let keys = session.input.bool("keys");
-    // As in etcd's tool, the client is made before the id is checked.
+    // As in upstream etcdctl, the client is made before the ID is checked.
     let client = session.client()?;
     let id = id(&session.arg(0))?;
     let answer = session
@@ -58,7 +58,7 @@ pub(crate) fn keep_alive(session: &mut Session) -> Result<(), Exit> {
     }
     let why = session.wait(async {
         let mut renewals = client.lease_keep_alive(id);
-        // Whatever ends the renewals, the lease is not kept alive any more.
+        // Whatever ends the keep-alives, the lease is not kept alive any more.
         loop {
             match renewals.next().await.unwrap_or(Err(client::Error::KeepAliveHalted)) {
                 Ok(answer) => output::stdout(&session.printer.print(&Answer::KeepAlive(&answer))?),

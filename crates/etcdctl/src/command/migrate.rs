@@ -1,4 +1,5 @@
-//! The commands `migrate shadow` and `migrate plan`, for the move from etcd and back. etcd's tool does not have them.
+//! The commands `migrate shadow` and `migrate plan`, for migration from etcd and rollback. Upstream
+//! etcdctl does not have them.
 //!
 //! Both begin with a [`survey`] of the members, and compare their [`hashes`].
 
@@ -31,7 +32,7 @@ const FLAGS: &[Flag] = &[
     ALLOW_UNSAFE_RELEASE,
 ];
 
-/// The pause between two questions whether something has happened.
+/// The polling interval.
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Reads the global flags. Returns whether the result is printed as JSON.

@@ -41,7 +41,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         ));
     }
     let prefix = input.bytes("prefix").to_vec();
-    // DIFF(etcd): with `--rev`, etcd's tool removes the prefix unless another one is given.
+    // DIFF(etcd): with `--rev`, upstream etcdctl removes the prefix unless another one is given.
     let new_prefix = match input.bytes("dest-prefix") {
         b"" if input.bool("no-dest-prefix") => Vec::new(),
         b"" => prefix.clone(),
@@ -128,7 +128,7 @@ impl Mirror {
 
     /// Turns the error of a write into the command's failure. If the destination is full, it says why, and how to continue.
     ///
-    /// DIFF(etcd): etcd's tool prints only the first line.
+    /// DIFF(etcd): upstream etcdctl prints only the first line.
     async fn explain(&self, error: client::Error, missing: &str, flags: &str) -> Exit {
         if !error.is(EtcdError::NoSpace) {
             return error.into();

@@ -1,4 +1,5 @@
-//! The command `member scale`, which removes the members of a StatefulSet's last pods before those pods go.
+//! The command `member scale`, which removes the members of a StatefulSet's last pods before a
+//! scale-down deletes them.
 
 mod plan;
 
@@ -35,12 +36,12 @@ const LONG: &str = "Removes the members whose ordinal is <count> or more, one at
                     A member is removed only while all remaining members are healthy voters, and after leadership has\n\
                     moved to one of them. The command adds no members, and is safe to retry.\n";
 
-/// The pause before a step that is held up is tried again.
+/// The delay before a blocked step is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Why a step was not taken.
 enum Failure {
-    /// This may pass.
+    /// A transient failure.
     HeldUp(String),
     /// This needs an operator.
     Refused(String),
@@ -113,7 +114,8 @@ fn count(session: &Session) -> Result<usize, Exit> {
     }
 }
 
-/// Looks at the cluster anew, and makes one change. Returns what it has done, or `None` if nothing is left to do.
+/// Rereads the cluster's state, and makes one change. Returns what it has done, or `None` if
+/// nothing is left to do.
 fn take_step(session: &Session, cluster: &Client, count: usize) -> Result<Option<String>, Failure> {
     let list = session.wait(cluster.member_list());
     let list = list.map_err(|error| Failure::of("no member with a quorum answers", &error))?;
@@ -150,7 +152,7 @@ fn take_step(session: &Session, cluster: &Client, count: usize) -> Result<Option
     }
 }
 
-/// Asks a member itself how it is, at the first of its client URLs that leads to it.
+/// Queries a member's health, at the first of its client URLs that reaches it.
 fn examine(
     session: &Session,
     cluster: &Client,

@@ -1,4 +1,5 @@
-//! The command `endpoint self-heal`, which shows the members' pages `/debug/self-heal`. etcd's tool does not have this command.
+//! The command `endpoint self-heal`, which shows each member's `/debug/self-heal`. Upstream etcdctl
+//! does not have this command.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ const HEADER: [&str; 9] = [
     "alarm",
 ];
 
-/// A member's page.
+/// A member's response.
 #[derive(Debug, Deserialize, Serialize)]
 struct Report {
     member_id: String,

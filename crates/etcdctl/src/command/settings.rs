@@ -1,5 +1,5 @@
-//! The command `settings`, which lists and changes the settings of running members through their page
-//! `/debug/settings`. etcd's tool does not have this command.
+//! The command `settings`, which lists and changes the settings of running members through the HTTP
+//! endpoint `/debug/settings`. Upstream etcdctl does not have this command.
 
 mod view;
 
@@ -27,7 +27,7 @@ pub(crate) const CHANGE_FLAGS: &[Flag] = &[Flag::switch(
 
 const PAGE: DebugPage = DebugPage {
     path: "/debug/settings",
-    // A change of the quotas by prefix repeats all old and new rules.
+    // A change of the per-prefix quotas repeats all old and new rules.
     bytes_max: 4 << 20,
     alternative: "change its flags and restart it",
 };
@@ -36,7 +36,7 @@ const SEE_LIST: &str = "`etcdctl settings list` shows the names";
 
 const LASTS_UNTIL_RESTART: &str = "The change lasts until the member restarts. To keep it, also change the member's flags or configuration file.";
 
-/// A member's answer to GET.
+/// A member's response to GET.
 #[derive(Debug, Deserialize, Serialize)]
 struct Listing {
     settings: Vec<Setting>,
@@ -57,7 +57,7 @@ struct Setting {
     value: String,
 }
 
-/// A member's answer to POST.
+/// A member's response to POST.
 #[derive(Debug, Deserialize, Serialize)]
 struct Changes {
     changed: Vec<Change>,
@@ -133,7 +133,8 @@ pub(crate) fn reload(session: &mut Session) -> Result<(), Exit> {
     result
 }
 
-/// The body of a POST. It has the field `force` only with `--force`, because members refuse fields that they do not know.
+/// The body of a POST. It has the field `force` only with `--force`, because members reject fields
+/// that they do not know.
 fn change_body(session: &Session, mut change: Value) -> String {
     if session.input.bool("force") {
         change["force"] = true.into();

@@ -48,7 +48,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         }
     });
     bar.finish();
-    // DIFF(etcd): etcd's tool exits at once and leaves the partial file.
+    // DIFF(etcd): upstream etcdctl exits immediately and leaves the partial file.
     let saved = saved.ok_or_else(|| Exit::new(INTERRUPTED, "interrupted"))?;
     let saved = saved.map_err(|error| report_failure(&client, error, &part, has_begun))?;
     let closing = "completed snapshot read; closing";
@@ -91,7 +91,8 @@ fn log_opened() {
     log::write(log::record("info", NAMED_LOG, "v3@v3.7.5/maintenance.go:236", text));
 }
 
-/// Logs what etcd's tool logs for a failed download into the file `part`, and returns the command's error.
+/// Logs what upstream etcdctl logs for a failed download into the file `part`, and returns the
+/// command's error.
 fn report_failure(client: &Client, error: Error, part: &str, has_begun: bool) -> Exit {
     if !has_begun && !matches!(error, Error::Io { .. }) {
         log_created(part);
@@ -111,7 +112,7 @@ fn report_failure(client: &Client, error: Error, part: &str, has_begun: bool) ->
     Exit::new(INTERRUPTED, why)
 }
 
-/// The error text, with the system's reason in Go's words.
+/// The error message, with the system's reason in Go's words.
 fn reason(error: Error) -> String {
     let (action, error) = match error {
         Error::Io { action, error } => (action, error),

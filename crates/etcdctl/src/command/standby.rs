@@ -1,6 +1,7 @@
-//! The commands for standby members in a second site. etcd's tool does not have them.
+//! The disaster recovery commands for a standby site. Upstream etcdctl does not have them.
 //!
-//! They ask and print. What may be done is decided in [`cluster::standby`].
+//! They only send requests and print results. The safety decisions are made in
+//! [`cluster::standby`].
 
 mod lost;
 mod relocate;
@@ -31,11 +32,11 @@ const YES: Flag = Flag::switch("yes", "do not ask for confirmation");
 const WAIT: Flag = Flag::new("wait", Kind::Duration, "5m0s", "timeout for each step");
 const WITHOUT: Flag = Flag::new("without", Kind::List, "[]", "names or IDs of standbys to exclude");
 
-/// Follows advice to give more endpoints. A flag is refused while its variable is exported.
+/// Follows advice to give more endpoints. A flag is rejected while its variable is exported.
 const ENDPOINTS_VARIABLE: &str =
     "If ETCDCTL_ENDPOINTS is exported, change that variable instead of giving --endpoints";
 
-/// The pause before a step that is held up is tried again.
+/// The delay before a blocked step is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// The time after which the same reason to wait is shown again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
@@ -45,7 +46,7 @@ fn say(line: &str) {
     output::line(&printable::escape(line));
 }
 
-/// Appends a sentence to a text that may lack its final punctuation.
+/// Appends a sentence to a string that may lack its final punctuation.
 fn add_sentence(text: &str, sentence: &str) -> String {
     let period = if text.ends_with(['.', '?']) { "" } else { "." };
     format!("{text}{period} {sentence}")
@@ -64,12 +65,13 @@ fn names<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> String {
     seats.into_iter().map(Seat::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The age of a standby's data. It is an upper bound, so it is rounded up.
+/// A standby's staleness. It is an upper bound, so it is rounded up.
 fn age_text(age: Duration) -> String {
     gotext::std_duration(Duration::from_secs(age.as_secs().min(u32::MAX.into()) + 1))
 }
 
-/// Shows why a step is held up, ends the wait after `--wait`, and knows whether the command has acted.
+/// Reports why a step is blocked, times out after `--wait`, and tracks whether the command has
+/// changed anything.
 struct Progress {
     limit: Duration,
     stepped_at: Instant,

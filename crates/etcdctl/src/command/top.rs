@@ -1,7 +1,8 @@
 //! The command `top`: a continuously updated display of the members and of their hot spots.
 //!
-//! etcd's tool does not have this command. The screen [`overview`] has each member's state, rates and latencies. The
-//! other screens show what [`busy`] reads from the members' page `/debug/busy`.
+//! Upstream etcdctl does not have this command. The screen [`overview`] has each member's state,
+//! rates and latencies. The other screens show what [`busy`] reads from the members' endpoint
+//! `/debug/busy`.
 
 mod busy;
 mod choice;
@@ -43,7 +44,8 @@ pub(crate) const FLAGS: &[Flag] = &[
 struct Member {
     endpoint: String,
     client: Result<Client, Exit>,
-    /// The client for `/metrics`. That page needs no login, so it is read even if the login has failed.
+    /// The client for `/metrics`. That endpoint is unauthenticated, so it is read even if
+    /// authentication has failed.
     metrics_client: Option<Client>,
 }
 
@@ -129,8 +131,8 @@ impl Top {
         }
     }
 
-    /// Fills the terminal until the user quits. The members are sampled in tasks, so that a key acts at once even while
-    /// a member does not answer.
+    /// Fills the terminal until the user quits. The members are sampled in tasks, so that a key
+    /// acts immediately even while a member does not respond.
     async fn interact(&self, mut display: FullScreen, mut choice: Choice) -> Result<(), Exit> {
         let mut resized = Resizes::new().map_err(|error| Exit::new(ERROR, error))?;
         // The overview is always sampled, since its rates need two samples. Hot spots are read only while they are

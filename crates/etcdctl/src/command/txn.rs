@@ -105,7 +105,7 @@ fn compare(line: &[u8]) -> Result<Compare, Exit> {
         b"!=" => Ok(Comparison::NotEqual),
         b">" => Ok(Comparison::Greater),
         b"<" => Ok(Comparison::Less),
-        // DIFF(etcd): etcd's tool panics here.
+        // DIFF(etcd): upstream etcdctl panics here.
         operator => {
             let operator = String::from_utf8_lossy(operator);
             Err(invalid(format!("malformed comparison: {shown} (unknown operator {operator})")))
@@ -125,7 +125,7 @@ fn compare(line: &[u8]) -> Result<Compare, Exit> {
             Ok(Compare::mod_revision(key, is()?, revision))
         }
         b"val" | b"value" => Ok(Compare::value(key, is()?, value.clone())),
-        // DIFF(etcd): etcd's tool panics at any comparison of a lease.
+        // DIFF(etcd): upstream etcdctl panics at any comparison of a lease.
         b"lease" => {
             let id = number(16)?;
             Ok(Compare::lease(key, is()?, id))
@@ -150,7 +150,7 @@ fn operation(line: &[u8]) -> Result<Op, Exit> {
         Outcome::Run(Kind::Get, input) => Ok(kv::range(&input, Get::new)?.into()),
         Outcome::Run(Kind::Delete, input) => Ok(kv::removal(&input)?.into()),
         Outcome::Print(text) => {
-            // Only the usage is printed, without the error text before it.
+            // Only the usage is printed, without the error message before it.
             let usage = text.stderr.find("\nUsage:").map(|at| &text.stderr[at + 1..]);
             output::stderr(usage.unwrap_or_default());
             Err(invalid("request"))

@@ -1,6 +1,6 @@
-//! The command `ui`: serves a web page for the cluster on this machine, until it is interrupted.
+//! The command `ui`: serves a web UI for the cluster on this machine, until it is interrupted.
 //!
-//! etcd's tool does not have this command.
+//! Upstream etcdctl does not have this command.
 
 use std::io::ErrorKind;
 
@@ -71,7 +71,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     })
 }
 
-/// The page is served anyway: it connects as soon as a member is up.
+/// The web UI is served anyway: it connects as soon as a member is up.
 async fn warn_if_unreachable(client: &Client) {
     let answer = client.member_list_serializable().await;
     let Err(error) = answer else { return };

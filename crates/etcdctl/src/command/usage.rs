@@ -1,6 +1,6 @@
-//! The command `usage`: shows what fills the database, by folder. The web page shows the same figures.
+//! The `usage` command: shows database space usage by prefix. The web UI shows the same statistics.
 //!
-//! etcd's tool does not have this command.
+//! Upstream etcdctl does not have this command.
 
 use ::ui::usage::{self, Amount, DEPTH_MAX, File, Quotas, ROWS_MAX, Request, Row, Sums, Usage};
 use cobra::{Command, Flag, Kind};
@@ -86,7 +86,7 @@ fn as_json(usage: &Usage, rows: &[Row]) -> String {
         .to_string()
 }
 
-/// The figures come before the names, so that no name can push them off the terminal.
+/// The statistics come before the names, so that no name can push them off the terminal.
 fn as_text(session: &Session, usage: &Usage, rows: &[Row]) -> String {
     let line = |[bytes, share, keys, writes]: [&str; 4], name: &str| {
         format!("{bytes:>7}  {share:>5}  {keys:>9}  {writes:>10}  {name}\n")

@@ -232,7 +232,8 @@ fn interactive(session: &mut Session, environment: &Environment) -> Result<(), E
         let (ends, mut ended) = mpsc::unbounded_channel();
         let mut lines = read_lines();
         loop {
-            // The end of standard input and a failed command end the program; the end of a watch does not.
+            // The end of standard input and a failed command make the process exit; the end of a
+            // watch does not.
             let line = tokio::select! {
                 line = lines.recv() => line,
                 Some(exit) = ended.recv() => return Err(exit),
@@ -260,7 +261,7 @@ fn interactive(session: &mut Session, environment: &Environment) -> Result<(), E
                             let ends = ends.clone();
                             tokio::spawn(async move {
                                 if let Err(exit) = follow(watch, printer, &arguments.run).await {
-                                    // If the receiver is gone, the program is ending.
+                                    // If the receiver is gone, the process is exiting.
                                     let _ = ends.send(exit);
                                 }
                             });
@@ -276,7 +277,7 @@ fn interactive(session: &mut Session, environment: &Environment) -> Result<(), E
     })
 }
 
-/// Reads lines from standard input in a thread, which ends with the program.
+/// Reads lines from standard input in a thread, which runs until the process exits.
 fn read_lines() -> mpsc::UnboundedReceiver<Vec<u8>> {
     let (lines, receiver) = mpsc::unbounded_channel();
     std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! The fields format: a line for each field of an answer.
+//! The fields format: a line for each field of a response.
 
 use std::io::Write;
 
@@ -18,7 +18,7 @@ macro_rules! field {
     }};
 }
 
-/// Returns the lines, or `None` if etcd's tool does not support this format for the answer.
+/// Returns the lines, or `None` if upstream etcdctl does not support this format for the response.
 pub(super) fn print(hex: bool, answer: &Answer<'_>) -> Option<Vec<u8>> {
     let mut printer = Fields { hex, out: Vec::new() };
     printer.answer(answer)?;

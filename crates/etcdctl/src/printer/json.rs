@@ -223,7 +223,7 @@ fn member_fields(object: Object, member: &pb::Member) -> String {
         .end()
 }
 
-/// With `--hex`, ids are strings, and the list of members is included even if it is empty.
+/// With `--hex`, IDs are strings, and the list of members is included even if it is empty.
 fn members(hex: bool, answer: &Answer<'_>) -> String {
     let (header, added, members) = match *answer {
         Answer::MemberAdd(answer) => (answer.header, answer.member.as_ref(), &answer.members),

@@ -5,7 +5,7 @@ use prost::Message;
 
 use crate::answer::{Answer, Watched};
 
-/// Serializes the answer. The error has the reason, if etcd's tool prints one.
+/// Serializes the response. The error has the reason, if upstream etcdctl prints one.
 pub(super) fn print(answer: &Answer<'_>) -> Result<Vec<u8>, Option<String>> {
     let message: &dyn Encode = match *answer {
         Answer::Put(message) => message,
@@ -66,8 +66,9 @@ fn header(header: Option<&pb::ResponseHeader>) -> Vec<u8> {
     header.copied().unwrap_or_default().encode_to_vec()
 }
 
-/// The error for the answer to a lease revocation. It is a message, but etcd's tool does not support it, and prints the
-/// answer in Go's notation. The pointer in that text differs on each run.
+/// The error for the response to a lease revocation. It is a message, but upstream etcdctl does not
+/// support it, and prints the response in Go's notation. The pointer in that text differs on each
+/// run.
 fn unsupported(answer: &pb::LeaseRevokeResponse) -> String {
     let header = answer.header.unwrap_or_default();
     let fields = [

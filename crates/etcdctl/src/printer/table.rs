@@ -29,7 +29,7 @@ const STATUS: &[&str] = &[
     "downgrade enabled",
 ];
 
-/// Formats the answer as a table; `None` if it is not a list.
+/// Formats the response as a table; `None` if it is not a list.
 pub(super) fn print(answer: &Answer<'_>) -> Option<Vec<u8>> {
     let (header, rows) = match answer {
         Answer::MemberList(list) => (MEMBERS, members(list)),
@@ -77,7 +77,7 @@ pub(super) fn statuses(list: &[(String, pb::StatusResponse)]) -> Rows {
 fn status(endpoint: &str, answer: &pb::StatusResponse) -> Vec<String> {
     let member = answer.header.as_ref().map_or(0, |header| header.member_id);
     let downgrade = answer.downgrade_info.clone().unwrap_or_default();
-    // DIFF(etcd): etcd's tool divides by the size, and panics if a server reports 0.
+    // DIFF(etcd): upstream etcdctl divides by the size, and panics if a server reports 0.
     let used = answer.db_size_in_use.saturating_mul(100).checked_div(answer.db_size);
     vec![
         endpoint.to_owned(),

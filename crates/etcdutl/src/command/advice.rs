@@ -1,4 +1,4 @@
-//! Puts the values of the command line into the commands that advice names.
+//! Substitutes command-line values into suggested commands.
 
 use cobra::Input;
 use shell::Placeholders;

@@ -40,7 +40,8 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
         };
         target = target.with_base(time)?;
     }
-    // From here on a signal must not end the process, or the decrypted part of the database would stay.
+    // From here on, a signal must not terminate the process, or a partial decrypted database would
+    // be left behind.
     let mut stop = session.runtime.block_on(async { Stop::new() })?;
     let base = restore.write(|path| {
         let base_time =
@@ -155,12 +156,13 @@ fn age(input: &Input, flag: &str) -> Result<Duration> {
     backup::parse_age(&input.text(flag)).map_err(|error| invalid(flag, error))
 }
 
-/// Reads `--keep` and `--keep-daily`. The latter is refused if it has no effect, unless it is at least `tolerated`.
+/// Reads `--keep` and `--keep-daily`. The latter is rejected if it has no effect, unless it is at
+/// least `tolerated`.
 fn retention(input: &Input, tolerated: Duration) -> Result<Retention> {
     const HOUR: Duration = Duration::from_secs(3600);
     let everything = age(input, "keep")?;
     let daily = age(input, "keep-daily")?;
-    // For other flags, 0 means "off". Releases have accepted it here, so it cannot be refused.
+    // For other flags, 0 means "off". Releases have accepted it here, so it cannot be rejected.
     if input.text("keep") == "0" {
         log::warn(
             "--keep 0 keeps only the newest base and what follows it; a backup process without --keep keeps all points",

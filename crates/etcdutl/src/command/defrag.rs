@@ -12,7 +12,7 @@ use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::{log, progress};
 
-/// The most bytes of rows in one transaction of the copy.
+/// The most bytes of records in one transaction of the copy.
 const TX_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) fn run(input: &Input) -> Result {
@@ -43,7 +43,8 @@ fn defragment(path: &Path, timeout: LockTimeout) -> Result {
     log::info("defragmenting", &describe(size_before));
     let rewrite = if platform::is_unix() { replace_while_open } else { replace_after_closing };
     let (size, _lock) = progress::step("rewriting the database", || rewrite(database))?;
-    // DIFF(etcd): etcd's tool leaves the new file to its caller, so a member can't open it after `sudo etcdutl defrag`.
+    // DIFF(etcd): the upstream tool leaves the new file to its caller, so a member can't open it
+    // after `sudo etcdutl defrag`.
     database::warn_of_lost_owner(platform::keep_owner(path, &old), "it");
     let mut fields = describe(size);
     let change = size.cast_signed() - size_before.cast_signed();
@@ -59,8 +60,8 @@ fn replace_while_open(mut database: Database) -> Result<(u64, Option<Database>)>
     Ok((database.backend.size(), Some(database)))
 }
 
-/// Windows cannot replace a file that is mapped. If a member opens the old file after it was closed, Windows refuses the
-/// replacement.
+/// Windows cannot replace a file that is mapped. If a member opens the old file after it was
+/// closed, Windows rejects the replacement.
 fn replace_after_closing(database: Database) -> Result<(u64, Option<Database>)> {
     let path = database.committer.view().path().to_owned();
     // A member removes what a crash has left under such a name.

@@ -1,7 +1,7 @@
 //! The commands of `dump-db`, which print what `etcd-dump-db` prints.
 //!
-//! DIFF(etcd): etcd's tool writes to the database, panics at a row that it can't decode, and its `scan-keys` can miss
-//! pages.
+//! DIFF(etcd): the upstream tool writes to the database, panics at a record that it can't decode,
+//! and its `scan-keys` can miss pages.
 
 mod row;
 
@@ -75,7 +75,7 @@ pub(crate) fn scan_keys(input: &Input, out: Out<'_>) -> Result {
     })
 }
 
-/// Writes the rows whose keys are revisions from `start` on.
+/// Writes the records whose keys are revisions from `start` on.
 fn scan_leaf(page: RawPage<'_>, start: i64, out: Out<'_>) -> Result {
     let id = page.header.id;
     let report = |error| report_unreadable(id, error);

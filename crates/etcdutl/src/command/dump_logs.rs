@@ -1,7 +1,8 @@
 //! The command `dump-logs`, which prints what `etcd-dump-logs` prints. It takes no lock, so the member may be running.
 //!
-//! DIFF(etcd): etcd's tool renames damaged `.snap` files, and prints no entry of a damaged log. In 3.7 it prints
-//! addresses in place of terms and indexes, and panics at normal entries. Requests of API v2 are printed as in 3.6.
+//! DIFF(etcd): the upstream tool renames corrupted `.snap` files, and prints no entry of a
+//! corrupted WAL. In 3.7 it prints addresses in place of terms and indexes, and panics at normal
+//! entries. Requests of API v2 are printed as in 3.6.
 
 mod entry;
 mod raw;
@@ -82,7 +83,7 @@ fn segments(wal_dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(segments)
 }
 
-/// The files of a folder with this suffix, oldest first.
+/// The files of a directory with this suffix, oldest first.
 fn files(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
     let names = OsDisk.list(dir).map_err(Failure::disk("open", dir))?;
     let regular = |path: PathBuf| match path.is_file() {

@@ -1,6 +1,7 @@
 //! The command `dump-metrics`, which prints what `etcd-dump-metrics` prints: all metrics, without their values.
 //!
-//! DIFF(etcd): etcd's tool also writes and deletes a key on the member at `--addr`, and has no flags for TLS.
+//! DIFF(etcd): the upstream tool also writes and deletes a key on the member at `--addr`, and has
+//! no flags for TLS.
 
 mod catalog;
 mod fetch;

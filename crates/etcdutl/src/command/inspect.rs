@@ -32,7 +32,7 @@ pub(crate) fn status(input: &Input) -> Result {
     Ok(())
 }
 
-/// The revision of the last row, and the number of keys that are not deleted.
+/// The revision of the last record, and the number of keys that are not deleted.
 fn last_revision_and_keys(file: &bolt::ReadTx) -> Result<(i64, usize)> {
     let Some(mut rows) = file.cursor(Bucket::Key.name())? else { return Ok((0, 0)) };
     let mut revision = 0;
@@ -58,7 +58,7 @@ fn last_revision_and_keys(file: &bolt::ReadTx) -> Result<(i64, usize)> {
     Ok((revision, keys.len()))
 }
 
-/// DIFF(etcd): etcd's tool writes to the file, after which the SHA-256 of a backup is wrong.
+/// DIFF(etcd): the upstream tool writes to the file, after which the SHA-256 of a backup is wrong.
 pub(crate) fn hash_kv(input: &Input) -> Result {
     let format = Format::of(input)?;
     let path = file_argument(input, "hashkv")?;

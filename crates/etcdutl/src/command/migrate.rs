@@ -31,7 +31,7 @@ pub(crate) fn run(input: &Input) -> Result {
         Err(reason) if !input.bool("force") => return Err(Failure::new(reason)),
         steps => steps,
     };
-    // The formats of all supported versions differ only in this row.
+    // The formats of all supported versions differ only in this record.
     cluster::save_storage_version(target.storage(), &mut database.backend);
     database.commit()?;
     match steps {

@@ -1,7 +1,8 @@
 //! The command `snapshot restore`: makes the data directory of one member of a new cluster from a backup.
 //!
-//! The database keeps its keys, leases and users, and gets new members. The new log has one entry for each member, and
-//! a snapshot after them, so all members that are restored from one backup start in the same state.
+//! The database keeps its keys, leases and users, and gets new members. The new WAL has one entry
+//! for each member, and a snapshot after them, so all members that are restored from one backup
+//! start in the same state.
 
 mod destination;
 mod set_aside;
@@ -23,7 +24,7 @@ use crate::snapshot_file::Backup;
 use crate::{log, progress};
 use destination::Destination;
 
-/// The time limit for looking up all peer URLs, as in etcd.
+/// The timeout for looking up all peer URLs, as in etcd.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(input: &Input) -> Result {
@@ -78,9 +79,10 @@ impl Restore {
         warn_of_nospace(&database);
         founding::prepare_database(&cluster, &mut database.backend)?;
         database.commit()?;
-        // The state before belongs to another cluster, and does not fit the new log.
+        // The state before belongs to another cluster, and does not fit the new WAL.
         database.committer.repeat_commit()?;
-        // The log comes last: a member refuses a database without one, so it never serves a restore that was killed.
+        // The WAL is written last. A member rejects a database without one, so it never serves an
+        // interrupted restore.
         destination.begin_log()?;
         let snap_dir = database::snap_dir(&destination.data_dir);
         let options = wal::Options::default();
@@ -91,7 +93,7 @@ impl Restore {
     }
 }
 
-/// The cluster that the flags describe, with the id of the member that is restored.
+/// The cluster that the flags describe, with the ID of the member that is restored.
 fn new_cluster(input: &Input) -> Result<Cluster> {
     let name = input.text("name");
     let urls = input.text("initial-advertise-peer-urls");
@@ -113,7 +115,8 @@ fn new_cluster(input: &Input) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// DIFF(etcd): etcd's tool restores such a backup, although it does not know the format that it changes.
+/// DIFF(etcd): the upstream tool restores such a backup, although it does not know the format that
+/// it changes.
 pub(super) fn refuse_newer_release(database: &Reader) -> Result {
     match cluster::load_storage_version(database)? {
         Some(version) if version.cluster() > Version::STORAGE_MAX => Err(Failure::new(format!(
@@ -158,7 +161,7 @@ fn bump_revision(database: &mut Database, amount: u64) -> Result {
 fn log_member(cluster: &Cluster, member: &Member) {
     let fields = [
         ("cluster-id", cluster::hex(cluster.id()).into()),
-        // etcd's tool logs 0 here, since it is not a member itself.
+        // the upstream tool logs 0 here, since it is not a member itself.
         ("local-member-id", "0".into()),
         ("added-peer-id", member.id_text().into()),
         ("added-peer-peer-urls", member.peer_urls.clone().into()),

@@ -1,4 +1,5 @@
-//! The command `verify`: finds damaged pages, and whatever else etcd would stop on. It prints the commands that repair the file.
+//! The command `verify`: finds corrupted pages, and whatever else etcd would stop on. It prints the
+//! commands that repair the file.
 
 mod commands;
 mod contents;
@@ -42,7 +43,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let Some(file) = sound else { return report_damage(input, &path, &salvage::plan(&raw), out) };
     let contents = contents::check(input, &file)?;
     contents.print(out)?;
-    // A reader passes over a damaged meta page, and without checksums also over a wrong name of a bucket.
+    // A reader tolerates a corrupted meta page, and without checksums also a wrong bucket name.
     let has_metas = [0, 1].iter().all(|id| raw.meta(*id).is_ok_and(|meta| meta.validate().is_ok()));
     if !(file.is_sealed() && has_metas && contents.has_sound_rows()) {
         let salvage = salvage::plan(&raw);
@@ -74,7 +75,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     Ok(writeln!(out, "OK: {verdict}")?)
 }
 
-/// Lists the damaged pages with their rows. Returns whether all pages are sound.
+/// Lists the corrupted pages with their records. Returns whether all pages are intact.
 fn check_pages(file: &ReadTx, raw: &RawFile, out: Out<'_>) -> Result<bool> {
     let damages = damage::find(file, Scope::File);
     if damages.is_empty() {
@@ -106,7 +107,8 @@ fn report_damage(input: &Input, path: &Path, salvage: &Salvage<'_>, out: Out<'_>
     Err(Failure::new(message).with_advice(&commands::salvage(input, path, salvage)))
 }
 
-/// The revisions and keys that a damaged leaf still shows. Rows that belong elsewhere are from an older or a misplaced write.
+/// The revisions and keys that a corrupted leaf still shows. Records that belong elsewhere are from
+/// an older or a misplaced write.
 fn likely_keys<'a>(file: &'a RawFile, hole: &Hole) -> Vec<(i64, &'a [u8])> {
     let page = file.page(hole.damage.page).ok();
     let page =

@@ -14,7 +14,7 @@ pub(super) const ROOT: &str = "root";
 /// The largest file that is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The users and roles as they should be, by name.
+/// The desired users and roles, by name.
 pub(super) struct Wanted {
     pub(super) users: BTreeMap<String, User>,
     pub(super) roles: BTreeMap<String, Vec<Permission>>,
@@ -83,7 +83,7 @@ enum Access {
 }
 
 impl Wanted {
-    /// Reads the file. The paths of passwords are relative to its folder.
+    /// Reads the file. The paths of passwords are relative to its directory.
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let folder = path.parent().unwrap_or(Path::new(""));
         Self::parse(&read_text(path)?, folder).map_err(|why| format!("{}: {why}", path.display()))

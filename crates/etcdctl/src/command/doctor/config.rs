@@ -1,4 +1,5 @@
-//! The command `doctor config`: would our server start with these settings? The server itself answers, as `etcd check-config`.
+//! The `doctor config` command: checks whether quorate would start with these settings, by running
+//! `etcd check-config`.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -105,8 +106,9 @@ fn ask_server(session: &mut Session) -> Result<Verdict, Exit> {
         .map_err(|_| failed(why_no_verdict(output.status.code(), &output.stderr)).printable())
 }
 
-/// Explains a run of `etcd check-config` that has printed no verdict. A release without that command takes the word for an invalid
-/// flag, and exits with 1. A release that has the command exits with 1 only after a verdict.
+/// Explains a run of `etcd check-config` that has printed no result. A release without that command
+/// takes the word for an invalid flag, and exits with 1. A release that has the command exits with
+/// 1 only after printing a result.
 fn why_no_verdict(exit_code: Option<i32>, stderr: &[u8]) -> String {
     let said = String::from_utf8_lossy(stderr);
     match exit_code == Some(1) || said.trim().is_empty() {
@@ -130,7 +132,7 @@ fn arguments(session: &Session) -> Result<Vec<String>, Exit> {
     for (index, word) in session.args().iter().enumerate() {
         let word = String::from_utf8(word.clone())
             .map_err(|_| Exit::arguments("the member's flags are not in UTF-8"))?;
-        // A copied command line begins with the program.
+        // A copied command line begins with the binary.
         let is_program = index == 0 && !word.starts_with('-');
         if !is_program {
             arguments.push(word);
@@ -149,7 +151,8 @@ fn is_of_server(variable: &std::ffi::OsStr) -> bool {
     variable.as_encoded_bytes().starts_with(b"ETCD_")
 }
 
-/// Finds our server. On a machine that is about to move, the first `etcd` on PATH is usually Go's.
+/// Finds quorate's server binary. Before a migration, the first `etcd` on PATH is usually
+/// upstream's.
 fn find_server(given: &str) -> Result<PathBuf, Exit> {
     if !given.is_empty() {
         let refusal = || Exit::arguments(format!("--server: {given:?} is not quorate's server"));
@@ -167,7 +170,7 @@ fn find_server(given: &str) -> Result<PathBuf, Exit> {
     })
 }
 
-/// A program that cannot be run is passed over, like Go's etcd.
+/// A binary that cannot be run is skipped, like upstream etcd.
 fn is_ours(program: &Path) -> bool {
     server_program::is_quorate(program).unwrap_or(false)
 }

@@ -4,7 +4,8 @@ use doctor::{Finding, Report, Severity};
 
 use crate::terminal::{Paint, Style};
 
-/// The findings, the checks that were not made, those that have passed, and the verdict. The report's texts are escaped already.
+/// The findings, the skipped checks, the passed checks and the summary. The report's strings are
+/// already escaped.
 pub(super) fn text(report: &Report, verdict: &str, paint: Paint) -> String {
     let mut lines = Vec::new();
     for finding in &report.findings {
@@ -38,7 +39,8 @@ fn finding_lines(finding: &Finding, paint: Paint) -> Vec<String> {
     lines
 }
 
-/// Each reason with the checks that it has prevented. A silent member is a reason for all of them.
+/// Each reason with the checks that it has prevented. An unreachable member is a reason for all of
+/// them.
 fn by_reason(report: &Report, skipped: bool) -> Vec<(&str, Vec<&str>)> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
     for note in report.not_checked.iter().filter(|note| note.skipped == skipped) {

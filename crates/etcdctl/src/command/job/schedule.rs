@@ -5,14 +5,15 @@ use std::time::Duration;
 use platform::uptime;
 use serde::{Deserialize, Serialize};
 
-/// The least time between SIGKILL and the expiry, in which a busy machine must find and end the processes.
+/// The minimum time between SIGKILL and lease expiry, in which a busy machine must find and kill
+/// the processes.
 const MARGIN_MIN: Duration = Duration::from_millis(200);
 /// The longest time between SIGTERM and SIGKILL. After a revocation, the next holder may be at work already.
 const GRACE_MAX: Duration = Duration::from_secs(1);
 /// The longest sleep. Timers stop while the machine is suspended, but leases expire.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// The signals come late, so that most of the TTL remains to outlast a leader election.
+/// The signals come late, so that most of the TTL remains to survive a leader election.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(super) struct Schedule {
     /// The earliest time at which the lease can expire.
@@ -31,7 +32,7 @@ impl Schedule {
         self.last_moment().min(terminated_at + self.grace())
     }
 
-    /// Waits until the job must be ended.
+    /// Waits until the job must be terminated.
     pub(super) async fn elapsed(self) {
         while let Some(left) = self.terminate_at().checked_sub(uptime()) {
             tokio::time::sleep(left.min(SLEEP_MAX)).await;

@@ -1,7 +1,9 @@
-//! The process between etcdctl and a job. It ends the job in time even if etcdctl is stopped or killed.
+//! The process between etcdctl and a job. It terminates the job in time even if etcdctl is stopped
+//! or killed.
 //!
-//! Its standard input is a socket with lines of JSON. etcdctl sends a [`Schedule`] after each renewal, and the supervisor
-//! answers with one [`Outcome`]. The job is ended when the schedule elapses or the socket is closed.
+//! Its standard input is a socket with lines of JSON. etcdctl sends a [`Schedule`] after each
+//! keep-alive, and the supervisor responds with one [`Outcome`]. The job is terminated when the
+//! schedule elapses or the socket is closed.
 //!
 //! The job stays in etcdctl's process group. In one of its own, it would miss Ctrl-C and could not read the terminal.
 
@@ -47,7 +49,7 @@ impl Link {
         let _ = self.0.get_mut().shutdown().await;
     }
 
-    /// Returns `None` if no more messages will come. The future can be dropped at any time.
+    /// Returns `None` if no more messages will come. This method is cancel safe.
     pub(super) async fn receive<T: DeserializeOwned>(&mut self) -> Option<T> {
         serde_json::from_str(&self.0.next_line().await.ok()??).ok()
     }
@@ -67,7 +69,8 @@ pub(crate) fn main(program: &[u8], arguments: &[Vec<u8>]) -> ExitCode {
 async fn serve(program: &[u8], arguments: &[Vec<u8>]) -> io::Result<()> {
     let mut link = Link::new(io::stdin().as_fd().try_clone_to_owned()?.into())?;
     let children = signal(SignalKind::child())?;
-    // Like etcdctl, this process outlasts SIGINT and SIGTERM, which systemd sends to all processes of a service.
+    // Like etcdctl, this process survives SIGINT and SIGTERM, which systemd sends to all processes
+    // of a service.
     let _stop = stdio::stop::Stop::new()?;
     let schedule: Schedule = link.receive().await.ok_or(io::ErrorKind::UnexpectedEof)?;
     if schedule.terminate_at() <= uptime() {
@@ -117,7 +120,7 @@ impl Supervisor {
         }
     }
 
-    /// Waits for the job's first process. Returns `None` when the job must be ended.
+    /// Waits for the job's first process. Returns `None` when the job must be terminated.
     async fn wait_for_exit(&mut self) -> Option<ExitStatus> {
         loop {
             tokio::select! {

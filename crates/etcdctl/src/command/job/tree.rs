@@ -1,4 +1,5 @@
-//! Reaps and ends all descendants of this process. Outside Linux, only the job's first process is known.
+//! Reaps and terminates all descendants of this process. Outside Linux, only the job's first
+//! process is known.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -28,13 +29,14 @@ impl Tree {
         Self { root: Some(root), status: None }
     }
 
-    /// How the first process has ended; `None` while it runs.
+    /// The exit status of the first process; `None` while it runs.
     pub(super) fn status(&mut self) -> Option<ExitStatus> {
         self.reap();
         self.status
     }
 
-    /// Sends SIGTERM to all processes, and SIGKILL after the grace period. Returns whether all have ended.
+    /// Sends SIGTERM to all processes, and SIGKILL after the grace period. Returns whether all have
+    /// exited.
     pub(super) fn end(&mut self, schedule: Schedule) -> bool {
         let kill_at = schedule.kill_at(uptime());
         if uptime() < kill_at {
@@ -56,7 +58,8 @@ impl Tree {
         true
     }
 
-    /// Reaps the children that have ended, and returns whether any are left. A subreaper without children has no descendants.
+    /// Reaps the children that have exited, and returns whether any are left. A subreaper without
+    /// children has no descendants.
     fn reap(&mut self) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {
@@ -77,7 +80,7 @@ impl Tree {
         let others = descendants.filter(|pid| Some(*pid) != self.root);
         for pid in self.root.into_iter().chain(others) {
             for &signal in signals {
-                // The process may have ended, or belong to another user.
+                // The process may have exited, or belong to another user.
                 let _ = kill_process(pid, signal);
             }
         }

@@ -1,4 +1,4 @@
-//! Starts a job's supervisor, and tells it of each renewal.
+//! Starts a job's supervisor, and notifies it of each keep-alive.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -19,7 +19,8 @@ pub(super) async fn run(
     held: &Session,
     mut schedule: Schedule,
 ) -> io::Result<Outcome> {
-    // If the supervisor is killed, this process ends the job. It cannot if a shell's `exec` has left it other children.
+    // If the supervisor is killed, this process terminates the job. It cannot if a shell's `exec`
+    // has left it other children.
     let can_take_over = platform::descendants().is_empty();
     if can_take_over {
         platform::adopt_orphans();

@@ -1,6 +1,6 @@
-//! Compares the hashes of members that are being written to.
+//! Compares the members' KV hashes while writes continue.
 //!
-//! A compaction between two answers leaves hashes that are not comparable, so the comparison then starts again.
+//! A compaction between two responses makes the hashes incomparable, so the comparison is retried.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::POLL_PAUSE;
 
-/// The time limit of one hash, for which a member reads its whole database.
+/// The timeout of one hash, for which a member reads its whole database.
 pub(super) const HASH_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often a comparison is made before compactions are reported as the obstacle.
 const ATTEMPTS_MAX: usize = 3;
@@ -33,7 +33,7 @@ pub(crate) trait Replica {
     async fn hash(&self, revision: i64) -> Result<Hash, HashError>;
 }
 
-/// The result for one member. The texts are sentences that name it.
+/// The result for one member. The messages name the member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Equal,
@@ -108,7 +108,8 @@ async fn judge(
     }
 }
 
-/// Judges a member that does not reach `revision`: it is slow, or the same log has had another effect on it.
+/// Classifies a member that does not reach `revision`: either it is slow, or it has applied the
+/// same Raft log differently.
 async fn judge_missing(reference: &impl Replica, other: &impl Replica, revision: i64) -> Verdict {
     let name = other.name();
     if let (Ok(wanted), Ok(applied)) =
@@ -150,7 +151,7 @@ mod tests {
 
     use super::*;
 
-    /// Gives these answers in turn, and then repeats the last one.
+    /// Returns these responses in order, and then repeats the last one.
     struct Scripted {
         applied: u64,
         answers: RefCell<Vec<Result<Hash, HashError>>>,

@@ -51,7 +51,7 @@ const FLAGS: &[Flag] = &[
 const STOP: &str = "Do not replace a member until these problems are solved.";
 /// A gauge that every member has since quorate 0.3.0. Its status has the same version as that of the second build of 0.2.0.
 const GAUGE_SINCE_0_3: &str = "etcd_server_scrub_reads_cache";
-/// The pause before the checks are repeated.
+/// The delay before the checks are retried.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The result, with the field names of the JSON output.
@@ -90,7 +90,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let is_json = super::configure(session)?;
     let spinner = terminal::spinner("Checking the members".to_owned());
     let plan = loop {
-        // During an election, even the login fails.
+        // During an election, even authentication fails.
         let plan = survey::connect(session)
             .and_then(|client| session.wait(Box::pin(make(session, &client, &metrics_urls, goal))));
         let is_final = match &plan {

@@ -1,7 +1,8 @@
 //! The command `migrate shadow`: runs quorate as a learner of a cluster, compares it with the members, and removes it.
 //!
-//! The order of the steps leaves nothing unrecorded when the command is killed: the [`folder`] with its record comes
-//! first, then the [`learner`], then the [`server`]. At the end the learner goes first, and the folder last.
+//! The order of the steps leaves nothing unrecorded when the command is killed: the [`folder`] with
+//! its record comes first, then the [`learner`], then the [`server`]. At the end the learner goes
+//! first, and the directory last.
 
 mod callers;
 mod folder;
@@ -161,7 +162,7 @@ async fn try_out(
         () = interrupts.wait() => Ok(End::Interrupted),
     };
 
-    // The server runs until then: if another program has promoted it, the removal may need its vote.
+    // The server runs until then: if another tool has promoted it, the removal may need its vote.
     let clients = std::iter::once(client).chain(voters.iter().map(|voter| &voter.client));
     let removed = learner::remove(&clients.collect::<Vec<_>>(), id).await;
     drop(server);
@@ -177,7 +178,8 @@ async fn try_out(
     cleaned.and(result)
 }
 
-/// Refuses a cluster that would refuse the learner. Even a refused request stays in its log.
+/// Fails early if the cluster would reject the learner. Even a rejected request stays in its Raft
+/// log.
 fn check_can_add_learner(members: &[Member], options: &Options) -> Result<(), Exit> {
     refuse_other_shadow(members)?;
     let url = options.peer_url.as_str();
@@ -228,7 +230,8 @@ async fn reach_voters(
     Ok(voters)
 }
 
-/// Refuses a cluster in which the release of a voter or a learner is not safe for what the cluster does, unless the operator allows it.
+/// Rejects a cluster in which the release of a voter or a learner is not safe for what the cluster
+/// does, unless the operator allows it.
 async fn check_releases(
     session: &Session,
     client: &Client,
@@ -277,8 +280,8 @@ fn failure(why: impl std::fmt::Display) -> Exit {
     Exit::new(ERROR, why)
 }
 
-/// Reports progress. Unlike other output, this does not end the program when its pipe is closed, because Ctrl-C also ends
-/// the reader of the pipe, and the learner must still be removed.
+/// Reports progress. Unlike other output, this does not exit when its pipe is closed, because
+/// Ctrl-C also ends the reader of the pipe, and the learner must still be removed.
 fn say(line: &str) {
     let _ = io::stderr().write_all(format!("{}\n", escape(line)).as_bytes());
 }

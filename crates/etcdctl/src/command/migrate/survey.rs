@@ -18,9 +18,9 @@ use crate::command::cluster::NO_URL;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit};
 use crate::session::Session;
 
-/// The oldest release whose members can read what quorate writes to the log.
+/// The oldest release whose members can read what quorate writes to the Raft log.
 pub(super) const OLDEST: Version = Version::new(3, 5, 0);
-/// The pause between two looks at a member that computes a hash.
+/// The interval between liveness checks of a member that is computing a hash.
 const LIVENESS_PAUSE: Duration = Duration::from_secs(1);
 
 /// The list of members, as confirmed by a quorum.
@@ -29,12 +29,13 @@ pub(super) struct Roster {
     pub(super) members: Vec<Member>,
 }
 
-/// A member that has answered.
+/// A member that has responded.
 pub(crate) struct Node {
     pub(super) member: Member,
     /// Its status when it was reached.
     pub(super) status: StatusResponse,
-    /// Connected to this member alone, unless it is a learner. A learner of etcd does not let users log in.
+    /// Connected to this member alone, unless it is a learner. A learner of etcd does not let users
+    /// authenticate.
     pub(crate) client: Client,
     endpoint: String,
     metrics_url: String,
@@ -96,7 +97,7 @@ impl MetricsUrls {
 }
 
 impl Node {
-    /// A member that has answered with `status` at `endpoint`.
+    /// A member that has responded with `status` at `endpoint`.
     pub(crate) fn new(
         session: &Session,
         member: Member,
@@ -114,7 +115,8 @@ impl Node {
         }
     }
 
-    /// Connects to the first client URL at which this very member answers. The error is a sentence about the member.
+    /// Connects to the first client URL at which this very member responds. The error is a message
+    /// about the member.
     pub(super) async fn reach(
         session: &Session,
         cluster: &Client,
@@ -159,7 +161,8 @@ impl Node {
         self.client.status(&self.endpoint).await.map_err(|error| explain(&error))
     }
 
-    /// Returns the reason once no connection to the member can be opened. A call would wait for it to come back.
+    /// Returns the reason once no connection to the member can be opened. An RPC would wait for it
+    /// to come back.
     async fn wait_until_unreachable(&self) -> String {
         loop {
             tokio::time::sleep(LIVENESS_PAUSE).await;
@@ -174,7 +177,8 @@ impl Node {
         crate::metrics::read(self.client.http(&self.metrics_url, "/metrics", None).await)
     }
 
-    /// The cluster's version as the page `/version` shows it. The port for gRPC or that for metrics may lack this page.
+    /// The cluster version from `/version`. The gRPC port or the metrics port may not serve this
+    /// endpoint.
     pub(super) async fn cluster_version(&self) -> Option<Version> {
         for url in [&self.endpoint, &self.metrics_url] {
             let Ok(page) = self.client.http(url, "/version", None).await else { continue };
@@ -186,12 +190,13 @@ impl Node {
         None
     }
 
-    /// A sentence about the member, if it has keys that a move would drop.
+    /// A message about the member, if it has keys that a migration would drop.
     pub(super) async fn v2_keys(&self) -> Option<String> {
         doctor::v2_keys(&self.client, &self.name(), &self.endpoint, &self.status.version).await
     }
 
-    /// A sentence about the member, if its release cannot be in a cluster with quorate, whatever the operator allows.
+    /// A message about the member, if its release cannot be in a cluster with quorate, whatever the
+    /// operator allows.
     pub(super) fn check_release(&self) -> Result<(), String> {
         match Version::parse(&self.status.version) {
             Some(version) if version < OLDEST => Err(format!(
@@ -271,12 +276,12 @@ pub(super) fn too_large_to_hash(session: &Session, nodes: &[Node]) -> Option<Str
     })
 }
 
-/// A member's name, or its id if it has none yet.
+/// A member's name, or its ID if it has none yet.
 pub(super) fn label(member: &Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
 
-/// A sentence about a shadow that this run does not own.
+/// A message about a shadow that this run does not own.
 pub(super) fn about_other_shadow(member: &Member) -> String {
     format!(
         "the cluster has the shadow {id:x} at {urls}. If its command still runs, wait for it. If not, run `etcdctl migrate shadow --clean-up` on that machine with the same --work-dir, or `etcdctl member remove {id:x}`",

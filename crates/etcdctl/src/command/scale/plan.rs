@@ -73,7 +73,8 @@ pub(super) fn ordinals(members: &[Member]) -> Result<Vec<usize>, String> {
     Ok(ordinals)
 }
 
-/// The next step towards `count` members, or what holds it up. Some seat must have an ordinal of `count` or more.
+/// The next step towards `count` members, or what blocks it. Some seat must have an ordinal of
+/// `count` or more.
 pub(super) fn next_step(seats: &[Seat<'_>], count: usize) -> Result<Step, String> {
     let position = |ordinal| seats.iter().position(|seat| seat.ordinal == ordinal);
     for ordinal in 0..count {
@@ -97,7 +98,7 @@ pub(super) fn next_step(seats: &[Seat<'_>], count: usize) -> Result<Step, String
     if seats[leader].ordinal >= count {
         return Ok(Step::MoveLeader { from: leader, to: position(0).expect("checked above") });
     }
-    // Members that are down go first. The quorum could otherwise come to need them.
+    // Members that are down are removed first. The quorum could otherwise come to depend on them.
     let leaving = seats.iter().enumerate().filter(|(_, seat)| seat.ordinal >= count);
     let first = leaving
         .min_by_key(|(_, seat)| (matches!(seat.health, Health::Up { .. }), Reverse(seat.ordinal)));

@@ -1,4 +1,5 @@
-//! The command `standby lost`, which lists the writes that only the members of the first site have.
+//! The command `standby lost`, which lists the writes that only the members of the primary site
+//! have.
 
 use api::mvccpb::KeyValue;
 use client::{Client, EventType};
@@ -30,10 +31,10 @@ const NO_WITNESS: &str = "no old member can be read. They need a quorum for a lo
                           If that is impossible, `etcdutl dump-logs DATA_DIR` prints the last writes in a member's log. A start with \
                           --force-new-cluster on a copy of the directory serves them, but not writes that only other voters have";
 
-/// The keys in one answer, if the history is compacted.
+/// The number of keys per response, if the history is compacted.
 const PAGE_KEYS: i64 = 500;
 
-/// Says how to run this command after a takeover.
+/// Says how to run this command after a failover.
 pub(super) fn advice(session: &Session, plan: &Plan) -> String {
     let Plan { old_cluster_id, kept_revision, source, left_behind, .. } = plan;
     let voters = left_behind.iter().filter(|seat| !seat.is_learner);
@@ -95,7 +96,7 @@ fn note(line: &str) {
     output::stderr(&(printable::escape(line) + "\n"));
 }
 
-/// The endpoints that answer, each with a client.
+/// The endpoints that respond, each with a client.
 fn ask_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)>, Exit> {
     let mut found = Vec::new();
     for endpoint in session.endpoints() {
@@ -124,7 +125,7 @@ fn ask_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)>,
     Ok(found)
 }
 
-/// The revision and the ids of the members after a linearizable read.
+/// The revision and the IDs of the members after a linearizable read.
 async fn read_current(client: &Client) -> Option<(i64, Vec<u64>)> {
     let revision = client.get("health").await.ok()?.header?.revision;
     let list = client.member_list_serializable().await.ok()?;

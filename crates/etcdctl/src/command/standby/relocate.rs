@@ -1,4 +1,4 @@
-//! The command `standby move`.
+//! The `standby move` command: a planned switchover.
 
 use std::collections::BTreeMap;
 
@@ -101,7 +101,8 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Adds advice about the command line to a refusal. A member at which the login times out counts as one that does not answer.
+/// Adds advice about the command line to a refusal. A member at which authentication times out
+/// counts as one that does not respond.
 fn explain(refusal: &Refusal, logs_in: bool) -> String {
     let text = refusal.to_string();
     match refusal {
@@ -111,8 +112,8 @@ fn explain(refusal: &Refusal, logs_in: bool) -> String {
     }
 }
 
-/// The voter whose data the others must have: one that leaves, if any answers. A follower comes first, because etcd applies no writes
-/// while it computes a hash.
+/// The voter whose data the others must have: one that leaves, if any responds. A follower comes
+/// first, because etcd applies no writes while it computes a hash.
 fn reference(plan: &Move, view: &View) -> u64 {
     let current = view.current.iter().map(|listing| listing.id);
     let leaving = current.filter(|id| plan.leaving.iter().any(|seat| seat.id == *id));
@@ -207,7 +208,8 @@ fn view_of(current: &BTreeMap<u64, Current>) -> View {
     }
 }
 
-/// The wait for a member that is down makes the answers of the others old, so those are asked again.
+/// Waiting for a member that is down makes the other responses stale, so those members are queried
+/// again.
 async fn find_current(
     site: &Site<'_>,
     round: &Round,

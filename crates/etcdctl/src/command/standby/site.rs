@@ -1,4 +1,4 @@
-//! Asks the standbys at `--endpoints` through their page `/standby`.
+//! Queries the standbys at `--endpoints` through the HTTP endpoint `/standby`.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -23,19 +23,20 @@ const PAGE: DebugPage = DebugPage { path: "/standby", bytes_max: 1 << 20, altern
 const BUSY: &str = "waits for its data, as a new standby does, or is busy with a takeover: try again. If a takeover has lost all members that have its data, see 'If something goes wrong' in docs/tasks/standby.md";
 const IF_LOST: &str = "It may be restarting. Only if it is lost for good, drop it from --endpoints and name it in --without";
 
-/// The longest wait for a first sign of life from a member that was silent in the last round. Each step of a takeover has this wait.
+/// The timeout for a member that was unreachable in the last round. Each step of a failover incurs
+/// it.
 const SILENT_AGAIN: Duration = Duration::from_secs(5);
 
 /// The standbys that the operator has named.
 pub(super) struct Site<'a> {
     pub(super) session: &'a Session,
-    /// It does not log in, since that needs a quorum.
+    /// It does not authenticate, since that needs a quorum.
     pub(super) client: Client,
     /// The name and the password, which go with each request instead.
     login: Value,
 }
 
-/// What the endpoints have answered.
+/// The endpoints' responses.
 #[derive(Default)]
 pub(super) struct Round {
     pub(super) answers: Vec<Answer<ReportPage>>,
@@ -64,8 +65,9 @@ impl<'a> Site<'a> {
         self.round(self.session.wait(self.reports()))
     }
 
-    /// Asks the standbys, and the other members that they list. Both may wait long for a first site that is silent, so the members that
-    /// were listed in the `last` round are asked at the same time as the standbys.
+    /// Queries the standbys, and the other members that they list. Both may wait long for a primary
+    /// site that is unreachable, so the members that were listed in the `last` round are asked at
+    /// the same time as the standbys.
     pub(super) fn ask_all(&self, last: &Round) -> Round {
         let known = self.urls_to_ask(last);
         let limit = |url: &String| {
@@ -81,7 +83,7 @@ impl<'a> Site<'a> {
         Round { heard, ..self.round(reports) }
     }
 
-    /// The answer of each endpoint, with the time of its arrival.
+    /// The response of each endpoint, with the time of its arrival.
     async fn reports(&self) -> Vec<Result<(ReportPage, Instant), String>> {
         let ask =
             async |endpoint: &String| Ok((self.post(endpoint, json!({})).await?, Instant::now()));
@@ -110,7 +112,7 @@ impl<'a> Site<'a> {
     }
 
     async fn hear(&self, url: String, limit: Duration) -> Option<Heard> {
-        // Unlike a call, this ends at once if there is no connection.
+        // Unlike an RPC, this ends immediately if there is no connection.
         if let Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) =
             self.client.with_timeout(limit).http(&url, "/version", None).await
         {
@@ -130,7 +132,7 @@ impl<'a> Site<'a> {
         self.session.wait(self.post(endpoint, json!({ "takeover": plan })))
     }
 
-    /// Tells a member of a move.
+    /// Notifies a member of a planned switchover.
     pub(super) async fn announce(
         &self,
         endpoint: &str,
@@ -175,7 +177,7 @@ impl Round {
         self.answers.iter().find(|answer| answer.page.report.id == id)
     }
 
-    /// Says where clients belong, after a command has ended with this round.
+    /// Prints the endpoints that clients should use after this final round.
     pub(super) fn print_endpoints(&self) {
         let endpoints: Vec<&str> = self.answers.iter().map(|it| it.endpoint.as_str()).collect();
         say(&format!("Give clients only these endpoints: {}", endpoints.join(",")));

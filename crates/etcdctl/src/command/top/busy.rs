@@ -69,7 +69,7 @@ struct Rankings {
 
 #[derive(Debug, Deserialize, Serialize)]
 struct SlowRequest {
-    /// The member that served the request. Its page does not have this field.
+    /// The member that served the request. Its response does not have this field.
     #[serde(skip_deserializing)]
     endpoint: String,
     time: String,
@@ -95,7 +95,7 @@ struct Leases {
     keys: u64,
 }
 
-/// The page of one member.
+/// One member's response.
 #[derive(Debug, Deserialize)]
 struct Page {
     member_id: String,
@@ -109,7 +109,7 @@ struct Page {
     leases: Vec<Leases>,
 }
 
-/// An endpoint without figures, and why.
+/// An endpoint without statistics, and why.
 #[derive(Debug, Serialize)]
 struct Failure {
     endpoint: String,
@@ -122,8 +122,8 @@ struct Loads(BTreeMap<String, Load>);
 
 impl Loads {
     fn add(&mut self, Rankings { by_requests, by_bytes, by_time }: Rankings) {
-        // An entry may be in several rankings. The figures are compared too, since two long keys may have been cut to
-        // the same name.
+        // An entry may be in several rankings. The statistics are compared too, since two long keys
+        // may have been cut to the same name.
         let mut seen = BTreeSet::new();
         for Entry { name, load } in by_requests.into_iter().chain(by_bytes).chain(by_time) {
             if seen.insert((name.clone(), load.requests, load.bytes)) {
@@ -144,7 +144,7 @@ impl Loads {
 /// The hot spots of all members. Its lists begin with the largest.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// The number of members whose figures are included.
+    /// The number of members whose statistics are included.
     pub(super) answered: usize,
     failures: Vec<Failure>,
     /// The longest window of a member.
@@ -158,7 +158,7 @@ pub(super) struct Report {
     leases: Vec<Leases>,
 }
 
-/// Asks all members.
+/// Queries all members.
 pub(super) async fn fetch(members: &[Member]) -> Report {
     Report::merge(ask_all(members, ask).await)
 }

@@ -9,7 +9,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use super::overview::Picture;
 use super::{Member, Sample, busy};
 
-/// A source of samples. The first one is taken at once.
+/// A source of samples. The first one is taken immediately.
 pub(super) struct Feed {
     samples: mpsc::Receiver<Sample>,
     /// Holds the task, and ends it when the feed is dropped.
@@ -60,7 +60,7 @@ impl Feed {
         self.task.is_empty()
     }
 
-    /// Waits for the next sample. If the future is dropped, none is lost.
+    /// Waits for the next sample. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Sample {
         match self.samples.recv().await {
             Some(sample) => sample,
@@ -75,7 +75,7 @@ fn ticks(pause: Duration) -> Interval {
     ticks
 }
 
-/// Asks all members concurrently, and returns the answers in the order of the members.
+/// Queries all members concurrently, and returns the responses in the order of the members.
 pub(super) async fn ask_all<F>(members: &[Member], ask: impl Fn(Member) -> F) -> Vec<F::Output>
 where
     F: Future<Output: Send + 'static> + Send + 'static,

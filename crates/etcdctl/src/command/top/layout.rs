@@ -84,12 +84,12 @@ impl Canvas {
     }
 }
 
-/// Leaves out the columns with these titles, one by one, until the table fits into `room`.
-pub(super) fn drop_columns(rows: &mut [Vec<Cell>], titles: &[&str], room: usize) {
+/// Leaves out the columns with these titles, one by one, until the table fits into `max_width`.
+pub(super) fn drop_columns(rows: &mut [Vec<Cell>], titles: &[&str], max_width: usize) {
     for title in titles {
         let column = rows[0].iter().position(|cell| cell.text == *title);
         if let Some(column) = column
-            && total_width(&widths(rows)) > room
+            && total_width(&widths(rows)) > max_width
         {
             for row in rows.iter_mut() {
                 row.remove(column);
@@ -112,13 +112,13 @@ fn widths(rows: &[Vec<Cell>]) -> Vec<usize> {
     (0..columns).map(widest).collect()
 }
 
-/// The widths with which a table fits into `room`: the widest column of names gives way first.
-fn narrowed(rows: &[Vec<Cell>], room: usize) -> Vec<usize> {
+/// The widths with which a table fits into `max_width`: the widest column of names gives way first.
+fn narrowed(rows: &[Vec<Cell>], max_width: usize) -> Vec<usize> {
     let mut widths = widths(rows);
     let cells = rows.last().into_iter().flatten().enumerate();
     let names: Vec<usize> =
         cells.filter(|(_, cell)| cell.kind == Kind::Name).map(|(column, _)| column).collect();
-    for _ in room..total_width(&widths) {
+    for _ in max_width..total_width(&widths) {
         // Of equally wide columns, the last one, which has the key, gives way last.
         let widest = names.iter().copied().rev().max_by_key(|&column| widths[column]);
         match widest {

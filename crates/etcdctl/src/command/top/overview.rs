@@ -69,7 +69,7 @@ impl Look {
         Self { endpoint, at: Instant::now(), status, metrics }
     }
 
-    /// The id of the member that answered.
+    /// The ID of the member that responded.
     fn id(&self) -> Option<u64> {
         let status = self.status.as_ref().ok()?;
         status.header.as_ref().map(|header| header.member_id)

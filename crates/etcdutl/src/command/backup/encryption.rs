@@ -19,7 +19,7 @@ pub(super) fn from_flags(input: &Input, is_writer: bool) -> Result<Encryption> {
 
 fn for_each(input: &Input, flag: &str, mut add: impl FnMut(&str) -> backup::Result) -> Result {
     let values = input.list(flag);
-    // A variable of the shell that is not set must not turn off the encryption.
+    // An unset shell variable must not silently disable encryption.
     if input.changed(flag) && values.is_empty() {
         return Err(invalid(flag, "it is empty"));
     }

@@ -35,7 +35,8 @@ fn options(input: &Input) -> Result<FollowOptions> {
     if base_interval.is_zero() {
         return Err(invalid("base-interval", "it must be greater than 0"));
     }
-    // A backup process that does not start backs up nothing, so it refuses only what cannot be meant as days.
+    // A backup process that does not start backs up nothing, so it rejects only what cannot be
+    // meant as days.
     let retention = input.changed("keep").then(|| retention(input, DAY)).transpose()?;
     if retention.is_none() && input.changed("keep-daily") {
         return Err(invalid("keep-daily", "it needs --keep"));

@@ -1,5 +1,6 @@
-//! The command `backup repair`: mends the database of a stopped member with rows from the backup, or else builds it anew from a
-//! base and the member's log. The log stays as it is, so no write is lost, even if the backup lags.
+//! The `backup repair` command: repairs a stopped member's database with records from the backup,
+//! or else rebuilds it from a base snapshot and the member's WAL. The WAL is not modified, so no
+//! write is lost even if the backup lags.
 
 mod replay;
 
@@ -25,9 +26,9 @@ use crate::progress;
 
 const RESTORE: &str = "If other members are sound, replace this one. Otherwise `etcdutl backup restore STORE --data-dir NEW-DIR` makes a new data directory, \
     without the writes that the backup lacks.";
-/// Where self-healing, too, keeps the database that it has replaced last.
+/// The quarantine directory for the replaced database, shared with self-healing.
 const ASIDE: &str = "member/damaged/snap";
-/// How many rows a compaction removes in one commit.
+/// How many records a compaction removes in one commit.
 const COMPACTION_ROWS: usize = 10_000;
 
 /// The files of the member.
@@ -112,7 +113,8 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<Repaired> {
     Ok(Repaired { pages, is_rebuilt: true })
 }
 
-/// Mends what the donor can mend. It is compacted in steps as the member was, since only the very same rows give the checksum.
+/// Repairs the pages that the donor has records for. The donor is compacted in the same steps as
+/// the member, since only identical records reproduce a page's checksum.
 fn repair_pages(file: &ReadTx, donor: &mut Database) -> Result<usize> {
     let mut mender = Mender::new(file.clone());
     let damaged = mender.holes().len();
@@ -168,12 +170,12 @@ impl Member {
         })
     }
 
-    /// The rows that can still be read.
+    /// The records that can still be read.
     fn rows(&self) -> Option<Reader> {
         self.file.clone().map(Reader::of_file)
     }
 
-    /// Puts the draft in the place of the database, which is kept where self-healing would keep it.
+    /// Replaces the database with the rebuilt one, and quarantines the old file.
     fn install(&self, draft: &Draft) -> Result {
         let path = database::db_path(&self.data_dir);
         let folder = database::snap_dir(&self.data_dir);
@@ -196,7 +198,7 @@ impl Draft {
     fn in_place_of_any(data_dir: &Path) -> Result<Self> {
         let folder = database::snap_dir(data_dir);
         OsDisk.create_dir_all(&folder, 0o700).map_err(Failure::disk("mkdir", &folder))?;
-        // A member's start removes a file of this name, too.
+        // A member also removes a file of this name at startup.
         let draft = || Self(folder.join("db.tmp.repair"));
         drop(draft());
         Ok(draft())

@@ -72,7 +72,7 @@ fn write_timeline(out: Out<'_>, timeline: &Timeline) -> Result {
 }
 
 fn check_age(catalog: &Catalog, max_age: Duration) -> Result {
-    // A timeline with a lost piece has failed the command already, so each base reaches the end.
+    // A timeline with a lost object has failed the command already, so each base reaches the end.
     let restorable = catalog.timelines.iter().filter(|timeline| !timeline.bases.is_empty());
     let ends = restorable.map(Timeline::presumed_until);
     let problem = match ends.max() {

@@ -69,7 +69,7 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
     Ok(())
 }
 
-/// A key that does not fit the newest base would fail on the day of a restore.
+/// A key that cannot decrypt the latest base snapshot would fail when a restore is needed.
 fn check_identity(session: &Session<'_>, catalog: &Catalog) -> Result {
     let newest = catalog.timelines.iter().flat_map(|timeline| &timeline.bases).next_back();
     let sealed = newest.filter(|base| !session.store.encryption().can_read(&base.recipients));

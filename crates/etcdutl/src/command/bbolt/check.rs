@@ -1,6 +1,7 @@
 //! The command `bbolt check`.
 //!
-//! DIFF(etcd): bbolt's tool words its findings differently, and panics at most damage in a file of etcd.
+//! DIFF(etcd): bbolt's tool words its findings differently, and panics on most kinds of corruption
+//! in an etcd database.
 
 use bolt::Scope;
 use cobra::Input;

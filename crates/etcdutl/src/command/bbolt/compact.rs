@@ -1,4 +1,5 @@
-//! The commands `bbolt compact` and `bbolt surgery salvage`, which copy the rows of a file to a new one.
+//! The commands `bbolt compact` and `bbolt surgery salvage`, which copy the records of a file to a
+//! new one.
 
 use std::fs;
 
@@ -14,12 +15,13 @@ use crate::{damage, database, log, progress, salvage, snapshot_file};
 
 /// bbolt's tool fills the pages of the copy completely.
 const FILL_PERCENT: f64 = 1.0;
-/// A member goes on writing to a salvaged file, so that gets the pages of a defragmentation.
+/// A member keeps writing to a salvaged file, so it gets the same fill factor as after
+/// defragmentation.
 const SALVAGE_FILL_PERCENT: f64 = 0.9;
 
 const LOSES_ROWS: &str = "A copy would not have all rows. `etcdutl bbolt surgery salvage FILE --output FILE.salvaged` keeps those that are left, and names the others.";
 
-/// DIFF(etcd): bbolt's tool adds a list of free pages to the copy, and reserves space at its end.
+/// DIFF(etcd): bbolt's tool adds a freelist to the copy, and reserves space at its end.
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let source = super::open(input)?;
     // The copy has no hash, so nothing would reveal the mismatch later.

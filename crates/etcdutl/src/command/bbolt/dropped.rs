@@ -1,6 +1,6 @@
-//! Names the rows that a surgery has dropped.
+//! Names the records that a surgery has dropped.
 //!
-//! DIFF(etcd): bbolt's tool reports success, and does not say which rows are gone.
+//! DIFF(etcd): bbolt's tool reports success, and does not say which records are gone.
 
 use std::path::Path;
 
@@ -15,7 +15,8 @@ use crate::{progress, salvage};
 
 const ADVICE: &str = "`etcdutl verify FILE` prints the commands that keep the most.";
 
-/// Warns of each run of rows that `source` still has, and that a reader of its copy does not find.
+/// Warns of each run of records that `source` still has, and that a reader of its copy does not
+/// find.
 pub(super) fn warn(input: &Input, source: &RawFile, copy: &Path) {
     let before = salvage::plan(source);
     let after = bolt::open_read_only(&OsDisk, copy).ok();

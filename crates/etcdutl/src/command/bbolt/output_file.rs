@@ -30,7 +30,7 @@ pub(super) struct OutputFile<'a> {
     permissions: Permissions,
 }
 
-/// Writes a copy of `source` with the patches, and names the rows that it lacks.
+/// Writes a copy of `source` with the patches, and names the records that it lacks.
 pub(super) fn write_patched(input: &Input, source: &RawFile, patches: &[Patch]) -> Result {
     let output = OutputFile::create(input)?;
     let write = |bytes, offset| {

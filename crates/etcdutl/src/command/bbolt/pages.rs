@@ -1,4 +1,4 @@
-//! The commands `bbolt pages`, `page`, `page-item` and `dump`, which also work on a damaged tree.
+//! The commands `bbolt pages`, `page`, `page-item` and `dump`, which also work on a corrupted tree.
 
 use bolt::raw::{BucketHeader, PageKind, RawFile, RawMeta, RawPage};
 use cobra::Input;
@@ -33,7 +33,7 @@ pub(crate) fn list(input: &Input, out: Out<'_>) -> Result {
     free.map(drop).map_err(Failure::context("free pages are not marked in this list"))
 }
 
-/// The page after `id` and its overflow pages. A damaged header does not hide the pages after it.
+/// The page after `id` and its overflow pages. A corrupted header does not hide the pages after it.
 fn next_page(file: &RawFile, id: u64) -> u64 {
     id + 1 + file.page(id).map_or(0, |page| page.header.overflow.into())
 }

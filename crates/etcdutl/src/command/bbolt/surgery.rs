@@ -1,7 +1,7 @@
-//! The commands of `bbolt surgery` that change pages or the list of free pages.
+//! The commands of `bbolt surgery` that change pages or the freelist.
 //!
-//! DIFF(etcd): bbolt's tool can't clear a page whose header is destroyed, leaves a cleared branch as a branch without
-//! rows, and treats a damaged meta page like a valid one.
+//! DIFF(etcd): bbolt's tool can't clear a page whose header is destroyed, leaves a cleared branch
+//! as a branch without elements, and treats a corrupted meta page like a valid one.
 
 use std::ops::Range;
 
@@ -124,7 +124,8 @@ fn write_cleared(input: &Input, file: &RawFile, cleared: Cleared, out: Out<'_>) 
     Ok(())
 }
 
-/// Writes a copy with a changed page. That no longer matches its checksum, so the copy has no seal.
+/// Writes a copy with a changed page. That no longer matches its checksum, so the copy has no
+/// checksums.
 fn write_unsealed(input: &Input, file: &RawFile, patch: Patch, out: Out<'_>) -> Result {
     let mut patches = surgery::unseal(file)?;
     let was_sealed = !patches.is_empty();

@@ -1,4 +1,4 @@
-//! Formats the rows of etcd's buckets.
+//! Formats the records of etcd's buckets.
 
 use api::authpb::{Permission, Role, User};
 use api::key_value::KeyValueRef;
@@ -14,7 +14,7 @@ pub(super) fn quoted(key: &[u8], value: &[u8]) -> String {
     format!("key={}, value={}", quote(key), quote(value))
 }
 
-/// Formats a row by the type that its bucket holds. Text and malformed rows are quoted.
+/// Formats a record by the type that its bucket holds. Text and malformed records are quoted.
 pub(super) fn decoded(bucket: &[u8], key: &[u8], value: &[u8]) -> String {
     let with_key = |value: String| format!("key={}, value={value}", quote(key));
     let text = match (bucket, key) {

@@ -1,4 +1,4 @@
-//! Selects and formats log entries.
+//! Selects and formats Raft log entries.
 
 use api::schema::INTERNAL_RAFT_REQUEST;
 use api::wire::{Field, Value};

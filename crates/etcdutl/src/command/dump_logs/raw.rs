@@ -1,6 +1,6 @@
 //! `dump-logs --raw`: prints the records of all segments, including entries that a later leader has overwritten.
 //!
-//! DIFF(etcd): etcd's tool stops at the first unreadable record, and exits with 0.
+//! DIFF(etcd): the upstream tool stops at the first unreadable record, and exits with 0.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -11,18 +11,20 @@ use super::entry;
 use crate::command::Out;
 use crate::failure::{Failure, Result};
 
-/// The longest answer for one entry.
+/// The longest response for one entry.
 const LINE_BYTES_MAX: u64 = 256 << 20;
 
-/// Writes each entry with the program's answer. `command` is split at spaces, and no shell reads it.
+/// Writes each entry with the program's response. `command` is split at spaces, and no shell reads
+/// it.
 pub(super) fn write_entries(command: &str, entries: &[&Entry], out: Out<'_>) -> Result {
     let mut words = command.split(' ');
     let mut program = Command::new(words.next().unwrap_or_default());
     let mut child = program.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let (mut stdin, stdout) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
     thread::scope(|scope| {
-        // A separate thread writes, because the program may answer before it has read a whole line, or only at the end
-        // of its input. If writing fails, an answer is missing, and the reader reports that.
+        // A separate thread writes, because the program may respond before it has read a whole
+        // line, or only at the end of its input. If writing fails, a response is missing, and the
+        // reader reports that.
         scope.spawn(move || {
             entries.iter().try_for_each(|entry| writeln!(stdin, "{}", HEXLOWER.encode(&entry.data)))
         });

@@ -1,4 +1,5 @@
-//! Turns a page in Prometheus' text format into a catalog that is the same for every member of a release.
+//! Turns metrics in Prometheus' text format into a catalog that is the same for every member of a
+//! release.
 
 use std::collections::BTreeSet;
 
@@ -40,8 +41,8 @@ pub(super) fn write(page: &str, out: Out<'_>) -> Result {
 
 fn parse(page: &str) -> Vec<Family<'_>> {
     let mut families = Vec::new();
-    // As in etcd's tool, a series ends at its first space, and the end of the page becomes an empty line after its last
-    // family.
+    // As in the upstream tool, a series ends at its first space, and the end of the response
+    // becomes an empty line after its last family.
     for line in text::lines(page) {
         match (line, families.last_mut()) {
             (Line::Help { name, text }, _) => {
@@ -58,7 +59,7 @@ fn parse(page: &str) -> Vec<Family<'_>> {
 }
 
 impl Family<'_> {
-    /// Merges the series that differ only in a member's id or a gRPC code.
+    /// Merges the series that differ only in a member's ID or a gRPC code.
     fn merge_series(&mut self) {
         match self.name {
             "etcd_network_active_peers" => {

@@ -1,4 +1,4 @@
-//! Requests a page of metrics over HTTP.
+//! Scrapes metrics over HTTP.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::failure::{Failure, Result};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const METRICS_PATH: &str = "/metrics";
 
-/// Reads the page at `url`. The scheme, the port and the path may be left out.
+/// Scrapes the metrics at `url`. The scheme, the port and the path may be left out.
 pub(super) async fn from_url(url: &str, tls: &Tls) -> Result<String> {
     let url: Uri =
         if url.contains("://") { url.parse()? } else { format!("http://{url}").parse()? };
@@ -26,7 +26,7 @@ pub(super) async fn from_url(url: &str, tls: &Tls) -> Result<String> {
     get(&format!("{scheme}://{host}:{port}"), path.unwrap_or(METRICS_PATH), tls).await
 }
 
-/// Reads the page of a member that listens on a Unix socket.
+/// Scrapes a member that listens on a Unix socket.
 #[cfg(unix)]
 pub(super) async fn from_socket(socket: &std::path::Path) -> Result<String> {
     get(&format!("unix://{}", socket.display()), METRICS_PATH, &Tls::new()).await

@@ -9,7 +9,7 @@ use crate::failure::{Failure, Result};
 /// Where the etcd project publishes its releases.
 const RELEASES: &str = "https://storage.googleapis.com/etcd";
 
-/// The `etcd` next to this program, or else the one in `PATH`.
+/// The `etcd` next to this binary, or else the one in `PATH`.
 pub(super) fn installed() -> PathBuf {
     let sibling = env::current_exe().ok().map(|tool| tool.with_file_name("etcd"));
     sibling.filter(|path| path.is_file()).unwrap_or_else(|| "etcd".into())

@@ -15,12 +15,13 @@ use super::catalog::ROUND_TRIP_TIME;
 use super::fetch;
 use crate::failure::{Failure, Result};
 
-/// The name, the client socket and the peer socket of each member. They are Unix sockets in the cluster's private
-/// folder, so they need no free ports. Older releases require names of the form `host:port`.
+/// The name, the client socket and the peer socket of each member. They are Unix sockets in the
+/// cluster's private directory, so they need no free ports. Older releases require names of the
+/// form `host:port`.
 const MEMBERS: [[&str; 3]; 2] =
     [["a", "localhost:1", "localhost:2"], ["b", "localhost:3", "localhost:4"]];
 const TEST_KEY: &str = "____test";
-/// How long the cluster may take to start and answer.
+/// How long the cluster may take to start and respond.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for the result of the first probe between the members.
 const PROBE_WAIT: Duration = Duration::from_secs(7);
@@ -34,7 +35,7 @@ pub(super) struct SampleCluster {
 }
 
 impl SampleCluster {
-    /// Creates the folder.
+    /// Creates the directory.
     pub(super) fn new() -> Result<Self> {
         let name = format!("etcdutl-{:x}", RandomState::new().hash_one(process::id()));
         let dir = path::absolute(env::temp_dir().join(name))?;
@@ -72,7 +73,7 @@ impl SampleCluster {
         Ok(())
     }
 
-    /// The page of the first member.
+    /// Scrapes the first member's metrics.
     pub(super) async fn metrics_page(&mut self) -> Result<String> {
         let [[_, client, _], _] = MEMBERS;
         let socket = self.dir.join(client);
@@ -98,7 +99,7 @@ impl SampleCluster {
 
 async fn use_and_fetch(socket: &Path) -> Result<String> {
     let client = Client::connect(Config::new([format!("unix://{}", socket.display())])).await?;
-    // The read comes first, because the client repeats it until there is a leader.
+    // The read comes first, because the client retries it until there is a leader.
     client.get(TEST_KEY).await?;
     client.put(TEST_KEY, "").await?;
     client.delete(TEST_KEY).await?;

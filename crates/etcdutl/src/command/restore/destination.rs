@@ -1,4 +1,4 @@
-//! The folders that a restore writes to.
+//! The directories that a restore writes to.
 
 use std::fs::{self, DirBuilder, DirEntry, File, TryLockError};
 use std::io::ErrorKind;
@@ -14,31 +14,34 @@ use crate::failure::{Failure, Result};
 use crate::{database, log};
 
 pub(super) const DIR_MODE: u32 = 0o700;
-/// The folder in which `fsck` puts the files that it recovers. A new ext4 volume has it, and only root can read it.
+/// The directory in which `fsck` puts the files that it recovers. A new ext4 volume has it, and
+/// only root can read it.
 const LOST_AND_FOUND: &str = "lost+found";
-/// The folders in which file systems and file servers show their snapshots.
+/// The directories in which file systems and file servers show their snapshots.
 const SNAPSHOT_FOLDERS: [&str; 4] = [".snapshot", ".snapshots", ".zfs", "#snapshot"];
 
-/// The data directory and the log's folder. Unless [`Destination::keep`] is called, dropping it removes the files of the
-/// restore.
+/// The data directory and the WAL directory. Unless [`Destination::keep`] is called, dropping it
+/// removes the files of the restore.
 ///
-/// DIFF(etcd): after a failure etcd's tool leaves its files, and then refuses the next attempt.
+/// DIFF(etcd): after a failure the upstream tool leaves its files, and then rejects the next
+/// attempt.
 #[derive(Debug)]
 pub(super) struct Destination {
     pub(super) data_dir: PathBuf,
     pub(super) wal_dir: PathBuf,
-    /// The folders that this process has created, and that hold only its own files.
+    /// The directories that this process has created, and that hold only its own files.
     created: Vec<PathBuf>,
-    /// The lock on a log's folder that existed before. Such a folder may be a mount point, and is never removed.
+    /// The lock on a WAL directory that existed before. Such a directory may be a mount point, and
+    /// is never removed.
     existing_wal_dir: Option<File>,
-    /// Whether the files of a log in that folder are those of this process.
+    /// Whether this process created the WAL segments in that directory.
     has_begun_log: bool,
-    /// With `--set-aside`, `data_dir` is a folder within this one until the restore is complete.
+    /// With `--set-aside`, `data_dir` is a directory within this one until the restore is complete.
     set_aside: Option<SetAside>,
 }
 
 impl Destination {
-    /// Reads the flags, and refuses folders that may have data.
+    /// Reads the flags, and rejects directories that may have data.
     pub(super) fn of(input: &Input) -> Result<Self> {
         let given = |flag| path_flag(input, flag).map(Path::to_owned);
         let data_dir =
@@ -77,16 +80,17 @@ impl Destination {
         Failure::new(format!("wal-dir {} exists", quoted(&self.wal_dir)))
     }
 
-    /// Creates the folders. Of two restores to the same place, only one passes this step.
+    /// Creates the directories. Of two restores to the same place, only one passes this step.
     pub(super) fn create(&mut self) -> Result {
         let member = self.data_dir.join("member");
-        // `member` exists if the log's volume is mounted inside it.
+        // `member` exists if the WAL volume is mounted inside it.
         let mut folders = Vec::from_iter((!member.is_dir()).then_some(member));
         folders.push(database::snap_dir(&self.data_dir));
         if self.wal_dir.is_dir() {
             let folder = platform::open_folder(&self.wal_dir)
                 .map_err(Failure::disk("open", &self.wal_dir))?;
-            // Windows and some network file systems cannot lock a folder. The check in `begin_log` remains there.
+            // Windows and some network file systems cannot lock a directory. The check in
+            // `begin_log` remains there.
             if matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
                 return Err(self.wal_dir_exists().with_advice("Another restore is writing to it."));
             }
@@ -111,7 +115,7 @@ impl Destination {
         self.check_wal_dir()
     }
 
-    /// Checks that no other process has written a log while the database was restored.
+    /// Checks that no other process has written a WAL while the database was restored.
     pub(super) fn begin_log(&mut self) -> Result {
         self.check_wal_dir()?;
         self.has_begun_log = true;
@@ -142,21 +146,23 @@ impl Drop for Destination {
     }
 }
 
-/// Whether a folder may hold data. The reason goes to the log, so that the error keeps etcd's text.
+/// Whether a directory may hold data. The reason goes to the log, so that the error keeps etcd's
+/// text.
 fn has_data(folder: &Path, wal_dir: &Path) -> bool {
     find_data(folder, wal_dir).inspect(|reason| log::warn(reason, &[])).is_some()
 }
 
-/// Describes the first thing in a folder that may be data. The folders that lead to `wal_dir` don't count.
+/// Describes the first thing in a directory that may be data. The directories that lead to
+/// `wal_dir` don't count.
 ///
-/// DIFF(etcd): etcd's tool refuses any entry in the data directory, and any existing folder for the log. So it cannot
-/// restore to the root of a volume.
+/// DIFF(etcd): the upstream tool rejects any entry in the data directory, and any existing WAL
+/// directory. So it cannot restore to the root of a volume.
 fn find_data(folder: &Path, wal_dir: &Path) -> Option<String> {
     let unreadable =
         |error| format!("cannot read {}: {}", quoted(folder), gotext::os_error(&error));
     let mut entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
-        // Creating the folder reports a file that is in its way.
+        // Creating the directory reports a file that is in its way.
         Err(_) if folder == wal_dir && !folder.exists() => return None,
         Err(error) if error.kind() == ErrorKind::NotFound => return None,
         Err(error) => return Some(unreadable(error)),

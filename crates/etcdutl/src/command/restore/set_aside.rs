@@ -1,7 +1,8 @@
 //! The flag `--set-aside`: a restore into a data directory that has a member's data, which is kept.
 //!
-//! The restore is written to `set-aside-N/new` in the data directory. Only when it is complete, the old folder `member` moves to
-//! `set-aside-N`, and the new one takes its place. A crash between these two renames leaves both, and no `member`.
+//! The restore is written to `set-aside-N/new` in the data directory. Only when it is complete, the
+//! old directory `member` moves to `set-aside-N`, and the new one takes its place. A crash between
+//! these two renames leaves both, and no `member`.
 
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
@@ -18,11 +19,11 @@ use crate::log;
 
 const MEMBER: &str = "member";
 const PREFIX: &str = "set-aside-";
-/// How to restore a member whose log is in a folder of its own.
+/// How to restore a member with a dedicated WAL directory.
 pub(super) const SEPARATE_LOG: &str = "If the member runs with --wal-dir, move the contents of that folder and of the data \
     directory away, and restore with --wal-dir instead of --set-aside.";
 
-/// The folder `set-aside-N`. Dropping it removes the folder if nothing was set aside.
+/// The directory `set-aside-N`. Dropping it removes the directory if nothing was set aside.
 #[derive(Debug)]
 pub(super) struct SetAside {
     data_dir: PathBuf,
@@ -32,8 +33,9 @@ pub(super) struct SetAside {
 }
 
 impl SetAside {
-    /// Whether a folder has a member's data, or what an earlier restore has left. Any other must be empty, as without the flag:
-    /// in a mistaken one, the restore would succeed and the member would start on its old data.
+    /// Whether a directory has a member's data, or what an earlier restore has left. Any other must
+    /// be empty, as without the flag: in a mistaken one, the restore would succeed and the member
+    /// would start on its old data.
     pub(super) fn applies_to(data_dir: &Path) -> bool {
         let mut entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
         entries.any(|entry| {
@@ -44,7 +46,8 @@ impl SetAside {
         })
     }
 
-    /// Creates `set-aside-N` with the lowest free number. Fails if a member runs on the data directory, or has its log elsewhere.
+    /// Creates `set-aside-N` with the lowest free number. Fails if a member runs on the data
+    /// directory, or has its WAL elsewhere.
     pub(super) fn begin(data_dir: &Path, timeout: LockTimeout) -> Result<Self> {
         let wal_dir = database::wal_dir(data_dir);
         if database::db_path(data_dir).exists() && !wal_dir.exists() {
@@ -85,7 +88,7 @@ impl SetAside {
     }
 }
 
-/// Moves the folder `member` from one data directory to another, durably.
+/// Moves the directory `member` from one data directory to another, durably.
 fn rename(from: &Path, to: &Path) -> Result {
     let source = from.join(MEMBER);
     fs::rename(&source, to.join(MEMBER)).map_err(Failure::disk("rename", &source))?;
@@ -94,7 +97,7 @@ fn rename(from: &Path, to: &Path) -> Result {
 
 impl Drop for SetAside {
     fn drop(&mut self) {
-        // These calls fail unless the folders are empty.
+        // These calls fail unless the directories are empty.
         let _ = fs::remove_dir(self.new_dir());
         let _ = fs::remove_dir(&self.folder);
     }

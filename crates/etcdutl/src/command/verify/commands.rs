@@ -22,7 +22,7 @@ const REVISION_GOES_BACK: &str = "The last revisions may be given out again, so 
 const AFTERWARDS: &str =
     "See \"Save the only copy\" in docs/tasks/checksums.md for what to do afterwards.";
 
-/// The advice for a damaged database.
+/// The advice for a corrupted database.
 pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String {
     let is_lossless = salvage.is_lossless();
     let other_repairs = other_repairs(input, db);
@@ -85,7 +85,7 @@ fn other_repairs(input: &Input, db: &Path) -> String {
         .fill(OTHER_REPAIRS)
 }
 
-/// The advice for a database with misshapen pages.
+/// The advice for a database with malformed pages.
 pub(super) fn reshape(db: &Path) -> String {
     match data_dir(db) {
         Some(data_dir) => format!(
@@ -102,8 +102,8 @@ pub(super) fn reshape(db: &Path) -> String {
     }
 }
 
-/// Whether the member's log can go on from the salvaged file. For that, the file must still say who the members are and what it
-/// has applied, and the log must have the entries from there on.
+/// Whether the member's WAL can be replayed onto the salvaged file. The file must still have the
+/// membership and the consistent index, and the WAL must have all later entries.
 fn fits_log(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
     let needed =
         [Bucket::Meta, Bucket::Cluster, Bucket::Members, Bucket::MembersRemoved].map(Bucket::name);
@@ -112,7 +112,7 @@ fn fits_log(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
     if salvage.state == State::Unknown || !salvage.losses().all(spares_needed) {
         return false;
     }
-    // A log in a folder that was not named cannot be checked.
+    // A WAL in a directory that was not named cannot be checked.
     if !wal::exists(&OsDisk, wal_dir).unwrap_or(false) {
         return true;
     }

@@ -1,4 +1,4 @@
-//! The part of `verify` that checks what etcd assumes of the rows, the log and the snapshots.
+//! Checks the invariants that etcd assumes of the records, the WAL and the snapshots.
 
 use std::path::Path;
 
@@ -24,11 +24,12 @@ const NEW_SNAPSHOT: &str = "No file was changed. quorate and etcd 3.7 start with
 pub(super) struct Contents {
     in_rows: Vec<Finding>,
     in_directory: Vec<Finding>,
-    /// Why the log of a member was not checked.
+    /// Why the WAL of a member was not checked.
     unchecked_log: Option<String>,
 }
 
-/// Checks the rows of `file`, whose pages are sound, and the log if the command line names a data directory or a log.
+/// Checks the records of `file`, whose pages are intact, and the WAL if the command line names a
+/// data directory or a WAL directory.
 pub(super) fn check(input: &Input, file: &bolt::ReadTx) -> Result<Contents> {
     let argument = path(&input.args[0]);
     let snap_dir = file.path().parent().unwrap_or(argument);

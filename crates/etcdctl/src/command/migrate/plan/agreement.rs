@@ -1,7 +1,7 @@
-//! Compares state that members show only as it is now: their lists of members, and the revision of users and roles.
+//! Compares unversioned state across members: the member list and the auth revision.
 //!
-//! Unequal answers may come from a member that lags. They prove a difference only if each member repeats its answer after
-//! it has applied all that any of them had applied before.
+//! Different responses may come from a member that lags. They prove a difference only if each
+//! member repeats its response after it has applied all that any of them had applied before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,7 @@ const ROUNDS_MAX: usize = 4;
 /// What each member knows, with its name.
 type Answers = Vec<(String, BTreeSet<String>)>;
 
-/// Compares the voters. A learner gives clients no list.
+/// Compares the voters. Learners do not serve `MemberList`.
 pub(super) async fn lists(nodes: &[Node], max_wait: Duration) -> Check {
     let voters: Vec<&Node> = nodes.iter().filter(|node| !node.member.is_learner).collect();
     let read = async |node: &Node| {
@@ -29,7 +29,8 @@ pub(super) async fn lists(nodes: &[Node], max_wait: Duration) -> Check {
     check("the lists of members are equal", &voters, read, max_wait).await
 }
 
-/// Reads the revision from the metrics, because `AuthStatus` adds an entry to the log and learners refuse it.
+/// Reads the revision from the metrics, because `AuthStatus` adds an entry to the Raft log and
+/// learners reject it.
 pub(super) async fn users(nodes: &[Node], max_wait: Duration) -> Check {
     let read = async |node: &Node| {
         let revision = node.readings().await?.count("etcd_debugging_auth_revision");
@@ -106,7 +107,7 @@ fn differences(answers: &Answers) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// Each round has the answers of a and b, with one letter for each fact.
+    /// Each round has the responses of a and b, with one letter for each fact.
     async fn outcome(rounds: &[[&str; 2]], catches_up: bool) -> Option<Vec<String>> {
         let mut rounds = rounds.iter();
         let ask = async || {

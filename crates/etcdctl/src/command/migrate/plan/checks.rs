@@ -1,4 +1,4 @@
-//! What must hold before a member is stopped.
+//! Preconditions for stopping a member.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -106,7 +106,8 @@ pub(super) async fn caught_up(nodes: &[Node], max_wait: Duration) -> Check {
     Check::new("all have caught up", wait_for_index(nodes, committed, max_wait).await)
 }
 
-/// Waits until the members have applied the entry `committed`. Returns a sentence about each that has not.
+/// Waits until the members have applied the entry `committed`. Returns a message about each that
+/// has not.
 pub(super) async fn wait_for_index(
     nodes: impl IntoIterator<Item = &Node>,
     committed: u64,
@@ -128,7 +129,7 @@ pub(super) async fn wait_for_index(
     problems
 }
 
-/// Compares the voters. A learner gives clients no hash.
+/// Compares the voters. Learners do not serve `HashKV`.
 pub(super) async fn hashes(session: &Session, nodes: &[Node]) -> Check {
     const NAME: &str = "the hashes are equal";
     if let Some(why) = too_large_to_hash(session, nodes) {
@@ -180,7 +181,7 @@ pub(super) fn version(
 fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String> {
     let shown = version.major_minor();
     match goal {
-        // One member would hold the version, but only until it is replaced or removed.
+        // One member would pin the cluster version, but only until it is replaced or removed.
         Goal::Move => {
             let problem = |step: &Step| {
                 let Server::Quorate { max_cluster_version, .. } = step.server else { return None };

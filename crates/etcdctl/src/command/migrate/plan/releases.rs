@@ -10,8 +10,8 @@ use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 
 const NAME: &str = "the releases are safe";
 
-/// Judges the members that have answered, in a cluster that meets the conditions `met`. If a release is refused and not allowed,
-/// the check's remedy names one upgrade.
+/// Checks the members that have responded, in a cluster that meets the conditions `met`. If a
+/// release is rejected and not allowed, the check's remedy names one upgrade.
 pub(super) fn check(steps: &[Step], goal: Goal, met: &[Condition], is_allowed: bool) -> Check {
     let target = match goal {
         Goal::Back(release) => Some((release, release.to_string())),
@@ -28,7 +28,7 @@ pub(super) fn check(steps: &[Step], goal: Goal, met: &[Condition], is_allowed: b
         judged.push(member);
     }
     let is_back = target.is_some();
-    // At the end of the way back, no member of quorate is left to differ from etcd.
+    // At the end of a rollback, no quorate member is left to diverge from etcd.
     if !is_back || steps.iter().any(|step| !step.done) {
         let has_etcd = is_back || steps.iter().any(|it| matches!(it.server, Server::Etcd { .. }));
         judged.extend(steps.iter().filter(|step| !is_quorate(step)).filter_map(name_and_release));
@@ -39,7 +39,7 @@ pub(super) fn check(steps: &[Step], goal: Goal, met: &[Condition], is_allowed: b
                 step.name
             )
         }));
-        // Old quorate comes first, because it is safe beside no release of etcd.
+        // Old quorate comes first, because it is unsafe in a mixed cluster with any etcd release.
         let order = |step: &&Step| (step.role, step.name.clone());
         let next = old_quorate.min_by_key(order);
         let next =
@@ -110,7 +110,8 @@ mod tests {
 
     const BACK: Goal = Goal::Back(Version::new(3, 5, 36));
 
-    /// Judges the members a, b and c, of which a leads. A release that begins with `q` is one of quorate, and with `o` an old one.
+    /// Checks the members a, b and c, of which a leads. A release that begins with `q` is one of
+    /// quorate, and with `o` an old one.
     fn judge(releases: [&str; 3], goal: Goal, met: &[Condition], is_allowed: bool) -> Check {
         let member = |id, name: &str| Member { id, name: name.to_owned(), ..Member::default() };
         let members = [member(1, "a"), member(2, "b"), member(3, "c")];

@@ -9,15 +9,15 @@ use serde::{Serialize, Serializer};
 
 use crate::command::migrate::survey::{OLDEST, label};
 
-/// The version that a cluster of quorate has unless it is held.
+/// The cluster version of a quorate cluster unless it is pinned.
 pub(super) const NEWEST: Version = Version::STORAGE_MAX;
 
 /// What the members should run in the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
-    /// quorate, with the cluster's version held.
+    /// quorate, with the cluster version pinned.
     Move,
-    /// quorate, without a limit for the version.
+    /// quorate, with the cluster version unpinned.
     Close,
     /// This patch release of etcd.
     Back(Version),
@@ -31,13 +31,14 @@ pub(super) enum Server {
     },
     Quorate {
         max_cluster_version: Option<Version>,
-        /// Whether it is 0.2.0 or earlier, which is not safe beside etcd.
+        /// Whether it is 0.2.0 or earlier, which is not safe in a mixed cluster with etcd.
         is_old: bool,
     },
     Unknown,
 }
 
-/// In the order of replacement. A learner risks no vote, and with the leader last the leadership moves only once.
+/// In the order of replacement. A learner does not affect the quorum, and with the leader last the
+/// leadership moves only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Role {
@@ -53,7 +54,7 @@ pub(super) struct Step {
     pub(super) id: String,
     pub(super) role: Role,
     pub(super) server: Server,
-    /// The version in its status; `None` if it does not answer.
+    /// The version in its status; `None` if it does not respond.
     #[serde(skip)]
     pub(super) release: Option<String>,
     pub(super) done: bool,

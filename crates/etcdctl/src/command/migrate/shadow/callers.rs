@@ -1,4 +1,5 @@
-//! Decides whom the shadow's peer port admits. A caller there can read the data, and send the cluster any change.
+//! Access control for the shadow's peer port. A caller there can read the data, and propose any
+//! change to the cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,10 +13,11 @@ use crate::exit::Exit;
 
 const ALLOWED_NAMES: &str = "--peer-cert-allowed-cn";
 
-/// Refuses a peer port that would be more open than those of the members. Returns a further flag for the server, if it needs one.
+/// Rejects a peer port that would be more open than those of the members. Returns a further flag
+/// for the server, if it needs one.
 ///
-/// No member tells which names it admits, and clients often have their certificates from the same authority. So unless the
-/// operator says otherwise, the shadow admits only the common names that the voters show.
+/// Members do not expose their allowed CNs, and client certificates often come from the same CA. By
+/// default, the shadow therefore allows only the CNs that the voters present.
 pub(super) async fn flag(
     members: &[Member],
     options: &Options,

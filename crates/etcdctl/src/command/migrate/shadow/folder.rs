@@ -1,7 +1,8 @@
-//! The shadow's private folder: the copy of the data, the server's sockets and log, and the record of its learner.
+//! The shadow's private directory: the copy of the data, the server's sockets and log, and the
+//! record of its learner.
 //!
-//! A running command holds a lock in the folder. So a record in a folder without that lock proves that its learner
-//! belongs to a shadow whose command has ended.
+//! A running command holds a lock in the directory. So a record in a directory without that lock
+//! proves that its learner belongs to a shadow whose command has ended.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
@@ -22,11 +23,11 @@ const DATA: &str = "data";
 pub(super) struct Record {
     pub(super) cluster_id: u64,
     pub(super) peer_url: String,
-    /// `None` until the cluster has answered the request to add it.
+    /// `None` until the cluster has responded to the request to add it.
     pub(super) member_id: Option<u64>,
 }
 
-/// A folder that this process has locked.
+/// A directory that this process has locked.
 #[derive(Debug)]
 pub(super) struct Folder {
     path: PathBuf,
@@ -34,7 +35,7 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Makes a new folder that only this user can enter.
+    /// Makes a new directory that only this user can enter.
     pub(super) fn create(path: &Path, record: &Record) -> Result<Self, Exit> {
         match DirBuilder::new().mode(0o700).create(path) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(in_use(path)),
@@ -46,7 +47,8 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Opens the folder of a shadow that has ended without removing it; `None` if there is no folder.
+    /// Opens the directory of a shadow that has ended without removing it; `None` if there is no
+    /// directory.
     pub(super) fn open_leftover(path: &Path) -> Result<Option<Self>, Exit> {
         let metadata = match fs::symlink_metadata(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -115,14 +117,15 @@ impl Folder {
         }
     }
 
-    /// Removes everything. The data goes first, so that the folder is still recognized if that is interrupted.
+    /// Removes everything. The data goes first, so that the directory is still recognized if that
+    /// is interrupted.
     pub(super) fn remove(self) -> Result<(), Exit> {
         self.remove_data()?;
         fs::remove_dir_all(&self.path).map_err(|error| cannot("remove", &self.path, &error))
     }
 }
 
-/// In a shared folder, another user could have written a record that names any learner.
+/// In a shared directory, another user could have written a record that names any learner.
 #[cfg(unix)]
 fn is_own(metadata: &fs::Metadata) -> bool {
     std::os::unix::fs::MetadataExt::uid(metadata) == rustix::process::geteuid().as_raw()

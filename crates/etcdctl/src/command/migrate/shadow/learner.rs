@@ -1,5 +1,6 @@
-//! Adds the shadow's learner to the cluster, and removes it. A member is removed only by the id that the cluster has
-//! returned for the shadow. Ids are never used again, so it cannot be another one.
+//! Adds the shadow's learner to the cluster, and removes it. A member is removed only by the ID
+//! that the cluster has returned for the shadow. IDs are never used again, so it cannot be another
+//! one.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,9 +14,10 @@ use super::{failure, left_behind, say};
 use crate::command::migrate::survey::{Node, Roster, SHADOW_NAME, explain, label};
 use crate::exit::Exit;
 
-/// How long an addition is repeated. etcd refuses it until the members have been connected for five seconds.
+/// How long `MemberAdd` is retried. etcd rejects it until the members have been connected for five
+/// seconds.
 const ADD_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a removal is repeated, which is enough for several elections.
+/// How long `MemberRemove` is retried, which is enough for several elections.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -26,7 +28,8 @@ pub(super) enum NotAdded {
     InDoubt(String),
 }
 
-/// Adds a learner with a URL that no member had, and whose port the caller holds. Returns its id, and all members.
+/// Adds a learner with a URL that no member had, and whose port the caller holds. Returns its ID,
+/// and all members.
 pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Member>), NotAdded> {
     let deadline = Instant::now() + ADD_TIMEOUT;
     let error = loop {
@@ -57,8 +60,9 @@ pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Mem
     }
 }
 
-/// A member's id is made of its URL and the current second. So within the second in which an earlier shadow was added,
-/// the id is that of a removed member, which the cluster reports as not found.
+/// A member's ID is made of its URL and the current second. So within the second in which an
+/// earlier shadow was added, the ID is that of a removed member, which the cluster reports as not
+/// found.
 fn is_passing(error: &client::Error) -> bool {
     error.is(EtcdError::Unhealthy) || error.is(EtcdError::MemberNotFound)
 }
@@ -67,12 +71,13 @@ fn is_passing(error: &client::Error) -> bool {
 /// it is not among those.
 pub(super) async fn wait_until_known(voters: &[Node]) {
     for voter in voters {
-        // The read is linearizable. A voter that fails it will most likely not answer the server either.
+        // The read is linearizable. A voter that fails it will most likely not respond to the
+        // server either.
         let _ = voter.client.member_list().await;
     }
 }
 
-/// Removes the member with this id, through each of `clients` in turn until one succeeds.
+/// Removes the member with this ID, through each of `clients` in turn until one succeeds.
 pub(super) async fn remove(clients: &[&Client], id: u64) -> Result<(), String> {
     let deadline = Instant::now() + REMOVE_TIMEOUT;
     let mut why = String::new();
@@ -95,7 +100,8 @@ pub(super) async fn remove(clients: &[&Client], id: u64) -> Result<(), String> {
     Err(why)
 }
 
-/// Removes the learner and the folder of a shadow that was killed. Returns whether there was one.
+/// Removes the learner and the directory of a shadow that was killed. Returns whether there was
+/// one.
 pub(super) async fn remove_leftover(client: &Client, path: &Path) -> Result<bool, Exit> {
     let Some(folder) = Folder::open_leftover(path)? else { return Ok(false) };
     if let Some(record) = folder.read()? {
@@ -114,7 +120,7 @@ pub(super) async fn remove_leftover(client: &Client, path: &Path) -> Result<bool
     Ok(true)
 }
 
-/// The id of the recorded learner, if the cluster still has it. Any doubt is an error.
+/// The ID of the recorded learner, if the cluster still has it. Any doubt is an error.
 fn find_leftover(record: &Record, roster: &Roster) -> Result<Option<u64>, String> {
     if record.cluster_id != roster.cluster_id {
         return Err(format!(

@@ -37,7 +37,7 @@ const SERVER_FLAGS: [&str; 7] = [
     "tls-max-version",
     "tls-min-version",
 ];
-/// The longest path of the shadow's folder. That of a socket in it may have 103 bytes on macOS.
+/// The longest path of the shadow's directory. That of a socket in it may have 103 bytes on macOS.
 const FOLDER_BYTES_MAX: usize = 90;
 
 pub(super) struct Options {
@@ -48,7 +48,7 @@ pub(super) struct Options {
     pub(super) interval: Duration,
     pub(super) catch_up_timeout: Duration,
     pub(super) max_learners: usize,
-    /// The shadow's own folder.
+    /// The shadow's own directory.
     pub(super) folder: PathBuf,
     pub(super) program: PathBuf,
     pub(super) server_flags: Vec<String>,
@@ -80,7 +80,7 @@ impl Options {
     }
 }
 
-/// The path of the shadow's own folder in `--work-dir`.
+/// The path of the shadow's own directory in `--work-dir`.
 pub(super) fn folder(session: &Session) -> Result<PathBuf, Exit> {
     let given = session.input.text("work-dir");
     let parent = if given.is_empty() { "." } else { &given };

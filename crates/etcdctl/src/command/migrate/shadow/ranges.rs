@@ -1,5 +1,5 @@
-//! Reads the same ranges from the shadow and from a member. Hashes cover the stored rows; ranges also cover the index and
-//! the way to the client, and can name a key that differs.
+//! Reads the same ranges from the shadow and from a member. Hashes cover the stored key-value
+//! pairs; ranges also cover the index and the read path, and can name a key that differs.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ const RANGES: usize = 8;
 /// The keys of one range. They are few, since each may have a value of megabytes.
 const RANGE_KEYS: i64 = 25;
 
-/// How this command becomes a user of the shadow, which has the cluster's users. The shadow itself is asked for no login.
+/// How this command authenticates to the shadow, which has the cluster's users. No `Authenticate`
+/// RPC is sent to the shadow itself.
 pub(super) enum Login {
     /// Authentication is off.
     Unneeded,
@@ -32,7 +33,7 @@ pub(super) enum Login {
 }
 
 impl Login {
-    /// Also refuses a user without the role root, who could not add a learner.
+    /// Also rejects a user without the root role, who could not add a learner.
     pub(super) async fn choose(cluster: &Client, access: &Access) -> Result<Self, Exit> {
         let status = cluster.auth_status().await.map_err(|error| {
             failure(format!("cannot read whether authentication is on: {}", explain(&error)))
@@ -86,7 +87,7 @@ impl Login {
             }
             Self::Token(token) => config.token(token),
             Self::Certificate(options) => {
-                // The private folder guarantees who listens at the socket.
+                // The private directory guarantees who listens at the socket.
                 let mut options = tls::Options::clone(options);
                 options.insecure_skip_verify = true;
                 config.tls(options.into())

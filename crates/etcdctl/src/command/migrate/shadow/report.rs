@@ -56,7 +56,7 @@ pub(super) struct Usage {
     server: String,
     /// The most entries that were committed, and not yet applied here.
     lag_entries_max: Option<u64>,
-    /// 100 is one processor.
+    /// 100 is one CPU.
     cpu_percent: Option<f64>,
     resident_bytes_max: Option<u64>,
     #[serde(skip)]
@@ -127,7 +127,7 @@ pub(super) struct Report {
     obstacles: Vec<String>,
     /// The voters, and last the shadow.
     pub(super) members: Vec<Usage>,
-    /// What the shadow has seen in the log that makes a member's release unsafe.
+    /// What the shadow has seen in the Raft log that makes a member's release unsafe.
     #[serde(skip)]
     pub(super) noticed: Vec<Condition>,
     #[serde(skip)]

@@ -1,7 +1,8 @@
 //! The shadow's server, as a child process.
 //!
-//! Only its peer port is on the network. This command reaches it through sockets in the private folder: one for ranges,
-//! one for metrics, and one with the peer protocol, because a learner gives its hash only to peers.
+//! Only its peer port is on the network. This command reaches it through sockets in the private
+//! directory: one for ranges, one for metrics, and one with the peer protocol, because a learner
+//! gives its hash only to peers.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -29,7 +30,7 @@ use crate::server_program;
 pub(super) const APPLIED_INDEX: &str = "etcd_server_proposals_applied_total";
 
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
-/// How much of the end of the log is searched for the last complaint.
+/// How much of the end of the log is searched for the last warning or error.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
 const COMPLAINTS_MAX: usize = 5;
 
@@ -93,7 +94,7 @@ impl Server {
         self.child.borrow().id()
     }
 
-    /// Waits until the server ends by itself, and says how.
+    /// Waits until the server exits, and describes how.
     pub(super) async fn wait_for_end(&self, options: &Options) -> String {
         loop {
             let ended = self.child.borrow_mut().try_wait();
@@ -103,7 +104,8 @@ impl Server {
                     return "another program has removed the shadow from the cluster".to_owned();
                 }
                 Ok(Some(status)) => {
-                    // A member that refuses a certificate for its address or name only closes the connection.
+                    // A member that rejects a certificate for its address or name only closes the
+                    // connection.
                     let advice = match options.peer_url.is_secure() {
                         true => {
                             ". If it has not reached the members, check that its certificate has this machine's address and a name that they allow"
@@ -120,7 +122,7 @@ impl Server {
         }
     }
 
-    /// Returns what the server has last complained of, to end an error message.
+    /// Returns the server's last logged warnings and errors, to append to an error message.
     pub(super) fn complaint(&self) -> String {
         let mut tail = Vec::new();
         let _ = File::open(&self.log).and_then(|mut file| {
@@ -133,7 +135,7 @@ impl Server {
         }
     }
 
-    /// The server's metrics, which it serves without a login.
+    /// The server's metrics, which it serves without authentication.
     pub(super) async fn readings(&self) -> Result<Readings, String> {
         let tls = client::Tls::default();
         let page = Box::pin(client::http_get(&self.metrics_url, "/metrics", &tls));
@@ -194,7 +196,8 @@ impl Drop for Server {
     }
 }
 
-/// The last different warnings and errors in a log. Those of a failed start lack the cause, which an earlier one has.
+/// The last distinct warnings and errors in a log. Those of a failed startup lack the cause, which
+/// an earlier one has.
 fn last_complaints(log: &str) -> Vec<String> {
     let summary = |line: &str| {
         let entry: serde_json::Value = serde_json::from_str(line).ok()?;
@@ -213,8 +216,8 @@ fn last_complaints(log: &str) -> Vec<String> {
     last
 }
 
-/// A server that joins recognizes the others by their URLs. They are listed under their ids, because their names may be
-/// empty or equal, or contain a comma.
+/// A server that joins recognizes the others by their URLs. They are listed under their IDs,
+/// because their names may be empty or equal, or contain a comma.
 fn initial_cluster(own_id: u64, members: &[Member]) -> String {
     let mut pairs = Vec::new();
     for member in members {

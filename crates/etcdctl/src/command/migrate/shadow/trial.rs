@@ -27,7 +27,7 @@ pub(super) struct Trial<'a> {
     pub(super) login: &'a Login,
     /// Why only ranges are compared, if so.
     pub(super) without_hashes: Option<String>,
-    /// The ids of the voters that did not answer when they were last asked.
+    /// The IDs of the voters that did not respond when they were last asked.
     pub(super) silent: RefCell<BTreeSet<u64>>,
 }
 
@@ -108,7 +108,7 @@ impl Trial<'_> {
         let begun = Instant::now();
         let mut next_line = begun + READING_INTERVAL;
         loop {
-            // A server that is still starting does not answer.
+            // A server that is still starting does not respond.
             let applied = self.server.applied_index().await.unwrap_or(0);
             if applied >= progress.committed {
                 return Ok(progress);
@@ -141,7 +141,7 @@ impl Trial<'_> {
             }
             None => self.compare_hashes(voters, timeout, &mut round).await?,
         };
-        // The members take turns.
+        // Round robin over the voters.
         if let Some(voter) = number.checked_rem(candidates.len()).map(|turn| candidates[turn]) {
             match self.compare_ranges(voter, round.revision, timeout).await {
                 Ok(Sample::Equal(keys)) => round.keys = Some(keys),
@@ -160,7 +160,7 @@ impl Trial<'_> {
     ) -> Result<Sample, String> {
         let shadow = self.login.connect(&self.server.client_url, voter, timeout).await;
         let shadow = shadow.map_err(|error| format!("cannot log in for the ranges: {error}"))?;
-        // The shadow learns of a token from the log.
+        // The shadow learns of a token from the Raft log.
         self.catch_up(timeout).await?;
         ranges::compare(&shadow, voter, revision).await
     }

@@ -1,5 +1,5 @@
-//! The screens of hot spots: a table for people, or a JSON object for programs. In a table, the figures come before the
-//! names, so that no name can push them off the terminal.
+//! The screens of hot spots: a table for people, or a JSON object for programs. In a table, the
+//! statistics come before the names, so that no name can push them off the terminal.
 
 use gotext::json::{Style as JsonStyle, to_string};
 use gotext::size;
@@ -17,7 +17,7 @@ use crate::terminal::Style;
 /// The rows of a table, the first of which has the titles.
 type Rows = Vec<Vec<Cell>>;
 
-/// The chosen screen: a summary, a line for each member without figures, and a table.
+/// The chosen screen: a summary, a line for each member without statistics, and a table.
 pub(crate) fn text(report: &Report, choice: Choice, canvas: Canvas, zone: &TimeZone) -> String {
     let (title, rows) = match choice.screen {
         Screen::Slowest => ("slowest requests of the last hour".to_owned(), slowest(report, zone)),
@@ -77,7 +77,7 @@ fn ranking(report: &Report, Choice { screen, sort }: Choice) -> Rows {
 fn share(report: &Report, figure: f64, sort: Sort) -> Cell {
     let total = report.total.by(sort);
     match total > 0.0 {
-        // A member's figures are estimates, which may exceed its total.
+        // A member's statistics are estimates, which may exceed its total.
         true => Cell::number(format!("{:.0}%", (100.0 * figure / total).clamp(0.0, 100.0))),
         false => Cell::number(UNKNOWN),
     }

@@ -98,7 +98,7 @@ pub(crate) fn text(
     format!("{summary}\n{troubles}\n{tables}")
 }
 
-/// The errors that the member reports, or why it does not answer.
+/// The errors that the member reports, or why it does not respond.
 fn trouble_of(picture: &Picture, look: &Look) -> Vec<String> {
     let as_alarm = |error: &str| {
         let (alarm, id) = doctor::parse_alarm(error)?;
@@ -145,14 +145,14 @@ fn summary(picture: &Picture, pause: Duration, paint: Paint) -> String {
     format!("leader {leader}, term {term}, {reached}, interval {pause}")
 }
 
-/// The name of a member, or its id if it has none.
+/// The name of a member, or its ID if it has none.
 fn name(picture: &Picture, id: u64) -> String {
     let name = picture.names.get(&id).filter(|name| !name.is_empty());
     name.cloned().unwrap_or_else(|| format!("{id:x}"))
 }
 
 fn name_of(picture: &Picture, look: &Look) -> String {
-    // If the member does not answer now, its id is known from an earlier answer.
+    // If the member does not respond now, its ID is known from an earlier response.
     let before = picture.before.iter().find(|old| old.endpoint == look.endpoint);
     let id = look.id().or_else(|| before.and_then(Look::id));
     id.map_or(UNKNOWN.to_owned(), |id| name(picture, id))

@@ -1,7 +1,8 @@
-//! Applies a member's log to a base of the backup, and checks that the two belong together.
+//! Replays a member's WAL onto a base snapshot, and checks that they share a history.
 //!
-//! A cluster that was restored or founded again repeats its id, its terms and its indexes. So something must show that the base
-//! is of this history: its last write in the log, or a later row in the damaged database.
+//! A restored or re-bootstrapped cluster reuses its ID, terms and indexes. The base snapshot
+//! therefore needs other evidence of belonging to this history: its last write is in the WAL, or a
+//! later record matches the corrupted database.
 
 use std::ops::ControlFlow;
 
@@ -18,7 +19,7 @@ use super::Member;
 use crate::database::Database;
 use crate::failure::{Failure, Result};
 
-/// Brings the base to the last entry that the log knows to be committed. The result keeps it locked.
+/// Replays the WAL up to its commit index. The result keeps the database locked.
 pub(super) fn catch_up(base: Database, member: &Member) -> Result<Committer<OsDisk>> {
     let Database { mut backend, mut committer } = base;
     let at = backend.consistent_index();
@@ -56,8 +57,8 @@ pub(super) fn catch_up(base: Database, member: &Member) -> Result<Committer<OsDi
     Ok(committer)
 }
 
-/// Whether the base has no row, or ends with a compacted deletion of a key that these entries name. The put that [`has_last_write`]
-/// looks for is gone then.
+/// Whether the base has no record, or ends with a compacted deletion of a key that these entries
+/// name. The put that [`has_last_write`] looks for is gone then.
 fn fits_compacted_base(base: &Reader, entries: &[Entry]) -> Result<bool> {
     let file = base.snapshot();
     let Some(mut cursor) = file.cursor(Bucket::Key.name())? else { return Ok(true) };
@@ -70,7 +71,8 @@ fn fits_compacted_base(base: &Reader, entries: &[Entry]) -> Result<bool> {
     Ok(entries.iter().any(|entry| entry.data.windows(key.len()).any(|part| part == key)))
 }
 
-/// Compares the rows that the member can still read with the rebuilt ones. Returns the newest revision that both have.
+/// Compares the records that the member can still read with the rebuilt ones. Returns the newest
+/// revision that both have.
 fn compare(member: &Member, rebuilt: &Reader) -> Result<i64> {
     let Some(own) = member.rows() else { return Ok(0) };
     let compacted = mvcc::stored_compact_revision(rebuilt)?.unwrap_or(0);
