@@ -28,7 +28,7 @@ impl<'a> Bounds<'a> {
         Ok((child, Self { from, to }))
     }
 
-    /// Tells `problem` of each key of a page that is out of order or out of bounds.
+    /// Calls `problem` for each key of a page that is out of order or out of bounds.
     pub(crate) fn check(
         self,
         pages: &Pages,

@@ -1,7 +1,7 @@
-//! Reads much of a file without pushing other pages out of the system's cache.
+//! Scans a large file without polluting the page cache.
 //!
-//! The system keeps whatever was read last. So a pass over a file that is larger than the cache would evict the pages that
-//! requests need, and each of those would then wait for the disk.
+//! The kernel keeps the most recently read pages. So a pass over a file that is larger than the
+//! cache would evict the pages that requests need, and each of those would then wait for the disk.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,13 +14,15 @@ use crate::readahead::{GAP_BYTES_MAX, join};
 
 /// How many bytes a pass may add to the cache. Beyond that, it evicts the oldest quarter.
 const FETCHED_BYTES_MAX: u64 = 32 << 20;
-/// How many bytes are asked for ahead of the reader. The next sync of the log waits for these.
+/// The readahead window, in bytes. The next WAL fsync queues behind these reads.
 const AHEAD_BYTES: u64 = 1 << 20;
-/// How many leaves are asked for together. The first pages of as many again are asked for with them, to learn their lengths.
+/// How many leaves are prefetched together. The first pages of the next group are prefetched with
+/// them, to learn their lengths.
 const GROUP_LEAVES: usize = 32;
-/// The system is asked what its cache has in parts of this size.
+/// Page cache residency is queried in chunks of this size.
 const PART_BYTES: u64 = 2 << 20;
-/// How far beyond the wanted pages that is asked. The kernel reads ahead by itself, and those pages must not count as cached.
+/// How far beyond the wanted pages residency is queried. The kernel reads ahead by itself, and
+/// those pages must not count as cached.
 const SURVEY_BYTES: u64 = 8 << 20;
 
 /// Fetches the pages that one pass over one state is about to read, and evicts them afterwards. Pages that the cache had
@@ -30,7 +32,7 @@ pub(crate) struct BulkRead {
     source: Arc<dyn Source>,
     page_size: u64,
     high_water: u64,
-    /// The parts for which `uncached` is known, by number.
+    /// The chunks for which `uncached` is known, by number.
     surveyed: PageSet,
     /// The pages that the cache lacked before the pass came near them.
     uncached: PageSet,
@@ -46,7 +48,7 @@ pub(crate) struct BulkRead {
 }
 
 impl BulkRead {
-    /// `None` if the whole file fits in the cache, where it then had better stay.
+    /// `None` if the whole file fits in the page cache, where it should then stay.
     pub(crate) fn new(pages: &Pages) -> Option<Self> {
         if pages.source.map().fits_in_cache(pages.meta.size()) {
             return None;
@@ -106,7 +108,8 @@ impl BulkRead {
 
     /// Prepares for reading these bytes of the file, and then those after them.
     pub(crate) fn before_bytes(&mut self, bytes: Range<u64>) {
-        // Commits write to the pages that this state does not use, so an early survey of those is out of date.
+        // Commits write to the pages that this state does not use, so an early residency check of
+        // those is out of date.
         for part in bytes.start.div_ceil(PART_BYTES)..bytes.end.div_ceil(PART_BYTES) {
             let ahead = part + (AHEAD_BYTES + SURVEY_BYTES).div_ceil(PART_BYTES);
             if !self.part(ahead).is_empty() {
@@ -125,7 +128,7 @@ impl BulkRead {
         self.fetch(ids);
     }
 
-    /// Asks the disk for those of these pages that the cache lacks.
+    /// Prefetches those of these pages that are not cached.
     fn fetch(&mut self, ids: Range<u64>) {
         let ids = ids.start..ids.end.min(self.high_water);
         if ids.is_empty() {
@@ -147,8 +150,8 @@ impl BulkRead {
     fn fetch_all(&mut self, ranges: Vec<Range<u64>>) {
         let mut ranges = join(ranges, 0);
         for wide in join(ranges.clone(), GAP_BYTES_MAX / self.page_size) {
-            // Since the survey, the system may have evicted a page, or a commit may have written to a gap. Asking again costs
-            // too much only if all pages are cached.
+            // Since the residency check, the system may have evicted a page, or a commit may have
+            // written to a gap. Prefetching again costs too much only if all pages are cached.
             if self.fetched_count > 0 {
                 self.survey_near(&wide);
                 for ids in self.uncached_now(&wide) {
@@ -191,7 +194,7 @@ impl BulkRead {
         }
     }
 
-    /// Notes which pages of a part the cache lacks, or has only for this pass.
+    /// Records which pages of a chunk are not cached, or are cached only for this pass.
     fn survey(&mut self, part: u64) {
         let ids = self.part(part);
         if !self.surveyed.insert(part) {
@@ -225,7 +228,8 @@ impl BulkRead {
 impl Drop for BulkRead {
     fn drop(&mut self) {
         self.evict_down_to(0);
-        // What the kernel has read ahead goes too, or the next step of a scrub would take it for cached.
+        // Evict the kernel's readahead too, or the next scrub step would treat it as already
+        // cached.
         let end = self.high_water.min(self.last_end + SURVEY_BYTES / self.page_size);
         let ahead = self.last_end..end;
         if ahead.clone().any(|id| self.uncached.contains(id)) {

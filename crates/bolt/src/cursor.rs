@@ -18,7 +18,7 @@ pub struct Item<'tx> {
 
 /// A position in a bucket: on a row, before the first one, or after the last one.
 ///
-/// A walk ends whatever the bytes are: it accepts keys only in ascending or only in descending
+/// Iteration terminates on any input: it accepts keys only in ascending or only in descending
 /// order, and so fails at a cycle in a damaged tree.
 #[derive(Clone, Debug)]
 pub struct Cursor<'tx> {

@@ -30,7 +30,7 @@ pub struct Options {
     pub page_size: u32,
     /// Whether the file is never synced, which is meant for files that are thrown away after a crash.
     pub no_sync: bool,
-    /// How many bytes of address space a memory map takes at least, so that the file can grow without a new map.
+    /// The minimum size of the memory map, so that the file can grow without a remap.
     pub map_bytes: u64,
     /// How many bytes the file grows beyond the pages in use, when it must grow.
     pub alloc_bytes: u64,
@@ -59,7 +59,7 @@ pub struct Db<D: Disk> {
     snapshots: Vec<Arc<Snapshot>>,
     /// The free pages, which the first write transaction finds.
     freelist: Option<Freelist>,
-    /// The pages that were found with the free ones, and that the next commit reshapes.
+    /// The pages that the freelist scan found unsafe for bbolt. The next commit rewrites them.
     pub(crate) misshapen: Vec<Misshapen>,
     /// The buffer for the pages of a commit, which the next commit reuses.
     buffer: PageBuffer,
@@ -154,7 +154,8 @@ impl<D: Disk> Db<D> {
         WriteTx::new(self, last.pages.clone())
     }
 
-    /// Sets the note that the next commits store. It is not inherited: a commit after reopening the file removes it, and copies lack it.
+    /// Sets the metadata ([`Note`]) that the next commits store. It is not inherited: a commit
+    /// after reopening the file removes it, and copies lack it.
     pub fn set_note(&mut self, note: Option<Note>) {
         self.note = note;
     }
@@ -348,8 +349,8 @@ fn open_pages<F: File>(
 
 /// Maps at least `needed` bytes. Like bbolt, it rounds them up to a power of two, or to a multiple
 /// of 1 GiB if there are more than that. It maps `map_bytes` instead if these are more and there is
-/// enough address space. A large file gets room to grow fourfold, because every page of a new map
-/// must be faulted in again.
+/// enough address space. A large file gets address space to grow fourfold, because every page of a
+/// new map must be faulted in again.
 fn map_file<F: File>(file: &F, path: &Path, needed: u64, map_bytes: u64) -> Result<F::Map, Error> {
     const STEP: u64 = 1 << 30;
     let rounded = if needed <= STEP {
@@ -436,7 +437,8 @@ pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
             }
             Ok(Meta::decode(&bytes[..len]).map(|meta| (meta, bytes)))
         };
-    // The older meta page is no way around a damaged seal: it lacks a commit that was complete.
+    // Do not fall back to the older meta page if the root checksum is corrupted: that would lose a
+    // completed commit.
     let with_seal = |(meta, bytes): (Meta, [u8; NOTED_META_BYTES])| {
         let meta = Meta { note: meta.note_in(&bytes), ..meta };
         meta.with_seal(&bytes).map_err(|what| Error::damaged(path, meta.slot(), what))

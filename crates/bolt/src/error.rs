@@ -58,7 +58,8 @@ impl Error {
         move |source| Self::Disk { operation, path: path.to_owned(), source }
     }
 
-    /// The damage that this error stands for. An error of another kind is put down to `page`.
+    /// Converts this error into a corruption report. An error of another kind is attributed to
+    /// `page`.
     pub(crate) fn into_damage(self, path: &Path, page: u64) -> Damage {
         match self {
             Self::Damaged(damage) => *damage,

@@ -1,4 +1,4 @@
-//! Which pages a commit may write to.
+//! The freelist, which tracks the pages that a commit may reuse.
 
 use std::collections::{BTreeMap, BTreeSet};
 

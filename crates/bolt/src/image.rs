@@ -1,4 +1,4 @@
-//! A committed state as the bytes of a file, which is what a snapshot sends.
+//! Streams a committed state as a database file, for snapshots.
 
 use crate::bulk::BulkRead;
 use crate::scrub::{Medium, Scrub};
@@ -68,12 +68,12 @@ impl Image {
         Ok(done)
     }
 
-    /// Goes on until pages of this many bytes are verified, or all.
+    /// Verifies pages until this many bytes, or all pages, are covered.
     fn verify(&mut self, bytes: u64) -> Result<(), Error> {
         while self.scrub.bytes() < bytes && !self.scrub.is_done() {
             let holes = self.scrub.step_with(&self.tx, STEP_BYTES, &mut self.bulk);
             if let Some(hole) = holes.into_iter().next() {
-                // A caller that tries again must meet the damage again.
+                // A retry must hit the same corruption.
                 self.scrub = Scrub::from_hole(Medium::Map, &hole);
                 return Err(Error::Damaged(Box::new(hole.damage)));
             }

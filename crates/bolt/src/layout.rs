@@ -1,4 +1,4 @@
-//! The bytes of meta, branch, leaf and free-list pages. All numbers are little-endian.
+//! The on-disk layout of meta, branch, leaf and freelist pages. All numbers are little-endian.
 //!
 //! ```text
 //! page    id u64 | flags u16 | count u16 | overflow u32 | rows, then their data
@@ -12,9 +12,10 @@
 //! A position is the distance from the first byte of the row's header to its key; a leaf's value
 //! follows its key.
 //!
-//! In a *sealed* file, whatever points to a page has the CRC-32C of that page, in bytes that bbolt ignores: a branch's row
-//! after its key, a bucket after its sequence, and a meta page in its seal. bbolt pads a meta page with zeros, so its first
-//! commit removes the seal, and the checksums that it has left behind no longer count.
+//! In a checksummed (*sealed*) file, each pointer to a page carries that page's CRC-32C, in bytes
+//! that bbolt ignores: after the key of a branch element, after the sequence of a bucket, and in a
+//! trailer on the meta page (the *seal*). bbolt pads meta pages with zeros, so its first commit
+//! removes the trailer, and the stale checksums are then ignored.
 //!
 //! ```text
 //! seal    twice: checksum of the root page u32 | lower half of the meta page's FNV-1a u32 | CRC-32C of these two u32
@@ -36,7 +37,8 @@ pub(crate) const ROW_HEADER_BYTES: usize = 16;
 pub(crate) const BUCKET_HEADER_BYTES: usize = 16;
 /// The number of bytes that bbolt uses on a meta page.
 pub(crate) const META_BYTES: usize = PAGE_HEADER_BYTES + 64;
-/// The same with the seal. They lie in one sector, so that a power failure cannot part them.
+/// The same with the checksum trailer. Both are in one sector, so a power failure cannot tear them
+/// apart.
 pub(crate) const SEALED_META_BYTES: usize = META_BYTES + 2 * SEAL_COPY_BYTES;
 /// The same with the note.
 pub(crate) const NOTED_META_BYTES: usize = SEALED_META_BYTES + size_of::<Note>() + CHECKSUM_BYTES;
@@ -82,7 +84,7 @@ pub struct RawMeta {
     pub checksum: u64,
 }
 
-/// Why bytes are not a meta page. The texts are bbolt's.
+/// Why bytes are not a meta page. The messages are bbolt's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMeta {
     /// The magic number is wrong.
@@ -122,7 +124,7 @@ pub struct BucketHeader {
     pub sequence: u64,
 }
 
-/// What leads to a page.
+/// A reference to a page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pointer {
     pub(crate) id: u64,
@@ -306,7 +308,8 @@ impl Meta {
         RawMeta { page_size, root, freelist, high_water, txid, ..RawMeta::default() }.completed()
     }
 
-    /// Adds the seal of the meta page from which this was decoded. One of its two copies is enough.
+    /// Adds the checksum trailer of the meta page from which this was decoded. One of its two
+    /// copies is enough.
     pub(crate) fn with_seal(mut self, page: &[u8]) -> Result<Self, &'static str> {
         let seal = page.get(META_BYTES..SEALED_META_BYTES).ok_or("meta page is cut short")?;
         let mut copies = seal.chunks(SEAL_COPY_BYTES);
@@ -333,7 +336,8 @@ impl Meta {
         self.root.root.checksum.is_some()
     }
 
-    /// Reads the start of a meta page, without its seal; the error says what is wrong with it.
+    /// Reads the start of a meta page, without its checksum trailer; the error says what is wrong
+    /// with it.
     pub(crate) fn decode(page: &[u8]) -> Result<Self, &'static str> {
         let raw = RawMeta::decode(page).ok_or("meta page is cut short")?;
         raw.validate().map_err(|invalid| match invalid {
@@ -383,12 +387,12 @@ fn fnv1a(bytes: &[u8]) -> u64 {
 }
 
 impl Pointer {
-    /// Leads to a page, whatever its checksum is.
+    /// A pointer without a checksum.
     pub(crate) const fn unchecked(id: u64) -> Self {
         Self { id, checksum: None }
     }
 
-    /// Leads to a page with these bytes.
+    /// A pointer with the checksum of these bytes.
     pub(crate) fn sealed(id: u64, bytes: &[u8]) -> Self {
         Self { id, checksum: Some(crc32c::crc32c(bytes)) }
     }
@@ -448,7 +452,7 @@ impl PageHeader {
     }
 }
 
-/// A leaf with at most this many rows is searched from the left: its keys lie far apart between the
+/// A leaf with at most this many rows is searched linearly: its keys lie far apart between the
 /// values, and the processor can fetch several of them ahead, while it would have to wait at each
 /// step of a binary search.
 const SCAN_ROWS_MAX: usize = 32;
@@ -481,7 +485,7 @@ impl<'a> Page<'a> {
         Ok(Self { id, bytes, count: header.count, leaf })
     }
 
-    /// Takes bytes for a page of this kind and number of rows, whatever its header says.
+    /// Interprets bytes as a page of this kind and number of rows, whatever its header says.
     pub(crate) fn assume(id: u64, bytes: &'a [u8], leaf: bool, count: u16) -> Self {
         Self { id, bytes, count, leaf }
     }

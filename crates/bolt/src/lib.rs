@@ -1,31 +1,35 @@
-//! A database engine for the file format of bbolt (version 2), with one writer, and readers that never block it.
+//! A copy-on-write B+tree storage engine in bbolt's file format (version 2). It has a single
+//! writer, and readers never block it.
 //!
-//! Start with [`Db`], [`WriteTx`], [`ReadTx`] and [`Cursor`]; [`check`] verifies a file and [`compact`] rewrites it. In
-//! the server the commit thread owns the [`Db`], and any thread may share a [`ReadTx`]. The engine never retries a disk
-//! operation, and treats the bytes of the file as hostile.
+//! Start with [`Db`], [`WriteTx`], [`ReadTx`] and [`Cursor`]; [`check`] verifies a file and
+//! [`compact`] rewrites it. In the server the commit thread owns the [`Db`], and any thread may
+//! share a [`ReadTx`]. The engine never retries a disk operation, and treats the bytes of the file
+//! as untrusted.
 //!
-//! A file is an array of pages. Pages 0 and 1 are the two meta pages, written in turn: the valid
-//! one with the higher transaction id says where the root bucket is. A bucket is a B+tree of branch
-//! and leaf pages; a leaf row is a key with a value, or with a bucket inside this bucket. A page
-//! too small for its rows is followed by overflow pages.
+//! A file is an array of pages. Pages 0 and 1 are the two meta pages, written alternately: the
+//! valid one with the higher transaction id says where the root bucket is. A bucket is a B+tree of
+//! branch and leaf pages; a leaf element (`row` in the code) is a key with a value, or with a
+//! bucket inside this bucket. A page too small for its rows is followed by overflow pages.
 //!
-//! A page that a meta page can reach gets no other content. [`WriteTx`] loads the pages it touches into
-//! nodes, and commit writes them elsewhere, makes them durable, and then writes the meta page. The
-//! pages thus replaced are reused once no [`ReadTx`] can see them. A [`ReadTx`] is a meta page and
-//! a memory map, nothing more; there is no lock between it and the writer.
+//! A page that is reachable from a meta page is immutable. [`WriteTx`] loads the pages it touches
+//! into nodes, and commit writes them elsewhere, makes them durable, and then writes the meta page.
+//! The pages thus replaced are reused once no [`ReadTx`] can see them. A [`ReadTx`] is a meta page
+//! and a memory map, nothing more; there is no lock between it and the writer.
 //!
 //! The list of free pages is not kept in the file (bbolt's `NoFreelistSync`, which etcd sets): the
-//! first write transaction finds them by walking the tree, also in a file that has such a list.
+//! first write transaction rebuilds it by walking the tree, also in a file that has such a list.
 //! That walk also protects the writer from a damaged tree, as it fails if a page is used twice.
-//! [`Db::find_free_pages`] does it without reading the [`Leaves`] that a cursor has verified. The walk also finds the
-//! [`Misshapen`] pages, on which bbolt could not go on writing, and the first commit replaces them.
+//! [`Db::find_free_pages`] does it without reading the [`Leaves`] that a cursor has verified. The
+//! walk also finds the [`Misshapen`] pages, which bbolt cannot modify safely, and the first commit
+//! replaces them.
 //!
-//! [`Db::seal`] gives each page a checksum, which is kept with the pointer to the page. So it also shows a page whose last
-//! write was lost or went elsewhere. bbolt still opens such a file. [`Scrub`] verifies the pages that no one reads,
-//! and [`ReadTx::mend`] writes a damaged leaf again.
+//! [`Db::seal`] adds page checksums. Each is stored in the parent's pointer, so it also detects
+//! lost and misdirected writes. bbolt still opens such a file. [`Scrub`] verifies cold pages, and
+//! [`ReadTx::mend`] repairs a corrupted leaf.
 //!
-//! If the file is too large for the system's cache, whatever reads all of it evicts the pages that it has brought in: an
-//! [`Image`], a [`Scrub`], [`check`], the search for free pages, and [`Cursor::in_bulk`].
+//! If the file is too large for the system's cache, each full scan evicts the pages that it has
+//! brought in: an [`Image`], a [`Scrub`], [`check`], the search for free pages, and
+//! [`Cursor::in_bulk`].
 //!
 //! For offline tools, [`stats`] measures the buckets, [`raw`] reads single pages of a file that may
 //! not open, [`surgery`] repairs them, and [`salvage`] copies the rows that a damaged file still has.

@@ -1,15 +1,16 @@
-//! Writes a damaged page again, with the very bytes that it had.
+//! Repairs a corrupted page in place, by restoring its original bytes.
 //!
-//! The checksum in the parent proves the bytes, so it does not matter where they come from. No commit is needed, and a crash
-//! leaves the page mended or damaged.
+//! The checksum in the parent verifies the bytes, so it does not matter where they come from. No
+//! commit is needed, and a crash leaves the page mended or damaged.
 
 use crate::layout::Pointer;
 use crate::node::Node;
 use crate::spill::encode;
 use crate::{Error, Hole, ReadTx};
 
-/// The most pages that the rows of a leaf fill, if a row that is longer than a page counts as one. bbolt leaves up to five long
-/// rows together, and we put short ones into the room that a long one leaves.
+/// The most pages that the rows of a leaf fill, if a row that is longer than a page counts as one.
+/// bbolt leaves up to five long rows together, and we put short ones into the space that a long one
+/// leaves.
 pub const LEAF_PAGES_MAX: usize = 7;
 
 impl ReadTx {
@@ -24,8 +25,9 @@ impl ReadTx {
         }
     }
 
-    /// Mends a leaf, given the rows that another database has in the hole. Returns whether they were the right ones. At the end
-    /// of a bucket, later rows may follow them. The page is durable after [`ReadTx::sync_mended`].
+    /// Mends a leaf, given the rows that another database has in the page's key range. Returns
+    /// whether they were the right ones. At the end of a bucket, later rows may follow them. The
+    /// page is durable after [`ReadTx::sync_mended`].
     ///
     /// # Errors
     /// If the disk fails, or the file was opened only for reading.

@@ -1,5 +1,6 @@
-//! The way to the pages of a committed state. In a sealed file, each visit compares the page with the checksum in its parent,
-//! since the system may read a mapped page from the disk again at any time.
+//! Access to the pages of a committed state. In a sealed file, each access compares the page with
+//! the checksum in its parent, since the system may read a mapped page from the disk again at any
+//! time.
 
 use std::io;
 use std::path::PathBuf;
@@ -137,7 +138,8 @@ impl Pages {
         Ok((header, bytes))
     }
 
-    /// The same pages, with a note of damage that no one else sees. No read has met what is damaged only on the disk.
+    /// The same pages, with a private corruption flag. Corruption that exists only on disk has not
+    /// affected any read.
     pub(crate) fn unobserved(&self) -> Self {
         Self { has_met_damage: Arc::default(), ..self.clone() }
     }

@@ -1,4 +1,5 @@
-//! Reads single pages without following the tree, even if the file is cut short or has lost its meta pages.
+//! Reads single pages without following the tree, even if the file is truncated or has lost its
+//! meta pages.
 #![deny(clippy::indexing_slicing)]
 
 use std::fmt;
@@ -19,7 +20,7 @@ use crate::pages::{Mapped, Source};
 /// How many pages are examined to find the page size of a file without a valid meta page.
 const PROBED_PAGES: u64 = 1024;
 
-/// Why a page cannot be read. The texts are bbolt's where it has one.
+/// Why a page cannot be read. The messages are bbolt's where it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PageError {
     /// The page or its overflow pages lie beyond the end of the file.

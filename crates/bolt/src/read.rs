@@ -1,4 +1,4 @@
-//! Reading transactions.
+//! Read transactions.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -136,7 +136,7 @@ impl ReadTx {
         self.pages().meta.note
     }
 
-    /// Forgets that damage was met, since it has been mended.
+    /// Clears the corruption flag after a repair.
     pub fn forget_damage(&self) {
         self.pages().has_met_damage.store(false, Ordering::Relaxed);
     }

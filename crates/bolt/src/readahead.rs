@@ -1,7 +1,8 @@
-//! Asks the disk for the pages that a scan is about to read.
+//! Prefetches the pages that a scan is about to read.
 //!
-//! Left alone, the kernel answers each page fault by reading the surrounding hundreds of kilobytes while the scan waits. That
-//! reads the whole file, one piece at a time, and its free pages too. A page that was asked for causes no such read.
+//! By default, the kernel handles each page fault by reading the surrounding hundreds of kilobytes
+//! while the scan waits. That reads the whole file, one chunk at a time, and its free pages too. A
+//! page that was asked for causes no such read.
 
 use std::ops::Range;
 
@@ -56,7 +57,8 @@ impl Readahead<'_> {
         self.rows_ahead = self.rows_ahead.saturating_sub(1);
     }
 
-    /// Visits the next pages of the lowest level, and asks for what they refer to. `None` if one is damaged.
+    /// Visits the next pages of the lowest level, and prefetches what they refer to. `None` if one
+    /// is damaged.
     fn visit_batch(&mut self) -> Option<()> {
         let mut level = self.levels.pop()?;
         let batch: Vec<u64> = level.by_ref().take(BATCH_PAGES).collect();
@@ -90,7 +92,7 @@ impl Readahead<'_> {
     }
 }
 
-/// Asks for the pages `ids`, without their overflow pages.
+/// Prefetches the pages `ids`, without their overflow pages.
 pub(crate) fn prefetch_pages(pages: &Pages, ids: impl Iterator<Item = u64>) {
     let page_size = u64::from(pages.meta.page_size);
     let ids = ids.filter(|id| *id < pages.meta.high_water);
@@ -129,7 +131,7 @@ mod tests {
     use crate::read::Snapshot;
     use crate::{Db, Options};
 
-    /// A file that notes which of its pages were asked for.
+    /// A file that records which of its pages were asked for.
     #[derive(Debug)]
     struct Noting(Arc<dyn Source>, Vec<AtomicBool>);
 

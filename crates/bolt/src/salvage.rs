@@ -170,7 +170,7 @@ impl<'a> Salvage<'a> {
         losses.filter(|loss| !loss.pages.is_empty() || !loss.found.is_empty())
     }
 
-    /// Whether the copy is known to have the very rows that the file had.
+    /// Whether the copy is known to have exactly the rows that the file had.
     #[must_use]
     pub fn is_lossless(&self) -> bool {
         self.state == State::Last && self.losses().next().is_none()

@@ -1,4 +1,4 @@
-//! Verifies all pages of a file in steps, and tells which keys the damaged ones stand for.
+//! Verifies all pages of a file incrementally, and reports the key ranges of the corrupted ones.
 
 use platform::CachedRead;
 
@@ -81,7 +81,8 @@ impl Scrub {
         self.position.as_deref()
     }
 
-    /// Verifies pages of about `bytes` bytes, and at least the next leaf. Returns the holes among them.
+    /// Verifies pages of about `bytes` bytes, and at least the next leaf. Returns the corrupted
+    /// ones among them.
     pub fn step(&mut self, tx: &ReadTx, bytes: u64) -> Vec<Hole> {
         self.step_with(tx, bytes, &mut BulkRead::new(tx.pages()))
     }
@@ -155,7 +156,8 @@ fn verify<'a>(
     cached_read: &mut Option<CachedRead>,
 ) -> Result<u64, Error> {
     if let Some(on_disk) = on_disk {
-        // This comes first, because a sector that cannot be read ends the process if it is met in the map.
+        // This comes first, because accessing an unreadable sector through the memory map kills the
+        // process.
         let count = on_disk.verify_on_disk(place.pointer, cached_read)?;
         if let Some(bulk) = &mut walk.bulk {
             bulk.before_pages(place.pointer.id..place.pointer.id + count);

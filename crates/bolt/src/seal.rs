@@ -17,8 +17,9 @@ use crate::{Db, Error};
 const FILL_PERCENT: f64 = 0.9;
 
 impl<D: Disk> Db<D> {
-    /// Seals the file, unless it is sealed. From then on, every commit keeps it so. This reads every page, and tells
-    /// `progress` the bytes that it has read so far. The file needs room for a second copy of its branches.
+    /// Adds page checksums if the file has none. Every later commit maintains them. This reads
+    /// every page, and calls `progress` with the bytes read so far. It needs disk space for a
+    /// second copy of the branch pages.
     ///
     /// # Errors
     /// As a commit. If the tree is damaged or its keys are out of order, nothing is written.

@@ -1,7 +1,8 @@
-//! Finds pages that bbolt reads well, but on which it panics or loses rows when it changes them.
+//! Finds pages that bbolt can read, but on which it panics or loses rows when it changes them.
 //!
-//! Such a page is *misshapen*, and not damaged: its rows are all there. Releases up to 0.2.0 have written branches with a single
-//! child, and a surgery can leave the other flaws. The first commit after [`Db::open`](crate::Db::open) *reshapes* them all.
+//! Such a page is *misshapen*, and not damaged: its rows are all there. Releases up to 0.2.0 have
+//! written branches with a single child, and a surgery can leave the other flaws. The first commit
+//! after [`Db::open`](crate::Db::open) rewrites them all.
 
 use crate::layout::{FREELIST_NONE, Page, PageHeader, Pointer};
 use crate::page_set::PageSet;
@@ -9,7 +10,7 @@ use crate::pages::Pages;
 use crate::walk::{Origin, Place, Walk};
 use crate::{Error, Leaves, ReadTx};
 
-/// A page on which bbolt cannot go on writing.
+/// A page that bbolt cannot modify safely.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("page {page}: {flaw}")]
 pub struct Misshapen {

@@ -58,7 +58,8 @@ pub(crate) fn rebalance(
             root.child_mut(pages, 0)?;
             *root.remove_child(0).expect("loaded above")
         };
-        // The heir must be written again, because its parent is gone. Its old page is freed then.
+        // The new root must be written again, because its parent is gone. Its old page is freed
+        // then.
         heir.dirty = true;
         free_page(page, freed);
         *root = heir;

@@ -42,7 +42,8 @@ pub fn write_meta(id: u64, mut meta: RawMeta) -> Patch {
     Patch { page: id, bytes: meta.completed().encode(id) }
 }
 
-/// Removes the seal from both meta pages, so that the pages count as they are. No patch is needed if the file has no seal.
+/// Removes the checksum trailer from both meta pages, which disables page verification. No patch is
+/// needed if the file has no checksums.
 pub fn unseal(file: &RawFile) -> Result<Vec<Patch>, PageError> {
     let mut patches = Vec::new();
     for page in [0, 1] {
@@ -129,7 +130,7 @@ pub fn clear_rows(file: &RawFile, id: u64, rows: Range<usize>) -> Result<Cleared
     })
 }
 
-/// Lays out some rows of a page without gaps, after room for the header.
+/// Lays out some rows of a page without gaps, after space for the header.
 fn pack_rows(page: RawPage<'_>, kept: &[usize]) -> Result<Vec<u8>, PageError> {
     let rows = page.rows()?;
     let row_header = |index: usize| PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES;

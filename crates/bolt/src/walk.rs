@@ -1,8 +1,9 @@
-//! The walk over the pages of a tree, on which the check, the scrub, the sealing, the statistics and the search for free
-//! pages are built.
+//! Depth-first tree traversal, shared by the consistency check, the scrub, checksumming, statistics
+//! and the freelist scan.
 //!
-//! The caller takes each [`Place`] in turn, reads its page, and descends into it. It skips a subtree by not descending. A page
-//! comes before those below it, and keys ascend. No page is read twice, so a walk ends whatever the bytes are.
+//! The caller takes each [`Place`] in turn, reads its page, and descends into it. It skips a
+//! subtree by not descending. Pages come in pre-order, and keys ascend. No page is read twice, so a
+//! walk terminates on any input.
 
 use crate::bounds::Bounds;
 use crate::bulk::BulkRead;
@@ -69,17 +70,17 @@ impl<'a> Place<'a> {
 #[derive(Debug)]
 pub(crate) struct Walk<'a> {
     pages: &'a Pages,
-    /// The places that are still to come, the next one last.
+    /// The stack of pages still to visit.
     ahead: Vec<Place<'a>>,
-    /// The names of the buckets around the current place.
+    /// The names of the buckets around the current page.
     bucket: Vec<&'a [u8]>,
     /// The pages that were read or claimed.
     pub(crate) reached: PageSet,
-    /// Leaves that count as reached without becoming a place.
+    /// Leaves that count as reached without being visited.
     pub(crate) known: Option<&'a Leaves>,
     /// Keeps a file that is too large for the system's cache from filling it.
     pub(crate) bulk: Option<BulkRead>,
-    /// Whether the disk is asked for the children of a branch before they are read.
+    /// Whether the children of a branch are prefetched.
     pub(crate) reads_ahead: bool,
 }
 
@@ -115,7 +116,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Goes to the next place.
+    /// Advances to the next page.
     pub(crate) fn next(&mut self) -> Option<Place<'a>> {
         let place = self.ahead.pop()?;
         self.bucket.truncate(place.nesting - usize::from(place.name().is_some()));
@@ -123,7 +124,7 @@ impl<'a> Walk<'a> {
         Some(place)
     }
 
-    /// The names of the buckets around the current place, from the top-level one down.
+    /// The names of the buckets around the current page, from the top-level one down.
     pub(crate) fn bucket(&self) -> &[&'a [u8]] {
         &self.bucket
     }
@@ -151,7 +152,8 @@ impl<'a> Walk<'a> {
         Page::new(id, bytes).map_err(|what| self.pages.damaged(id, what))
     }
 
-    /// Makes the children of a page, or the buckets on it, the next places. If one of its rows is damaged, none of them is.
+    /// Pushes the children of a page, or the buckets on it, onto the stack. If any element is
+    /// corrupted, nothing is pushed.
     pub(crate) fn descend(&mut self, place: &Place<'a>, page: Page<'a>) -> Result<(), Error> {
         let first = self.ahead.len();
         let added = match page.is_leaf() {

@@ -1,4 +1,4 @@
-//! Writing transactions.
+//! Write transactions.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,8 @@ struct Before {
 pub(crate) struct BucketState {
     /// The bucket as it is in the file; the root page is 0 if the bucket is new or stored inline.
     stored: StoredBucket,
-    /// The root page, unless `root` replaces it. Only the sealing makes it differ from that of `stored`.
+    /// The root page, unless `root` replaces it. Only adding checksums makes it differ from that of
+    /// `stored`.
     pub(crate) root_page: Pointer,
     sequence: u64,
     /// The root node, if it has been loaded. Invariant: it is, if the bucket has no root page.
@@ -147,7 +148,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         if buffer.is_empty() {
             assert!(before.freed.is_empty(), "freeing a page changes the root");
             if stored.is_some() {
-                // A file of one page was sealed. Its next commit stores the seal.
+                // Checksums were added to a single-page file. Its next commit stores the trailer.
                 db.adopt(meta, before.freed)?;
             }
             db.end_commit(buffer);
@@ -347,7 +348,8 @@ impl<'tx> BucketMut<'tx> {
         Ok(true)
     }
 
-    /// Makes the commit write a leaf at or under a misshapen page again. It then gives all pages on the way there a sound shape.
+    /// Makes the commit write a leaf at or under a misshapen page again. It then gives all pages on
+    /// the way there a valid shape.
     fn touch(mut self, page: &Misshapen) -> Result<(), Error> {
         for name in &page.bucket {
             // Only keys that are out of order can hide a bucket that the walk has found.

@@ -1,7 +1,7 @@
 //! Raises the revision of a database that was restored from a backup.
 //!
-//! Clients may have seen later revisions than the backup has. After a bump, revisions don't go back for them, and their
-//! watches fail as compacted, so they read the keys again.
+//! Clients may have seen later revisions than the backup has. After a bump, revisions do not
+//! decrease for them, and their watches fail as compacted, so they read the keys again.
 
 use backend::{Backend, Bucket};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::store::{REVISION_MAX, compact_mark, put_compact_mark};
 use crate::{Error, Rev, SCHEDULED_COMPACT_KEY, hash};
 
-/// The highest revision that a bump may set. It leaves room for all later writes.
+/// The highest revision that a bump may set. It leaves headroom for all later writes.
 pub const BUMPED_REVISION_MAX: i64 = REVISION_MAX / 2;
 
 /// The latest revision in the committed part of a database; 0 if no key was ever written.
@@ -38,7 +38,8 @@ pub fn stored_compact_revision(rows: &backend::Reader) -> Result<Option<i64>, Er
     compact_mark(rows, SCHEDULED_COMPACT_KEY)
 }
 
-/// Makes `revision` the current and the compact revision. The next start removes the compacted rows.
+/// Makes `revision` the current and the compact revision. The next startup removes the compacted
+/// rows.
 pub fn bump_revision(backend: &mut Backend, revision: i64) {
     backend.put(Bucket::Key, &Rev::first_of(revision).to_key(), Bytes::new());
     put_compact_mark(backend, SCHEDULED_COMPACT_KEY, revision);

@@ -1,4 +1,4 @@
-//! Finds the prefixes that fill the database, in one pass and with little memory.
+//! The prefix scan: finds the largest key prefixes, in one pass and with little memory.
 
 use std::cmp::Reverse;
 
@@ -9,23 +9,23 @@ use crate::{Error, Store};
 
 /// Directories with longer names count as part of their parents.
 const PREFIX_BYTES_MAX: usize = 256;
-/// About what a row takes in the file besides its key and value.
+/// The approximate storage overhead of a record, beyond its key and value.
 const ROW_OVERHEAD: u64 = 48;
 
-/// The current keys below a prefix, without those that a longer prefix in the same list has.
+/// The live keys under a prefix, excluding those under a longer prefix in the same list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrefixSize {
     /// Ends with a slash, or is empty.
     pub prefix: Vec<u8>,
     /// The number of keys.
     pub keys: u64,
-    /// About what they take in the file.
+    /// Their approximate size in the database file.
     pub bytes: u64,
     /// The part of it in keys that were created after the revision given to [`Census::new`].
     pub new_bytes: u64,
 }
 
-/// A pass over all current keys.
+/// An incremental scan of all live keys.
 #[derive(Debug)]
 pub struct Census {
     keys: LiveKeys,

@@ -1,4 +1,4 @@
-//! Compaction in steps: first the index, then the rows.
+//! Incremental compaction: first the key index, then the backend.
 //!
 //! Pruning the index yields the revisions to remove. The rows are then walked in revision order and
 //! compared with them, so no list of the revisions to keep is needed. The walk covers all rows up
@@ -109,7 +109,7 @@ struct Neighbours {
 }
 
 /// The revisions to remove. They are collected in key order and looked up in revision order. They
-/// are sorted in runs, because sorting all at once would block the owner for too long.
+/// are sorted in runs, because sorting all at once would block apply for too long.
 #[derive(Debug, Default)]
 struct Removed {
     runs: Vec<Vec<Rev>>,
@@ -160,8 +160,9 @@ impl Compactor {
         let Some(job) = self.jobs.front().copied() else {
             return Ok(CompactionProgress::Idle);
         };
-        // If no reads hold it up and there is little to do, a compaction finishes in one step. Otherwise the next one is more
-        // likely to be requested before this one has finished, and then it has no valid hash.
+        // If no reads block it and there is little to do, a compaction finishes in one step.
+        // Otherwise the next one is more likely to be requested before this one has finished, and
+        // then it has no valid hash.
         loop {
             let next = match &mut self.phase {
                 Phase::Wait(grace) => {

@@ -1,10 +1,12 @@
-//! Large deletions, which take their revision at once and write their tombstones in steps.
+//! Incremental deletion of large ranges. The revision is assigned immediately, and the tombstones
+//! are written in steps.
 //!
 //! From the start, the index hides the keys from reads at that revision or later. Other transactions may run between the
 //! steps if they change none of these keys ([`Store::is_doomed`]). The result is that of [`WriteTxn::delete_range`].
 //!
-//! Until the last step the backend lacks rows of the revision. So the owner must not commit, must not compact, and must
-//! hold back the events of later revisions. The hub and the hash look at `Shared::unfinished_revision` themselves.
+//! Until the last step the backend lacks rows of the revision. So the caller must not commit, must
+//! not compact, and must buffer the events of later revisions. The hub and the hash look at
+//! `Shared::unfinished_revision` themselves.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Says which revisions a damaged page stands for.
+//! Maps a corrupted page to the revisions that it held.
 
 use std::ops::RangeInclusive;
 
@@ -6,7 +6,8 @@ use backend::{Bucket, Hole};
 
 use crate::Rev;
 
-/// The revisions of which rows may be in a hole; `None` if it is in another bucket. They end at `i64::MAX` if no row follows.
+/// The revisions that a corrupted page may have held; `None` if it is in another bucket. The range
+/// ends at `i64::MAX` if no record follows.
 fn revisions(hole: &Hole) -> Option<RangeInclusive<i64>> {
     if hole.bucket != [Bucket::Key.name()] {
         return None;
@@ -16,7 +17,7 @@ fn revisions(hole: &Hole) -> Option<RangeInclusive<i64>> {
     Some(first..=next.map_or(i64::MAX, |(rev, _)| rev.main.saturating_sub((rev.sub == 0).into())))
 }
 
-/// Names the rows of a hole for an operator.
+/// Describes the contents of a corrupted page for an operator.
 #[must_use]
 pub fn describe_hole(hole: &Hole) -> String {
     match (revisions(hole).map(RangeInclusive::into_inner), hole.bucket.first()) {

@@ -1,9 +1,10 @@
 //! The key index: the revisions of each key, in memory.
 //!
-//! The index takes most of a member's memory, so a key has no allocation of its own. Up to 128 neighbouring keys share a
-//! leaf, which stores their common prefix once and their revisions as varints, and a B-tree finds the leaf. No operation
-//! moves more than a leaf or two, however many keys there are. The tree also counts the keys, because each page of a list
-//! says how many remain, and so that a walk can skip deleted keys.
+//! The index takes most of a member's memory, so a key has no allocation of its own. Up to 128
+//! neighbouring keys share a leaf, which stores their common prefix once and their revisions as
+//! varints, and a B-tree finds the leaf. No operation moves more than a leaf or two, however many
+//! keys there are. The tree also counts the keys, because each response of a paginated Range
+//! reports how many remain, and so that a walk can skip deleted keys.
 
 mod builder;
 mod doomed;
@@ -32,7 +33,7 @@ use crate::Rev;
 pub(crate) struct Index {
     tree: Tree,
     histories: Histories,
-    /// A history on its way into a leaf. It is a field so that its memory is reused.
+    /// A reusable buffer for encoding a history.
     packed: Vec<u8>,
     /// The records that a deletion puts into a leaf, and the key that it is at. Their memory is reused, too.
     records: Leaf,
@@ -169,7 +170,8 @@ impl Cursor {
 }
 
 impl Index {
-    /// Whether the index takes enough memory to matter beside the rest of a member: from about 100,000 keys on.
+    /// Whether the index is a significant part of a member's memory, which it is from about 100,000
+    /// keys.
     pub(crate) fn is_large(&self) -> bool {
         self.tree.leaves() >= 1024
     }
@@ -279,7 +281,7 @@ impl Index {
         let is_current = |tally: Tally| tally.since <= at;
         let mut count = 0;
         if self.hidden_in(span, at).is_some() {
-            // The tallies still include doomed keys.
+            // The subtree counts still include the keys being deleted.
             self.walk(span, cursor, at, keys_max, |_, _| count += 1);
             return count;
         }
@@ -329,7 +331,7 @@ impl Index {
                 key.extend_from_slice(suffix);
                 deleted(key, found, rev);
                 rev.sub += 1;
-                // Later revisions may have overtaken a deletion in steps.
+                // Later revisions may have overtaken an incremental deletion.
                 *tally = Tally { live: tally.live - 1, since: tally.since.max(rev.main) };
             }
             leaf.replace(range.start, records);
@@ -347,7 +349,7 @@ impl Index {
         }
     }
 
-    /// Like [`Index::delete`], for the next keys of the doomed range `span`.
+    /// Like [`Index::delete`], for the next keys of the incremental deletion of `span`.
     pub(crate) fn delete_doomed_range(
         &mut self,
         span: &Span<'_>,
@@ -364,7 +366,8 @@ impl Index {
         self.doomed.as_mut().expect("a deletion is under way").left -= count;
     }
 
-    /// Like [`Index::delete`], for the next keys of the doomed set. Returns whether these were the last ones.
+    /// Like [`Index::delete`], for the next keys of the incremental deletion of a key set. Returns
+    /// whether these were the last ones.
     pub(crate) fn delete_doomed_set(
         &mut self,
         mut rev: Rev,
@@ -399,7 +402,7 @@ impl Index {
         let all = Span { from: b"", end: End::Unbounded };
         let mut kept = 0;
         for (key, range) in cursor.take(&self.tree, &all, keys_max, |_| false) {
-            // The tally stays true: only deleted keys leave.
+            // The live count is unchanged, because only deleted keys are removed.
             self.tree.change(&key, |leaf, _| {
                 // Backwards, so that a removal does not move the keys that are still to be visited.
                 for position in range.rev() {

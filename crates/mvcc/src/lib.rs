@@ -1,10 +1,11 @@
-//! etcd's multi-version key space on top of the backend, and the watchers of its changes.
+//! etcd's MVCC key-value store on top of the backend, and its watchers.
 //!
 //! Apply owns the [`Store`], which takes writes, and the watch thread owns the [`watch::Hub`]. Any thread may hold a
 //! [`Reader`]. The crate knows nothing of raft or gRPC and reads no clock.
 //!
-//! A stored value is a serialized `mvccpb.KeyValue`. Ranges and watches return these bytes
-//! unchanged; the caller splices them into a response after a tag and a length.
+//! Each revision of a key is stored as one backend record (`row` in the code), whose value is a
+//! serialized `mvccpb.KeyValue`. Ranges and watches return these bytes unchanged; the caller
+//! splices them into a response after a tag and a length.
 
 mod bump;
 mod census;
@@ -54,7 +55,7 @@ pub enum Error {
     /// The requested revision does not exist yet.
     #[error("mvcc: required revision is a future revision")]
     Future,
-    /// The store has freed its index to make room for that of a snapshot, see [`Store::retire`].
+    /// The store has freed its index before installing a snapshot, see [`Store::retire`].
     #[error("mvcc: this member is installing a snapshot; try again, or use another member")]
     Retired,
     /// The backend is damaged or its disk failed. A read is refused; apply stops the process.
@@ -71,7 +72,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the store is damaged. All other errors are about the request, or pass.
+    /// Whether the store is damaged. All other errors are caused by the request, or are transient.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Backend(_) | Self::Damaged { .. })

@@ -1,4 +1,4 @@
-//! Reads the current rows below a prefix in short steps, between the writes of the store's owner.
+//! Scans the live keys under a prefix incrementally, between writes.
 
 use api::key_value::KeyValueRef;
 use api::range::prefix_end;
@@ -13,7 +13,8 @@ use crate::{Error, Reader, Rev};
 /// A step ends when it has read so many bytes.
 const STEP_BYTES: usize = 1 << 20;
 
-/// A pass over keys in ascending order. Each step sees the newest revision, so the pass holds up no compaction.
+/// A pass over keys in ascending order. Each step sees the newest revision, so the pass does not
+/// block compaction.
 #[derive(Debug)]
 pub(crate) struct LiveKeys {
     from: Vec<u8>,

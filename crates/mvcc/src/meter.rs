@@ -7,7 +7,7 @@ use testkit::CountingAllocator;
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// What a piece of work has taken.
+/// The cost of an operation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cost {
     /// The nodes, records and revisions of the index that were looked at.

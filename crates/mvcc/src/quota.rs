@@ -1,7 +1,8 @@
-//! Quotas by prefix: what each tenant stores and writes, and whether it may put more.
+//! Prefix quotas: limits on what each tenant stores and writes.
 //!
-//! Writes keep a ledger up to date. A member asks [`Reader::admit`] before it proposes a put, and applies every committed
-//! entry regardless. So members with other rules, or with none, keep the same data.
+//! Writes update the usage accounting. Quotas are enforced at admission: a member calls
+//! [`Reader::admit`] before it proposes a put, and applies every committed entry regardless.
+//! Members with different rules, or none, therefore cannot diverge.
 // DIFF(etcd): etcd has only the quota of the whole database.
 
 mod account;
@@ -36,10 +37,10 @@ use crate::live_keys::LiveKeys;
 use crate::view::decode;
 use crate::{Reader, Rev, Store};
 
-/// The time until a count reads a damaged page again.
+/// The backoff before a usage scan retries a corrupted page.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The ledger, and what the path of a put must know about it without its lock.
+/// The quota accounting, and the state that the put path reads without taking its lock.
 #[derive(Debug, Default)]
 pub(crate) struct SharedLedger {
     ledger: RwLock<Ledger>,
@@ -59,7 +60,7 @@ pub struct Report {
     pub usages: Vec<Usage>,
 }
 
-/// The work that only the store's owner does.
+/// Background work, done only by the store's owner.
 #[derive(Debug, Default)]
 pub(crate) struct Upkeep {
     /// Whether the rules have been set since the store was restored.
@@ -70,7 +71,7 @@ pub(crate) struct Upkeep {
     is_restoring: bool,
     /// The shortest period of `written=`.
     period: Option<Duration>,
-    /// When the written bytes were last dated.
+    /// When the written bytes were last timestamped.
     aged_at: Duration,
     /// Whether the member applies entries soon after they are committed.
     is_current: bool,
@@ -83,7 +84,8 @@ impl SharedLedger {
         self.has_rules.load(Ordering::Relaxed)
     }
 
-    /// Books a put that `index` enters. Both happen under one lock, so that admission finds the size of each current row.
+    /// Accounts for a put that `index` inserts. Both happen under one lock, so that admission finds
+    /// the size of each current row.
     #[inline(never)]
     pub(crate) fn on_put(
         &self,
@@ -133,7 +135,7 @@ impl Reader {
         self.shared.quotas.has_refusals.load(Ordering::Relaxed)
     }
 
-    /// Whether what is applied leaves room for this put.
+    /// Whether the applied usage permits this put.
     #[must_use]
     pub fn admits(&self, key: &[u8], value: &[u8]) -> bool {
         let ledger = self.shared.quotas.ledger.read();
@@ -141,7 +143,8 @@ impl Reader {
         ledger.account(key).is_none_or(|account| account.admits(size(key, value), current))
     }
 
-    /// The caller may hold the ledger, because the writer never waits for that while it holds the index.
+    /// The caller may hold the accounting lock, because the writer never waits for it while holding
+    /// the index lock.
     fn current_row(&self, key: &[u8]) -> Option<Rev> {
         self.shared.index.read().get(key, i64::MAX).map(|found| found.modified)
     }
@@ -172,7 +175,8 @@ impl Reader {
 }
 
 impl Store {
-    /// Replaces the quotas. Prefixes that stay keep their figures; the keys of new ones are counted in [`Store::tick_quotas`].
+    /// Replaces the quotas. Prefixes that stay keep their usage; the keys of new ones are counted
+    /// in [`Store::tick_quotas`].
     ///
     /// The first call on a store counts before it returns. Otherwise each restart would let a full tenant write during the count.
     pub fn set_quotas(&mut self, rules: &Rules, now: Duration) {
@@ -190,10 +194,10 @@ impl Store {
         if !upkeep.is_configured && !rules.is_empty() {
             match self.reader.count_restored() {
                 Ok(()) => upkeep.counts.clear(),
-                // The count in steps takes over and retries.
+                // Fall back to the incremental scan, which retries.
                 Err(_) => upkeep.is_restoring = true,
             }
-            // Nothing tells whether a full prefix has used its margin, so it gets no new one.
+            // It is unknown whether a full prefix has used its margin, so it gets no new one.
             quotas.change(Ledger::base_margins_on_limits);
         }
         upkeep.is_configured = true;
@@ -203,8 +207,9 @@ impl Store {
         upkeep.schedule(now);
     }
 
-    /// Says whether the member is current. The puts with which it catches up count as written at the time when it last was,
-    /// so they do not count at all if that is longer ago than a period, or is not known.
+    /// Sets whether the member is up to date. Puts applied during catch-up are attributed to the
+    /// time when it was last up to date. They do not count if that is unknown, or more than a
+    /// period ago.
     pub fn count_writes(&mut self, is_current: bool) {
         let quotas = &self.reader.shared.quotas;
         let upkeep = &mut self.quota_upkeep;

@@ -1,4 +1,4 @@
-//! Reads from any thread.
+//! Concurrent reads of the store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,7 +60,8 @@ impl Reader {
         self.read(|view| view.range(args, &mut sink))
     }
 
-    /// Whether a range takes so little time that other requests may wait for it. The answer itself is quick for any range.
+    /// Whether a range is cheap enough to run while other requests wait. The check itself is cheap
+    /// for any range.
     #[must_use]
     pub fn is_short(&self, args: &RangeArgs<'_>) -> bool {
         self.view().is_short(args)
@@ -151,7 +152,8 @@ impl Reader {
         }
     }
 
-    /// Whether a read through any handle of this store has failed at a damaged row, or anyone at a damaged page.
+    /// Whether a read of this store has hit a corrupted record, or any backend read has hit a
+    /// corrupted page.
     #[must_use]
     pub fn has_met_damage(&self) -> bool {
         self.has_met_damaged_row() || self.backend.has_met_damage()
@@ -184,7 +186,8 @@ impl Reader {
         View { shared: &self.shared, backend: &self.backend, current, compact, is_over: None }
     }
 
-    /// Keeps the revisions that can be read now readable, for a series of reads or for later ones.
+    /// Protects the currently readable revisions from compaction, for a series of reads or for
+    /// deferred ones.
     #[must_use]
     pub fn pin(&self) -> Pinned {
         let guard = OwnedReadGuard::new(&self.shared);
@@ -193,7 +196,7 @@ impl Reader {
     }
 }
 
-/// The store as of one moment. A later compaction removes nothing until this is dropped.
+/// A point-in-time view of the store. A later compaction removes nothing until this is dropped.
 #[derive(Debug)]
 pub struct Pinned {
     reader: Reader,

@@ -1,8 +1,8 @@
 //! Builds the index from the rows of the backend.
 //!
-//! Rows come in revision order, but the index needs key order. So they are sorted in batches, each batch is packed into a
-//! run, and the runs are merged. The runs shrink while the index grows, so that a start needs little more memory than the
-//! index itself.
+//! Rows come in revision order, but the index needs key order. So they are sorted in batches, each
+//! batch is packed into a run, and the runs are merged. The runs shrink while the index grows, so
+//! that startup needs little more memory than the index itself.
 
 mod batch;
 mod merge;

@@ -48,7 +48,8 @@ pub(crate) struct OwnedReadGuard {
     parity: usize,
 }
 
-/// Waits, without blocking, for all reads that may have seen the old compact revision.
+/// An RCU grace period: waits, without blocking, for all reads that may have seen the old compact
+/// revision.
 ///
 /// A read first increments the counter for the parity of the epoch, and then loads the compact
 /// revision. So a read that saw the old compact revision is counted under the current parity, or

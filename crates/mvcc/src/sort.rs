@@ -1,4 +1,4 @@
-//! Finds the first rows of a sorted range in one pass, with memory for about twice its limit.
+//! Top-k selection for a sorted range, in one pass and with memory for about twice its limit.
 //!
 //! Rows that compare equal stay in key order, whatever the direction: etcd does not define their order, but its sort does the
 //! same with short results.
@@ -133,7 +133,8 @@ fn directed(ascending: Ordering, order: SortOrder) -> Ordering {
     if order == SortOrder::Descend { ascending.reverse() } else { ascending }
 }
 
-/// A number that orders as the first eight bytes of values do. It spares most comparisons a look at the rows, which lie far apart.
+/// An abbreviated sort key from the first eight bytes of a value. Most comparisons then avoid
+/// touching the records, which are scattered in memory.
 fn rank_of(value: &[u8]) -> i64 {
     i64::from_be_bytes(std::array::from_fn(|at| value.get(at).copied().unwrap_or(0))) ^ i64::MIN
 }

@@ -257,7 +257,8 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
-    /// Makes room for the deletion of the rest of `span`. Growing step by step would take as long as the deletion itself.
+    /// Reserves capacity for the deletion of the rest of `span`. Growing step by step would take as
+    /// long as the deletion itself.
     fn reserve(&mut self, span: &Span<'_>, mut rest: Cursor) {
         let keys = self.reader.shared.index.read().count(span, &mut rest, i64::MAX, usize::MAX);
         self.events.reserve(keys);

@@ -28,7 +28,7 @@ pub(crate) struct View<'a> {
     pub(crate) current: i64,
     /// The lowest revision that can be read. It was loaded after the read had begun, so no compaction removes that revision.
     pub(crate) compact: i64,
-    /// Tells whether the rest of a range is no longer wanted. It is never called while a lock is held.
+    /// Returns whether the range was cancelled. It is never called while a lock is held.
     pub(crate) is_over: Option<&'a dyn Fn() -> bool>,
 }
 
@@ -62,7 +62,7 @@ impl View<'_> {
         let mut result = RangeResult { revision: self.current, count: 0, more: false };
         let (at, Some(span)) = self.resolve(args)? else { return Ok(result) };
         if let Some(key) = span.single() {
-            // The lock on the index ends here: apply must not wait while the row is read and sent.
+            // The index lock is released here: apply must not wait while the row is read and sent.
             let found = self.shared.index.read().get(key, at);
             if let Some(found) = found {
                 result.count = 1;
@@ -130,7 +130,7 @@ impl View<'_> {
         Ok(row.unwrap_or_else(|| missing(rev)))
     }
 
-    /// Whether the rest of the range is no longer wanted.
+    /// Whether the range was cancelled.
     pub(crate) fn is_over(&self) -> bool {
         self.is_over.is_some_and(|is_over| is_over())
     }
@@ -215,7 +215,8 @@ impl View<'_> {
                 if args.is_from_index() {
                     sink(Row::Made(&item.row));
                 } else if args.sort_target == SortTarget::Value {
-                    // The row may be lent by the file, so a receiver that keeps it must copy it.
+                    // The row may point into the memory map, so a receiver that keeps it must copy
+                    // it.
                     send_row(args, Row::Made(&item.row), sink)?;
                 } else {
                     rows.keys.push((Bucket::Key, item.modified.to_key()));
@@ -334,8 +335,8 @@ pub(crate) fn rev_of(key: &[u8; REV_KEY_BYTES]) -> Rev {
     Rev::from_key(key).expect("the key was made from a revision").0
 }
 
-/// Panics because the index has a revision that the backend lacks: going on would give wrong
-/// answers.
+/// Panics because the index has a revision that the backend lacks: continuing would return wrong
+/// results.
 pub(crate) fn missing<T>(rev: Rev) -> T {
     panic!("range failed to find revision {}/{} in bucket key", rev.main, rev.sub)
 }

@@ -4,14 +4,15 @@
 //! for the streams come out. It runs on its own thread, reads the store only for watchers that are
 //! behind, and never waits.
 //!
-//! A watcher is *synced*, *behind* or *stalled*. Synced watchers are looked up by key for each
-//! event. Watchers that are behind catch up from the store, and share the reading of its rows.
-//! Stalled watchers are behind too, but wait because their stream has too many unacknowledged
-//! responses. No event is kept in memory for a watcher that is not synced.
+//! A watcher is *synced*, *behind* (etcd's "unsynced") or *stalled*. Synced watchers are looked up
+//! by key for each event. Watchers that are behind catch up from the store, and share the reading
+//! of its rows. Stalled watchers are behind too, but wait because their stream has too many
+//! unacknowledged responses. No event is kept in memory for a watcher that is not synced.
 //!
-//! Each stream has an *allowance* of unacknowledged responses. Beyond it, the stream borrows from a
-//! *reserve* that all streams share, and its watchers stall only when it can borrow no more. The
-//! front door keeps the responses in an [`Outbox`], which also decides when they are acknowledged.
+//! For flow control, each stream has a window (*allowance*) of unacknowledged responses. Beyond it,
+//! the stream borrows from a shared memory pool (the *reserve*), and its watchers stall only when
+//! it can borrow no more. The front door keeps the responses in an [`Outbox`], which also decides
+//! when they are acknowledged.
 //!
 //! The hub's revision is that of the last batch from apply. Watchers catch up to this revision and
 //! not to the store's, which may be newer. The header of a response with events names the revision
@@ -117,7 +118,8 @@ pub struct Create {
     pub prev_kv: bool,
     /// Whether the front door may split large responses; copied into each response with events.
     pub fragment: bool,
-    /// The user, if authentication is on. The watcher ends when this user may no longer read its keys.
+    /// The user, if authentication is on. The watcher is cancelled when this user may no longer
+    /// read its keys.
     pub user: Option<Arc<str>>,
 }
 
@@ -196,7 +198,8 @@ pub enum Kind {
     },
     /// `canceled`: the watcher's user may no longer read its keys.
     Denied(api::Error),
-    /// The watcher has ended at damaged rows. Its stream must fail, so that the client resumes at another member.
+    /// The watcher was cancelled because of damaged rows. Its stream must fail, so that the client
+    /// resumes at another member.
     Damaged,
     /// No events: everything up to the header's revision has been sent.
     Progress,
@@ -213,7 +216,7 @@ pub enum Kind {
     },
 }
 
-/// Why a watcher was not created. The texts are etcd's, for `cancel_reason`.
+/// Why a watcher was not created. The messages are etcd's, for `cancel_reason`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The start revision is negative.
@@ -232,8 +235,8 @@ pub enum Refusal {
 pub struct WantPrev(Arc<AtomicUsize>);
 
 impl WantPrev {
-    /// Whether events should carry the previous row. The answer may be slightly outdated: the hub
-    /// reads previous rows that are missing.
+    /// Whether events should carry the previous row. The value may be slightly stale: the hub reads
+    /// previous rows that are missing.
     #[must_use]
     pub fn get(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
@@ -261,7 +264,7 @@ pub struct Stats {
     pub pending_events: usize,
 }
 
-/// Gives back the memory of a queue that was long while its client paused.
+/// Releases the memory of a queue that was long while its client paused.
 fn shrink<T>(queue: &mut VecDeque<T>) {
     const KEPT: usize = 256;
     if queue.capacity() > 4 * queue.len().max(KEPT) {

@@ -1,4 +1,4 @@
-//! Delays the end of the process by SIGBUS, so that it can say why it ends.
+//! Delays termination by SIGBUS, so that the process can log the cause.
 //!
 //! The system sends that signal to a thread that reads a page of a [`Map`](crate::Map) which the file no longer has, or
 //! which the disk cannot deliver. A signal handler may neither allocate nor take a lock, so this one only wakes an
@@ -15,10 +15,10 @@ use std::{mem, ptr};
 const WAIT_MILLISECONDS: c_int = 5000;
 /// The wait is made in steps of this length, because any other signal cuts one short.
 const STEP_MILLISECONDS: c_int = 100;
-/// The exit code that shells report for a process that SIGBUS has ended.
+/// The exit code that shells report for a process that SIGBUS has killed.
 const EXIT_CODE: c_int = 128 + libc::SIGBUS;
 
-/// The handler's end of a pair of sockets. It is never closed.
+/// The handler's end of a socket pair. It is never closed.
 static HANDLER_SOCKET: OnceLock<UnixStream> = OnceLock::new();
 
 /// Why the process has received SIGBUS.
@@ -31,8 +31,8 @@ pub enum BusError {
     Other,
 }
 
-/// Receives the news of a SIGBUS. After that signal, the process ends by it as soon as this is dropped, and after five
-/// seconds at the latest.
+/// Receives the notification of a SIGBUS. The signal then kills the process as soon as this is
+/// dropped, or after five seconds at most.
 #[derive(Debug)]
 pub struct BusErrors(UnixStream);
 
@@ -88,7 +88,7 @@ extern "C" fn handle(_signal: c_int, info: *mut libc::siginfo_t, _context: *mut 
         }
         libc::signal(libc::SIGBUS, libc::SIG_DFL);
         libc::raise(libc::SIGBUS);
-        // The first process of a container is not ended by a signal that it sends itself.
+        // PID 1 of a container is not killed by a signal that it sends itself.
         libc::_exit(EXIT_CODE);
     }
 }

@@ -1,4 +1,4 @@
-//! The reasons for which a read past the system's cache may not reach a disk.
+//! Why a direct read may not have reached the disk.
 
 use std::{fmt, io};
 
@@ -6,7 +6,7 @@ use std::{fmt, io};
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum CachedRead {
-    /// This operating system has no means to read past its cache.
+    /// Direct I/O is not supported on this operating system.
     Unsupported,
     /// The direct read was refused, for a reason that says nothing about the disk.
     Refused(io::Error),

@@ -1,4 +1,4 @@
-//! The clocks that the time is read from.
+//! Monotonic and wall clocks.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

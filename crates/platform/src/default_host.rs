@@ -8,7 +8,8 @@ use std::net::IpAddr;
 /// Finds the address of the default route, with preference for IPv4.
 ///
 /// # Errors
-/// With etcd's text, if there is no such route. Like etcd, this looks for it only on Linux.
+/// With etcd's error message, if there is no such route. Like etcd, this looks for it only on
+/// Linux.
 pub fn find() -> Result<IpAddr, String> {
     #[cfg(target_os = "linux")]
     if crate::is_linux() {

@@ -1,4 +1,4 @@
-//! What programs that use `std::fs` themselves need to run on every system.
+//! Portability helpers for code that uses `std::fs` directly.
 
 use std::fs::{self, DirBuilder, Metadata, OpenOptions};
 use std::io;
@@ -25,7 +25,7 @@ impl CreateMode for DirBuilder {
     }
 }
 
-/// Takes the permission bits for others than the owner from everything that this process creates from now on.
+/// Sets the umask so that new files and directories are accessible only to their owner.
 pub fn keep_new_files_private() {
     #[cfg(unix)]
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
@@ -36,7 +36,7 @@ pub fn keep_owner(path: &Path, replaced: &Metadata) -> io::Result<()> {
     native::keep_owner(path, replaced)
 }
 
-/// Whether an error says that the disk, or a quota on it, has no room.
+/// Whether an error means that the disk is full or a disk quota is exceeded.
 #[must_use]
 pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
@@ -47,7 +47,8 @@ pub fn open_folder(path: &Path) -> io::Result<fs::File> {
     native::open_folder(path)
 }
 
-/// Opens a file for reading. If it is a pipe or a terminal, this neither waits for it nor makes it the process's terminal.
+/// Opens a file for reading. If it is a pipe or a terminal, this neither blocks nor makes it the
+/// controlling terminal.
 pub fn open_without_waiting(path: &Path) -> io::Result<fs::File> {
     let mut options = OpenOptions::new();
     #[cfg(unix)]
@@ -58,11 +59,11 @@ pub fn open_without_waiting(path: &Path) -> io::Result<fs::File> {
     options.read(true).open(path)
 }
 
-/// What tells a file from all others, and from its own earlier states.
+/// The identity of a file and its change time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Inode {
-    /// The numbers of the device and of the file on it.
+    /// The device and inode numbers.
     pub id: (u64, u64),
     /// When the content or the metadata last changed, in seconds and nanoseconds since 1970. Programs cannot set this time.
     pub changed: (i64, i64),

@@ -11,8 +11,9 @@ pub fn trim_heap() {
     }
 }
 
-/// Returns freed memory to the system every few seconds from now on, so that a program that runs for long does not keep what a
-/// burst has needed. Call it once, before the program starts threads. Only glibc's allocator needs this.
+/// Returns freed memory to the system every few seconds from now on, so that a long-running process
+/// does not keep what a burst has needed. Call it once, before the process starts threads. Only
+/// glibc's allocator needs this.
 pub fn keep_heap_trimmed() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
@@ -22,7 +23,7 @@ pub fn keep_heap_trimmed() {
         unsafe {
             libc::mallopt(libc::M_ARENA_MAX, 1);
         }
-        // Without the thread, the program only keeps more memory.
+        // Without the thread, the process only keeps more memory.
         let _ = std::thread::Builder::new().name("trim-heap".to_owned()).spawn(|| {
             loop {
                 std::thread::sleep(INTERVAL);

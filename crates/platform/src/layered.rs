@@ -55,7 +55,7 @@ pub enum Call<'a> {
 
 /// The code that runs before or around each call. For a call of a file, `path` is the one with which the file was opened.
 pub trait Layer: Clone + std::fmt::Debug + Send + Sync + 'static {
-    /// Learns of a call. An error refuses it.
+    /// Runs before a call. An error fails the call.
     fn before(&self, _path: &Path, _call: Call<'_>) -> io::Result<()> {
         Ok(())
     }
@@ -71,14 +71,15 @@ pub trait Layer: Clone + std::fmt::Debug + Send + Sync + 'static {
         go()
     }
 
-    /// Whether to make a call again that has failed, after so many earlier failures. This is asked only for calls that take space
-    /// and can be repeated: those that open, rename, write, set a length or reserve. A sync is never repeated.
+    /// Whether to retry a failed call, given the number of earlier failures. This applies only to
+    /// calls that allocate space and are safe to retry: open, rename, write, set_len and
+    /// preallocate. An fsync is never retried.
     fn repeats(&self, _path: &Path, _call: Call<'_>, _error: &io::Error, _failures: u32) -> bool {
         false
     }
 }
 
-/// Makes a call through a layer for as long as that [repeats](Layer::repeats) it.
+/// Makes a call through a layer for as long as that [retries](Layer::repeats) it.
 fn repeat<T>(
     layer: &impl Layer,
     path: &Path,

@@ -109,9 +109,9 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn list(&self, path: &Path) -> io::Result<Vec<String>>;
     /// Whether a file or directory exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
-    /// Makes the names in a directory durable.
+    /// Fsyncs a directory, which makes its entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// How many more bytes fit into a directory; `None` if the file system does not tell.
+    /// The free space available to a directory, in bytes; `None` if unknown.
     fn free_bytes(&self, _path: &Path) -> Option<u64> {
         None
     }
@@ -150,8 +150,8 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     fn try_lock_shared(&self) -> io::Result<bool> {
         self.try_lock()
     }
-    /// Releases the lock while this file, or a map of it, is still being read. Until both are closed,
-    /// [`File::is_read_elsewhere`] tells this to the next owner of the lock.
+    /// Releases the lock while this file, or a map of it, is still being read. Until both are
+    /// closed, [`File::is_read_elsewhere`] reports this to the next owner of the lock.
     ///
     /// # Errors
     /// If the disk has no means to tell the next owner, which is the default. The lock is then released as described at
@@ -168,8 +168,9 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// [`File::write_all_at`] show in the map. On Windows the map ends where the file ends now, as [`Map::len`] tells.
     fn map(&self, len: u64) -> io::Result<Self::Map>;
 
-    /// Like [`File::write_all_at`], for a log: the file has only zeros from `offset` on, nothing else writes to it, and the
-    /// next call is [`File::sync_data`]. The bytes may reach the file only during that call, and bypass the system's cache.
+    /// Like [`File::write_all_at`], for the WAL: the file has only zeros from `offset` on, nothing
+    /// else writes to it, and the next call is [`File::sync_data`]. The bytes may reach the file
+    /// only during that call, and bypass the system's cache.
     fn append_for_sync(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.write_all_at(buf, offset)
     }
@@ -198,7 +199,7 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     }
 }
 
-/// A file seen as memory.
+/// A memory-mapped file.
 pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     /// How many bytes are mapped.
     fn len(&self) -> u64;
@@ -228,17 +229,18 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     fn prefetch(&self, _range: Range<u64>) {}
     /// Takes the pages that were read out of the process's resident memory. Slices stay valid. This is only a hint.
     fn release(&self) {}
-    /// Whether the system's cache has room for this many bytes of the file, and as many of other files. `true` if the system
-    /// does not tell.
+    /// Whether the page cache can hold this many bytes of the file, and as many of other files.
+    /// `true` if unknown.
     fn fits_in_cache(&self, _bytes: u64) -> bool {
         true
     }
-    /// The parts of these bytes that the system's cache lacks, in order. Empty if the system does not tell. Ask only if
-    /// [`Map::fits_in_cache`] has said no: a sandbox may forbid the question.
+    /// The subranges that are not in the page cache, in order; empty if unknown. Call it only if
+    /// [`Map::fits_in_cache`] returned false, because a sandbox may forbid the system call.
     fn uncached(&self, _range: Range<u64>) -> Vec<Range<u64>> {
         Vec::new()
     }
-    /// Takes these bytes out of the system's cache, unless they are still to be written. Slices stay valid. This is only a hint.
+    /// Evicts these bytes from the system's cache, unless they are dirty. Slices stay valid. This
+    /// is only a hint.
     fn evict(&self, _range: Range<u64>) {}
 }
 

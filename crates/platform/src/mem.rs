@@ -1,4 +1,4 @@
-//! A disk in memory that keeps track of what is durable, and can simulate failures.
+//! An in-memory disk that tracks durability and supports fault injection.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -56,9 +56,9 @@ type Name = OsString;
 struct State {
     names: BTreeMap<Name, Node>,
     durable_names: BTreeMap<Name, Node>,
-    /// Changes of names since the last sync of their directory, oldest first: the number of the
-    /// operation, the name, and its new node, which is `None` if the name was removed. The changes
-    /// of one operation survive together or not at all.
+    /// Changes of directory entries since the last sync of their directory, oldest first: the
+    /// number of the operation, the name, and its new node, which is `None` if the name was
+    /// removed. The changes of one operation survive together or not at all.
     name_changes: Vec<(u64, Name, Option<Node>)>,
     fault: Option<Fault>,
     failing: Option<(Operation, io::ErrorKind)>,
@@ -124,7 +124,8 @@ impl MemDisk {
         self.state.lock().capacity
     }
 
-    /// Lets [`Disk::free_bytes`] tell what is left of so many bytes. The real capacity may be lower, as under the quota of a volume.
+    /// Lets [`Disk::free_bytes`] report what is left of so many bytes. The real capacity may be
+    /// lower, as under the quota of a volume.
     pub fn show_capacity(&self, bytes: Option<u64>) {
         self.state.lock().shown_capacity = bytes;
     }
@@ -194,7 +195,7 @@ impl State {
         self.names.values().map(len).sum()
     }
 
-    /// Fails if there is no room for files to grow by this many bytes.
+    /// Fails if there is no space for files to grow by this many bytes.
     fn check_free_space(&mut self, bytes: u64) -> io::Result<()> {
         match self.capacity {
             Some(capacity) if bytes > 0 && self.used() + bytes > capacity => {

@@ -1,6 +1,7 @@
 //! The operating system's disk.
 //!
-//! Every sync goes through `std`, which uses `F_FULLFSYNC` on macOS. A plain `fsync` leaves the data in the drive's cache there.
+//! Every flush to disk goes through `std`, which uses `F_FULLFSYNC` on macOS. A plain `fsync`
+//! leaves the data in the drive's cache there.
 
 #[cfg(target_os = "linux")]
 mod appender;
@@ -136,12 +137,12 @@ impl OsFile {
         self.appender.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Writes what an append has kept back.
+    /// Writes buffered appends.
     fn flush_appends(&self) -> io::Result<()> {
         self.appender().as_mut().map_or(Ok(()), |appender| appender.flush(&self.file))
     }
 
-    /// Like [`OsFile::flush_appends`], before a change that would outdate what the appender knows.
+    /// Like [`OsFile::flush_appends`], before a change that would invalidate the appender's state.
     fn end_appends(&self) -> io::Result<()> {
         self.appender().take().map_or(Ok(()), |mut appender| appender.flush(&self.file))
     }

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::{fs, io};
 
-/// Raises the soft limit on descriptors as far as the system permits, as Go's runtime does. The usual limit, 1,024 on Linux
-/// and 256 on macOS, leaves room for few clients. After a failure the old limit applies.
+/// Raises the soft limit on descriptors as far as the system permits, as Go's runtime does. The
+/// usual limit, 1,024 on Linux and 256 on macOS, allows only few clients. After a failure the old
+/// limit applies.
 #[cfg(unix)]
 pub fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -34,7 +35,8 @@ fn descriptors_per_process() -> Option<u64> {
     None
 }
 
-/// Has the system kill the process of `command` when the thread that starts it ends, also by SIGKILL. Only Linux does.
+/// Has the system kill the process of `command` when the thread that starts it exits, also by
+/// SIGKILL. Linux only.
 pub fn end_with_parent(command: &mut Command) -> &mut Command {
     #[cfg(target_os = "linux")]
     {
@@ -44,7 +46,7 @@ pub fn end_with_parent(command: &mut Command) -> &mut Command {
         let parent = getpid();
         let arm = move || {
             set_parent_process_death_signal(Some(Signal::KILL))?;
-            // The parent may have ended before that call.
+            // The parent may have exited before that call.
             if getppid() == Some(parent) { Ok(()) } else { Err(rustix::io::Errno::SRCH.into()) }
         };
         // SAFETY: between fork and exec, `arm` only makes two system calls. It neither allocates nor takes a lock.
@@ -59,7 +61,7 @@ pub fn end_with_parent(command: &mut Command) -> &mut Command {
 pub struct ProcessStart {
     /// Its program and arguments.
     pub arguments: Vec<String>,
-    /// Its variables, each as `NAME=value`.
+    /// Its environment variables, each as `NAME=value`.
     pub variables: Vec<String>,
     /// A path that leads to its working directory.
     pub directory: PathBuf,
@@ -141,7 +143,8 @@ pub fn descendants() -> Vec<u32> {
     found
 }
 
-/// Makes this process a subreaper, so that a descendant whose parent ends becomes its child. Only Linux does.
+/// Makes this process a subreaper, so that a descendant whose parent exits becomes its child. Linux
+/// only.
 pub fn adopt_orphans() {
     // A sandbox may refuse the call. Orphans then go to init, as on other systems.
     #[cfg(target_os = "linux")]

@@ -1,7 +1,7 @@
-//! Starts the running program again in its own process, and hands bytes over to it.
+//! Re-executes the running binary, and passes data across the exec.
 //!
-//! The bytes may be secret, so they wait in the buffers of socket pairs. Unlike a variable, a file or a pipe, those have no path at which
-//! another process could read them.
+//! The bytes may be secret, so they wait in the buffers of socket pairs. Unlike an environment
+//! variable, a file or a pipe, those have no path at which another process could read them.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::mem::MaybeUninit;
@@ -16,25 +16,26 @@ use std::{env, fs, ptr};
 
 use rustix::io::{FdFlags, fcntl_setfd};
 
-/// The variable with the id of the process and the descriptors of the sockets. The id tells it from one that was copied or inherited.
+/// The environment variable with the PID and the socket descriptors. The PID distinguishes it from
+/// a copied or inherited value.
 const HANDOVER: &str = "QUORATE_HANDOVER";
-/// On Linux this path leads to the running program, even after its file has been removed.
+/// On Linux this path leads to the running binary, even after its file has been removed.
 const RUNNING: &str = "/proc/self/exe";
 
 /// The name of a process as `ps` and `pkill` know it, padded with zeros.
 type Name = [u8; 16];
 
-/// The program that this process runs.
+/// The binary that this process runs.
 #[derive(Debug)]
 pub struct Program {
     path: PathBuf,
-    /// The device and the inode that the path had at the start.
+    /// The device and the inode that the path had at startup.
     id: Option<(u64, u64)>,
     name: Name,
 }
 
 impl Program {
-    /// Notes the program's file and the name of the process. The main thread must call this.
+    /// Notes the binary's path and the name of the process. The main thread must call this.
     ///
     /// # Errors
     /// If the system does not tell the path.
@@ -43,10 +44,12 @@ impl Program {
         Ok(Self { id: file_id(&path), path, name: name() })
     }
 
-    /// Replaces the program by itself, with the same arguments and one more variable. It finds `bytes` with [`Program::take_handover`],
-    /// and gets no signal until it calls [`Program::accept_signals`].
+    /// Re-executes the binary, with the same arguments and one more environment variable. It finds
+    /// `bytes` with [`Program::take_handover`], and gets no signal until it calls
+    /// [`Program::accept_signals`].
     ///
-    /// Returns only if that fails. Except on Linux, it fails if the program's file has been removed or replaced.
+    /// Returns only if that fails. Except on Linux, it fails if the binary has been removed or
+    /// replaced.
     pub fn restart(&self, (variable, value): (&str, &str), bytes: &[u8]) -> io::Error {
         let path = match file_id(&self.path) {
             // The path comes first, because security profiles and emulators go by it.
@@ -64,7 +67,8 @@ impl Program {
         let mut command = Command::new(path);
         command.arg0(arguments.next().unwrap_or_default()).args(arguments);
         command.env(variable, value).env(HANDOVER, numbers.join(" "));
-        // Until it has its handlers, the program would die of harmless signals, or lose SIGTERM as the first process of a container.
+        // Until it has its handlers, the new process image would die of harmless signals, or lose
+        // SIGTERM as PID 1 of a container.
         mask_signals(libc::SIG_BLOCK);
         command.exec()
     }
@@ -107,7 +111,7 @@ fn file_id(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
 }
 
-/// Writes the bytes into as many sockets as they need. These stay open when the program is replaced.
+/// Writes the bytes into as many sockets as they need. These stay open across exec.
 fn fill_sockets(mut bytes: &[u8]) -> io::Result<Vec<UnixStream>> {
     let mut readers = Vec::new();
     while !bytes.is_empty() {

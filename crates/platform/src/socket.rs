@@ -2,7 +2,8 @@
 
 use std::os::fd::{AsFd, AsRawFd as _};
 
-/// The bytes that a socket takes beyond those that are on their way. Fewer would wake a sender on a fast link too often.
+/// The unsent bytes that a socket buffers beyond those in flight. Fewer would wake a sender on a
+/// fast link too often.
 const UNSENT_MAX: libc::c_int = 256 << 10;
 
 /// The number of `TCP_NOTSENT_LOWAT`, which `libc` lacks for Apple's systems.
@@ -11,8 +12,9 @@ const TCP_NOTSENT_LOWAT: libc::c_int = 0x201;
 #[cfg(not(target_vendor = "apple"))]
 const TCP_NOTSENT_LOWAT: libc::c_int = libc::TCP_NOTSENT_LOWAT;
 
-/// Keeps the kernel from queueing megabytes on a socket whose streams are served round-robin. Nothing can overtake what the kernel has
-/// taken. This does not limit the bytes on their way, and so not the throughput. A system without the option ignores it.
+/// Keeps the kernel from queueing megabytes on a socket whose streams are served round-robin. That
+/// would cause head-of-line blocking. This does not limit the bytes in flight, and so not the
+/// throughput. A system without the option ignores it.
 pub fn limit_unsent(socket: &impl AsFd) {
     let limit = UNSENT_MAX;
     let length = size_of_val(&limit) as libc::socklen_t;

@@ -1,4 +1,4 @@
-//! Tells which operating system this is.
+//! Operating system detection.
 //!
 //! Tests run on Linux only. So that they reach the code for other systems, a debug build behaves like the least capable system
 //! if the environment variable `QUORATE_PORTABLE` is set. Release builds ignore the variable.
@@ -35,7 +35,7 @@ pub fn go_target() -> (&'static str, &'static str) {
     (system, architecture)
 }
 
-/// Fills `bytes` with random numbers of the operating system, which cannot be guessed.
+/// Fills `bytes` from the operating system's cryptographically secure random number generator.
 pub fn random(bytes: &mut [u8]) -> std::io::Result<()> {
     Ok(getrandom::fill(bytes)?)
 }

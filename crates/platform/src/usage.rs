@@ -1,18 +1,18 @@
-//! What this process uses, as far as the system tells.
+//! Resource usage of this process.
 
 use std::fs;
 
-/// What this process uses. A value that the system does not tell is 0.
+/// The resource usage of this process. Unavailable values are 0.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Usage {
-    /// The time on processors, in user mode and in the kernel.
+    /// User and system CPU time.
     pub cpu_seconds: f64,
     /// When the process began, in seconds since the Unix epoch.
     pub start_time: f64,
     /// The number of threads.
     pub threads: u64,
-    /// The memory that is in RAM, with the pages of mapped files.
+    /// The resident set size, including mapped files.
     pub resident_bytes: u64,
     /// The size of the address space.
     pub virtual_bytes: u64,
@@ -25,7 +25,8 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Asks the system. Linux tells all values, and other Unix systems the CPU time and the descriptors.
+    /// Reads the current usage. Linux reports all values, and other Unix systems the CPU time and
+    /// the descriptors.
     #[must_use]
     pub fn read() -> Self {
         #[cfg(target_os = "linux")]

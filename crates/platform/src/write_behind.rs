@@ -1,4 +1,4 @@
-//! Writes a large file to the disk while it grows.
+//! Incremental writeback for large files.
 
 use std::fs::File;
 use std::io;
@@ -6,15 +6,15 @@ use std::io;
 /// The disk is given this many bytes at a time, and has at most two such steps to write.
 const STEP_BYTES: u64 = 2 << 20;
 
-/// Keeps a file that is written from its beginning to its end from harming other users of the disk.
+/// Prevents a large sequential write from stalling other I/O on the disk.
 ///
-/// Left alone, the system collects gigabytes of such a file in its cache and then writes them at once, while the syncs of
-/// other files wait. This makes nothing durable, and does nothing outside Linux.
+/// By default, the kernel accumulates gigabytes of dirty pages and then writes them at once, while
+/// the syncs of other files wait. This makes nothing durable, and does nothing outside Linux.
 #[derive(Debug)]
 pub struct WriteBehind {
     /// The length of the file.
     len: u64,
-    /// Up to where the disk was told to write.
+    /// The offset up to which writeback has been started.
     begun: u64,
     keeps_cache: bool,
 }

@@ -1,7 +1,7 @@
 //! Follows one state of a damaged file down to its leaves.
 //!
-//! Unlike [`Walk`](crate::walk::Walk), this goes on below a damaged page. So it trusts no key of a branch, and describes a
-//! damaged place by the sound leaves on both sides of it.
+//! Unlike [`Walk`](crate::walk::Walk), this goes on below a damaged page. So it trusts no key of a
+//! branch, and describes a damaged range by the sound leaves on both sides of it.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -304,7 +304,7 @@ impl Tree<'_> {
         schema.buckets().into_iter().any(|name| self.buckets.iter().all(|it| it.path != [name]))
     }
 
-    /// Makes room for the rows of later transactions, at the end of each bucket of the schema.
+    /// Adds a gap for the rows of later transactions, at the end of each bucket of the schema.
     pub(super) fn open_ends(&mut self, schema: &dyn Schema) {
         for name in schema.buckets() {
             match self.buckets.iter_mut().find(|contents| contents.path == [name]) {
@@ -397,7 +397,8 @@ impl Leaf<'_> {
 }
 
 impl Hint<'_> {
-    /// Whether the middle key of a page lies between its neighbours. If not, it is a page of another place or time.
+    /// Whether the middle key of a page lies between its neighbours. If not, it is misplaced or
+    /// stale.
     fn fits(&self, page: Page<'_>) -> bool {
         let mut keys = (page.count() / 2..page.count())
             .chain(0..page.count() / 2)

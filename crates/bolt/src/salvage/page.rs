@@ -137,7 +137,8 @@ pub(super) fn guess(id: u64, rest: &[u8], page_size: usize) -> Option<Page<'_>> 
     ];
     let pages =
         readings.into_iter().flatten().map(|(leaf, count)| Page::assume(id, rest, leaf, count));
-    // The reading with the largest share of adjacent rows counts. Of equal ones, this takes the last, which is the header's.
+    // The interpretation with the largest share of adjacent rows wins. Of equal ones, this takes
+    // the last, which is the header's.
     let best = pages.max_by_key(|page| (adjacent_rows(*page) << 16).checked_div(page.count()))?;
     let end = best.row_data(separate_rows(best).last()?)?.end;
     // The row before the last may be shifted into it. The last one still counts if the header has the same length.

@@ -1,4 +1,5 @@
-//! The keys that a [`Deletion`](crate::Deletion) has deleted for readers, and not yet in the index.
+//! The keys that a [`Deletion`](crate::Deletion) hides from readers until their tombstones are in
+//! the index.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -45,7 +45,7 @@ pub(crate) struct Compacted {
     pub(crate) empty: bool,
 }
 
-/// The place of a put in the life of its key.
+/// The create revision and version of a put.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Origin {
     /// The main revision that created the key.
@@ -78,14 +78,15 @@ impl Change {
         Rev { main: self.main, sub: i64::from(self.sub) }
     }
 
-    /// Appends two varints: the distance from the main revision `after`, and the sub revision with the mark.
+    /// Appends two varints: the delta from the main revision `after`, and the sub revision with the
+    /// mark.
     #[inline]
     pub(crate) fn pack(self, after: i64, out: &mut Vec<u8>) {
         varint::put(out, (self.main - after).cast_unsigned());
         varint::put(out, (u64::from(self.sub) << 2) | self.mark as u64);
     }
 
-    /// Takes what [`Change::pack`] has written from the front of `bytes`.
+    /// Decodes what [`Change::pack`] has written from the front of `bytes`.
     #[inline]
     pub(crate) fn unpack(after: i64, bytes: &mut &[u8]) -> Self {
         let main = after + varint::take(bytes).cast_signed();
@@ -118,7 +119,7 @@ impl Origin {
         varint::put(out, self.version.cast_unsigned());
     }
 
-    /// Takes what [`Origin::pack`] has written from the front of `bytes`.
+    /// Decodes what [`Origin::pack`] has written from the front of `bytes`.
     #[inline]
     pub(crate) fn unpack(bytes: &mut &[u8]) -> Self {
         let created = varint::take(bytes).cast_signed();

@@ -34,7 +34,8 @@ impl Leaf {
         self.len() >= KEYS_MAX || (self.len() > 1 && self.bytes.len() - self.start(0) >= BYTES_MAX)
     }
 
-    /// Whether the keys of both leaves leave room in one, even if they share no prefix.
+    /// Whether the keys of both leaves fit into one without filling it, even if they share no
+    /// prefix.
     pub(super) fn fits_with(&self, other: &Self) -> bool {
         let bytes = |leaf: &Self| leaf.bytes.len() + leaf.len() * leaf.start(0);
         self.len() + other.len() <= KEYS_MAX / 2 && bytes(self) + bytes(other) < BYTES_MAX

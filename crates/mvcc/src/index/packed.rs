@@ -30,7 +30,7 @@ pub(super) struct Histories {
     unpacked: KeyHistory,
 }
 
-/// What the bytes of a history say.
+/// A parsed view of a packed history.
 enum Packed<'a> {
     Short(Option<Origin>, Changes<'a>),
     Long(u64),
@@ -99,7 +99,7 @@ impl Histories {
         }
     }
 
-    /// Does [`KeyHistory::compact`] to `packed`, and writes the result to `out`.
+    /// Applies [`KeyHistory::compact`] to `packed`, and writes the result to `out`.
     pub(super) fn compact(
         &mut self,
         packed: &[u8],

@@ -77,7 +77,7 @@ impl Both {
             }
             assert_eq!(seen, expected);
             assert_eq!(count(&self.index, span, start.clone(), at, 50).0, seen.len());
-            // A page: a walk over the first keys, and a count of the others.
+            // A paginated read: a walk over the first keys, and a count of the others.
             let mut cursor = start;
             let mut first = 0;
             self.index.walk(span, &mut cursor, at, 70, |_, _| first += 1);

@@ -1,5 +1,5 @@
-//! The B-tree above the leaves. Each node knows how many keys exist below it, so a count skips whole nodes, and a walk
-//! skips those whose keys are all deleted.
+//! A counted B-tree over the leaves. Each node stores the number of live keys in its subtree, so a
+//! count skips whole nodes, and a walk skips those whose keys are all deleted.
 
 use std::ops::{Bound, ControlFlow, Range};
 
@@ -8,7 +8,7 @@ use super::leaf::{Leaf, shared_len};
 /// A branch is split beyond this many children, and two are merged if they have half as many together.
 const CHILDREN_MAX: usize = if cfg!(test) { 4 } else { 32 };
 
-/// The keys that exist in a part of the index.
+/// The live key count of a subtree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     /// Their number at the current revision.
@@ -50,7 +50,7 @@ pub(super) struct Route<'a> {
 
 /// A part of a range of keys, as [`Tree::parts`] finds it.
 pub(super) enum Part<'a> {
-    /// So many keys, which were not looked at.
+    /// The key count of a subtree that was not visited.
     Counted(usize),
     /// The keys at these positions of a leaf, of which there are some. The tally is that of the whole leaf.
     Leaf(&'a Leaf, Range<usize>, Tally),
@@ -115,7 +115,8 @@ impl Tree {
         let _ = self.root.parts(route, &suffices, &mut visit);
     }
 
-    /// Calls `edit` with the leaf in which `key` belongs. `edit` keeps the tally true, and may return a leaf that is to follow.
+    /// Calls `edit` with the leaf in which `key` belongs. `edit` keeps the tally up to date, and
+    /// may return a leaf that is to follow.
     pub(super) fn change(
         &mut self,
         key: &[u8],
@@ -238,7 +239,8 @@ impl Node {
         }
     }
 
-    /// Takes the keys of the node that follows, if they leave room in this one. Returns whether it did.
+    /// Merges the next sibling into this node if its keys fit with capacity to spare. Returns
+    /// whether it did.
     fn take_over(&mut self, next: &mut Self) -> bool {
         match (&mut self.below, &mut next.below) {
             (Below::Leaf(leaf), Below::Leaf(more)) if leaf.fits_with(more) => leaf.append(more),

@@ -1,4 +1,4 @@
-//! Numbers in as few bytes as they need, for data that never leaves memory and so needs no checks.
+//! Unchecked varint encoding, for data that never leaves memory.
 
 /// Appends `number`, seven bits to a byte.
 #[inline]
@@ -10,7 +10,7 @@ pub(crate) fn put(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// Takes the number that [`put`] has written from the front of `bytes`.
+/// Decodes the number that [`put`] has written from the front of `bytes`.
 #[inline]
 pub(crate) fn take(bytes: &mut &[u8]) -> u64 {
     let mut number = 0;

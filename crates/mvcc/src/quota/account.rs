@@ -1,4 +1,4 @@
-//! What one prefix uses, and which puts follow from that.
+//! The usage of one prefix, and which puts it admits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use super::rules::{Limits, Scope};
 use super::written::{Expiries, step_start};
 use crate::Rev;
 
-/// Which puts a prefix takes.
+/// Which puts a prefix admits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
     Open,
     /// It has reached a limit. Keys that exist can still be changed, because Kubernetes updates a pod in order to delete it.
     UpdatesOnly,
-    /// Updates have added another tenth to its bytes.
+    /// Updates have grown the stored bytes by a further 10 %.
     NoGrowth,
-    /// They have written another tenth.
+    /// Updates have exceeded the write limit by 10 %.
     Closed,
 }
 
@@ -47,12 +47,12 @@ impl Usage {
     }
 }
 
-/// What follows from the levels of all accounts.
+/// Aggregates over all accounts.
 #[derive(Debug, Default)]
 pub(super) struct Totals {
     /// The number of accounts that refuse some puts.
     pub(super) refusing: usize,
-    /// The accounts that have reached a limit, for the log.
+    /// The accounts that have reached a limit, for logging.
     pub(super) reached: Vec<Usage>,
 }
 
@@ -68,10 +68,11 @@ pub(super) struct Account {
     level: Level,
     /// The size of each current row. The index does not have it, and reading a replaced row would cost more than the put.
     sizes: FxHashMap<RowId, u32>,
-    /// The bytes at which growth ends, while the limit of bytes is reached. It follows what was stored then, so that
-    /// a quota far below that leaves a margin, too. See also [`Account::base_margin_on_limit`].
+    /// The hard limit on growth while the byte limit is reached. It is based on the usage at that
+    /// time, so that a quota far below the usage still leaves a margin. See also
+    /// [`Account::base_margin_on_limit`].
     pub(super) ceiling: Option<u64>,
-    /// Whether the log has said that a limit is reached, and the usage has stayed near it.
+    /// Whether reaching a limit was logged, and the usage has stayed near it.
     is_logged: bool,
 }
 
@@ -108,7 +109,7 @@ impl Account {
         &self.usage.scope.prefix
     }
 
-    /// Whether it takes a put of this size. `current` finds the row that the put would replace.
+    /// Whether it admits a put of this size. `current` finds the row that the put would replace.
     pub(super) fn admits(&self, size: u32, current: impl FnOnce() -> Option<Rev>) -> bool {
         match self.level {
             Level::Open => true,
@@ -136,7 +137,7 @@ impl Account {
     pub(super) fn set_limits(&mut self, limits: Limits) {
         let before = std::mem::replace(&mut self.usage.limits, limits);
         self.is_logged &= before == limits;
-        // A stricter rule must give a full tenant no new room.
+        // A stricter rule must give a full tenant no new headroom.
         if limits.bytes.is_none() || limits.bytes > before.bytes || before.is_report_only {
             self.renew_margin();
         }
@@ -152,7 +153,7 @@ impl Account {
         self.ceiling = None;
     }
 
-    /// Ends the margin a tenth above the limit, however much is stored.
+    /// Caps the margin at 10 % above the limit, regardless of usage.
     pub(super) fn base_margin_on_limit(&mut self, totals: &mut Totals) {
         self.ceiling = self.usage.limits.bytes.map(with_margin);
         self.judge_near_limit(totals);
@@ -173,7 +174,8 @@ impl Account {
         }
     }
 
-    /// Dates the puts since the last call, which was at `since`, and drops those that are older than the period.
+    /// Timestamps the puts since the last call, which was at `since`, and drops those that are
+    /// older than the period.
     pub(super) fn age(&mut self, since: Duration, lag: Duration, now: Duration) {
         let Some(period) = self.usage.limits.period() else { return };
         let fresh = self.usage.written - self.expiries.bytes;
@@ -193,7 +195,7 @@ impl Account {
         true
     }
 
-    /// Gives memory back after most keys were deleted.
+    /// Releases memory after most keys were deleted.
     pub(super) fn shrink(&mut self) {
         if self.sizes.len() < self.sizes.capacity() / 8 {
             self.sizes.shrink_to(2 * self.sizes.len());

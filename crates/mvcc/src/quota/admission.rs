@@ -1,8 +1,9 @@
-//! Decides whether a write may be proposed, must wait, or is refused.
+//! Admission control: decides whether a write is proposed, queued or rejected.
 //!
-//! Only what is applied refuses a write. If the writes that are under way could change that answer, the write waits for them.
-//! So a claim may be too high, as that of a transaction is, without causing an error. A member knows only its own claims, and
-//! keeps them within its share of the room that is left.
+//! A write is rejected only on applied usage. If in-flight writes could change the decision, it
+//! waits for them. A reservation ([`Claim`]) may therefore be too high, as for a transaction,
+//! without causing an error. A member knows only its own reservations, and keeps them within its
+//! share of the remaining quota.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,24 +21,25 @@ use super::ledger::Ledger;
 use super::size;
 use crate::{Reader, Rev};
 
-/// So many updates may be under way whatever `keys=` is. One can bring back a key that is deleted through another member.
+/// This many updates may be in flight regardless of `keys=`. An update can recreate a key that is
+/// deleted through another member.
 pub const UPDATES_MIN: u64 = 1000;
 
 /// What admission must know about the cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Sharing {
-    /// The number of members that share the room of a prefix.
+    /// The number of members that share the remaining quota of a prefix.
     pub members: u64,
     /// The size of the largest request, and so of the largest value.
     pub request_bytes_max: u64,
 }
 
-/// What becomes of a write that is not refused.
+/// The admission result of a write that is not rejected.
 #[derive(Debug)]
 pub enum Verdict {
-    /// It may be proposed. It has a claim unless no enforced quota concerns it.
+    /// It may be proposed. It holds a reservation if an enforced quota applies.
     Go(Option<Claim>),
-    /// It must be judged again when its place [is due](Place::is_due).
+    /// It is queued, and must be checked again when it [is due](Place::is_due).
     Wait(Place),
 }
 
@@ -77,8 +79,8 @@ pub fn puts(request: &pb::TxnRequest) -> Vec<PutRequestRef<'_>> {
 }
 
 impl Reader {
-    /// Judges a request that may make these puts. `place` is the one at which it has waited, if it has. `check_write` judges
-    /// the user's permission for a key.
+    /// Decides whether to admit a request that may make these puts. `place` is its queue position,
+    /// if it has waited. `check_write` checks the user's permission for a key.
     ///
     /// # Errors
     /// If a quota does not admit one of the puts: the first error of `check_write`, or else [`Error::NoSpace`].
@@ -91,11 +93,12 @@ impl Reader {
         mut check_write: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<Verdict, Error> {
         if let Err(error) = puts.iter().try_for_each(|put| check_write(put.key)) {
-            // Apply will refuse it. It must neither hold up the tenant, nor learn whether the tenant's keys exist.
+            // Apply will refuse it. It must neither delay the tenant, nor learn whether the
+            // tenant's keys exist.
             let fits = puts.iter().all(|put| self.admits(put.key, put.value));
             return if fits { Ok(Verdict::Go(None)) } else { Err(error) };
         }
-        // A long transaction that is refused must not keep the ledger from all others.
+        // A large transaction that will be rejected must not hold the accounting lock exclusively.
         if puts.len() > 1
             && self.has_full_prefix()
             && let Some(put) = puts.iter().find(|put| !self.admits(put.key, put.value))
@@ -128,7 +131,7 @@ impl Reader {
         place: Option<Place>,
         sharing: Sharing,
     ) -> Result<Verdict, Error> {
-        // No other write is judged before this one has its next place.
+        // No other write is checked until this one has its new queue position.
         let number = place.map(Place::into_number);
         let demands = match demands(ledger, puts, |key| self.current_row(key)) {
             Ok(demands) => demands,
@@ -158,7 +161,7 @@ impl Reader {
         Ok(Verdict::Go((!loads.is_empty()).then(|| Claim::of(loads))))
     }
 
-    /// Judges the grant of a lease, which belongs to no prefix but takes space.
+    /// Decides whether to admit a LeaseGrant, which belongs to no prefix but takes space.
     ///
     /// # Errors
     /// [`Error::NoSpace`] if the user may write only to full prefixes, and so has no new key for the lease.
@@ -217,7 +220,7 @@ fn copies_too_much(account: &Account, demand: &Demand<'_>) -> bool {
     account.usage.limits.written.is_some_and(|(limit, _)| written >= with_margin(limit))
 }
 
-/// Whether the account takes any put now.
+/// Whether the account admits any put now.
 #[inline]
 fn has_ample_headroom(account: &Account, sharing: Sharing) -> bool {
     !account.line.has_places()

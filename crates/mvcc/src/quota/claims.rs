@@ -1,6 +1,6 @@
-//! What a member has admitted for a prefix and not applied yet, and the writes that wait for that.
+//! Quota reservations for in-flight writes, and the queue of writes that wait for them.
 //!
-//! A claim and a place count until they are dropped, so a write cannot end in a way that forgets them.
+//! A [`Claim`] and a [`Place`] are RAII guards, so no exit path of a write can leak them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,7 +19,7 @@ pub(super) struct Load {
     pub(super) copies: u64,
 }
 
-/// The claims on one prefix, and the places of the writes that wait for them.
+/// The reservations and the wait queue of one prefix.
 #[derive(Debug, Default)]
 pub(super) struct Line {
     prefix: Arc<[u8]>,
@@ -27,7 +27,7 @@ pub(super) struct Line {
     puts: AtomicU64,
     copies: AtomicU64,
     places: AtomicU64,
-    /// The numbers of the places that have an obstacle.
+    /// The sequence numbers of the writes that are blocked by reservations.
     blocked: Mutex<BTreeSet<u64>>,
     moves: AtomicU64,
 }
@@ -47,7 +47,7 @@ impl Line {
         self.places.load(Relaxed) > 0
     }
 
-    /// Whether no write that is older than the one with this number waits for room.
+    /// Whether no write that is older than the one with this number waits for quota.
     pub(super) fn is_next(&self, number: u64) -> bool {
         self.blocked.lock().first().is_none_or(|first| *first >= number)
     }
@@ -62,11 +62,12 @@ impl Line {
     }
 }
 
-/// Gives each prefix one line. A child has claims before its first key opens its account, and after its last key has closed it.
+/// One queue per prefix. It is separate from the account, because a child prefix can have
+/// reservations before its first key is created and after its last is deleted.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     by_prefix: BTreeMap<Arc<[u8]>, Weak<Line>>,
-    /// The size of the map at which the lines that have ended are removed.
+    /// The map size at which unused queues are purged.
     purge_at: usize,
     last_number: u64,
 }
@@ -85,18 +86,20 @@ impl Lines {
         line
     }
 
-    /// The number of a write that begins to wait.
+    /// The sequence number of a write that begins to wait.
     pub(super) fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 }
 
-/// The room that an admitted write may take. Drop it when the write is applied, or can never be; see [`Doubts`].
+/// The quota reservation of an admitted write. Drop it when the write is applied, or can never be;
+/// see [`Doubts`].
 #[derive(Debug)]
 pub struct Claim(Parts);
 
-/// The common case needs no allocation, and both are small, because each proposal has room for one.
+/// The common case needs no allocation. Both variants are small, because every proposal has a field
+/// for one.
 #[derive(Debug)]
 enum Parts {
     Put(Arc<Line>, u32),
@@ -136,12 +139,13 @@ impl Drop for Claim {
     }
 }
 
-/// The place of a write that waits until earlier writes to its prefix have ended. While it lacks room, later writes do not overtake it.
+/// The queue position of a write that waits for earlier writes to its prefix. While it lacks quota,
+/// later writes do not overtake it.
 #[derive(Debug)]
 pub struct Place {
     line: Arc<Line>,
     number: u64,
-    /// The claims that have left no room for it; `None` if it waits only for an older place.
+    /// The reservations that block it; `None` if it waits only for an older write.
     obstacle: Option<Load>,
 }
 
@@ -160,25 +164,26 @@ impl Place {
         &self.line.prefix
     }
 
-    /// Gives the place up for another judgement.
+    /// Leaves the queue in order to be checked again.
     pub(super) fn into_number(self) -> u64 {
         self.line.moves.fetch_add(1, Relaxed);
         self.number
     }
 
-    /// How often writes that have waited for the prefix were judged again.
+    /// How often writes that have waited for the prefix were checked again.
     #[must_use]
     pub fn moves(&self) -> u64 {
         self.line.moves.load(Relaxed)
     }
 
-    /// Orders the places of a prefix. An owner of several judges them in this order.
+    /// The sequence number within the prefix's queue. A caller with several waiting writes checks
+    /// them in this order.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// Whether the write should be judged again.
+    /// Whether the write should be checked again.
     #[must_use]
     pub fn is_due(&self) -> bool {
         self.obstacle != Some(self.line.load()) && self.line.is_next(self.number)
@@ -192,25 +197,27 @@ impl Drop for Place {
     }
 }
 
-/// The claims of writes that were proposed, and whose results are no longer awaited. Such a write may still be applied, so
-/// a stalled disk would otherwise give a tenant its quota anew with each timeout.
+/// The reservations of in-doubt writes: proposals whose results are no longer awaited. Such a write
+/// may still be applied, so a stalled disk would otherwise give a tenant its quota anew with each
+/// timeout.
 ///
-/// Their owner proposes *probes*, which change nothing. Nothing overtakes in the log, so a write that is not applied before a
-/// later probe never will be.
+/// Their owner proposes no-op *probes* as barriers. Proposals are not reordered, so a write that is
+/// not applied before a later probe never will be.
 #[derive(Debug, Default)]
 pub struct Doubts {
     unprobed: Vec<Claim>,
-    /// The id of each probe, with the claims that were added since the probe before.
+    /// The id of each probe, with the reservations that were added since the probe before.
     probes: Vec<(u64, Vec<Claim>)>,
 }
 
 impl Doubts {
-    /// Keeps a claim until a later probe is applied.
+    /// Keeps a reservation until a later probe is applied.
     pub fn add(&mut self, claim: Claim) {
         self.unprobed.push(claim);
     }
 
-    /// Whether there are no claims. Otherwise a probe must be proposed from time to time, because probes can be lost.
+    /// Whether there are no reservations. Otherwise a probe must be proposed from time to time,
+    /// because probes can be lost.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.unprobed.is_empty() && self.probes.is_empty()

@@ -1,4 +1,4 @@
-//! Books each row to the account of its prefix.
+//! Quota accounting: charges each record to the account of its prefix.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(super) struct Ledger {
     pub(super) totals: Totals,
     pub(super) is_counting: bool,
     pub(super) lines: Lines,
-    /// How old the puts may be that the member applies now; `None` if it cannot tell.
+    /// The maximum age of the puts being applied; `None` if unknown.
     pub(super) lag: Option<Duration>,
     /// The puts up to this revision have counted as written in the member's last run.
     pub(super) counted_revision: i64,

@@ -1,8 +1,9 @@
-//! Lets many puts with `ignore_value` be under way at once.
+//! Uses compare-and-swap to allow many concurrent puts with `ignore_value`.
 //!
-//! Such a put normally claims the largest possible value, because a put through another member can enlarge the value first. That
-//! leaves room for only a few in each round trip. A *pinned* put runs in a transaction which compares the value with the one
-//! that this member has now. It stores either exactly that or nothing, so it claims only its size.
+//! Such a put normally reserves the largest possible value, because a put through another member
+//! can enlarge the value first. That admits only a few per RTT. A *pinned* put runs in a
+//! transaction which compares the value with the one that this member has now. It stores either
+//! exactly that or nothing, so it reserves only its size.
 //!
 //! A client's transaction is never pinned, because etcd's releases disagree about nested transactions.
 
@@ -36,7 +37,8 @@ impl Reader {
         Some(PinnedValue(value))
     }
 
-    /// The stored size of a key, if its prefix has `written=` and writes that are under way or wait.
+    /// The stored size of a key, if its prefix has `written=` and writes that are in flight or
+    /// queued.
     fn contended_size(&self, key: &[u8]) -> Option<u32> {
         let ledger = self.shared.quotas.ledger.read();
         let account = ledger.account(key)?;
@@ -49,7 +51,7 @@ impl Reader {
 }
 
 impl PinnedValue {
-    /// The put as [`Reader::admit`] must judge it: with this value.
+    /// The put as [`Reader::admit`] must check it: with this value.
     #[must_use]
     pub fn resolve<'a>(&'a self, put: PutRequestRef<'a>) -> PutRequestRef<'a> {
         PutRequestRef { value: self.0.as_deref().unwrap_or_default(), ignore_value: false, ..put }

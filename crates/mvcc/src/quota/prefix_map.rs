@@ -18,11 +18,12 @@ pub(super) struct PrefixMap {
     common: usize,
     /// The next eight bytes of each prefix.
     heads: Vec<u64>,
-    /// The position that was last found, by a hash of the key's head. Apply looks for the keys that admission has just looked for.
+    /// A cache of the last position found, indexed by a hash of the key's [`head`]. Apply looks up
+    /// the same keys as admission just did.
     hints: Vec<AtomicU32>,
 }
 
-/// The eight bytes after `common`, filled up with zeros. Their order agrees with that of the keys.
+/// The eight bytes after `common`, padded with zeros. Their order agrees with that of the keys.
 #[inline]
 fn head(key: &[u8], common: usize) -> u64 {
     let rest = key.get(common..).unwrap_or_default();

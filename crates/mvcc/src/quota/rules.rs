@@ -14,7 +14,7 @@ const RULES_MAX: usize = 4096;
 /// A longer rule gets a warning.
 const USUAL_RULE_BYTES_MAX: usize = 16 << 10;
 const WARNINGS_MAX: usize = 16;
-/// An error quotes only the beginning of a longer text, so that the cause is not cut off.
+/// An error quotes only the beginning of a longer string, so that the cause is not truncated.
 const EXCERPT_CHARS_MAX: usize = 64;
 /// A child with a longer name has no account of its own, because the name goes into metrics.
 const CHILD_NAME_BYTES_MAX: usize = 256;
@@ -30,7 +30,7 @@ pub struct Limits {
     pub keys: Option<u64>,
     /// The bytes of the puts in one period, and its length.
     pub written: Option<(u64, Duration)>,
-    /// Whether the limits refuse nothing.
+    /// Whether the limits are only reported, and not enforced.
     pub is_report_only: bool,
 }
 
@@ -92,7 +92,7 @@ fn escape(mark: char) -> String {
 }
 
 impl Rules {
-    /// Checks a text before it is split at its commas for [`Self::parse`].
+    /// Checks a string before it is split at its commas for [`Self::parse`].
     ///
     /// # Errors
     /// If a comma may be part of a number or of a comment.
@@ -100,14 +100,16 @@ impl Rules {
         list::check(text)
     }
 
-    /// Describes the first few likely typos in a text that is not split at its commas yet. They do not change how it is read.
+    /// Describes the first few likely typos in a string that is not split at its commas yet. They
+    /// do not change how it is parsed.
     #[must_use]
     pub fn warnings(text: &str) -> Vec<String> {
         let rules = text.split([',', '\n']).map(str::trim).filter(|rule| !rule.starts_with('#'));
         list::warnings(text).chain(rules.filter_map(rule_warning)).take(WARNINGS_MAX).collect()
     }
 
-    /// Reads rules. Each text may have several, one on each line. Lines that begin with `#` are comments.
+    /// Parses rules. Each string may have several, one on each line. Lines that begin with `#` are
+    /// comments.
     ///
     /// # Errors
     /// If a rule is malformed, or two overlap.
@@ -133,7 +135,8 @@ impl Rules {
         self.0.is_empty()
     }
 
-    /// A number by which members can be compared. It depends on neither the order nor the spelling of the rules.
+    /// A checksum for comparing the rules of members. It depends on neither the order nor the
+    /// spelling of the rules.
     #[must_use]
     pub fn checksum(&self) -> u32 {
         self.iter().fold(0, |sum, (scope, limits)| {

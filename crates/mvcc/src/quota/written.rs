@@ -1,7 +1,8 @@
-//! When the bytes of `written=` stop counting, and the record that takes them over a restart.
+//! The sliding-window rate limit of `written=`, and the checkpoint that preserves it across a
+//! restart.
 //!
-//! The bytes of a put count for one period from when the member applies it. Periods with fixed ends would differ between the
-//! members, and a tenant could use up that of each member in turn.
+//! The bytes of a put count for one period from when the member applies it. Fixed windows would
+//! differ between the members, and a tenant could use up that of each member in turn.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -14,7 +15,8 @@ use super::size;
 use crate::view::decode;
 use crate::{Rev, Store};
 
-/// The number of steps in a period. The puts of one step stop counting together, so each up to one step early.
+/// The number of steps in the window. The puts of one step expire together, so each expires up to
+/// one step early.
 pub const PERIOD_STEPS: u32 = 16;
 
 /// The beginning of the step that contains `time`.
@@ -25,7 +27,7 @@ pub(super) fn step_start(time: Duration, period: Duration) -> Duration {
 /// The written bytes of an account, without those since the last tick.
 #[derive(Debug, Default)]
 pub(super) struct Expiries {
-    /// When some bytes stop counting, in ascending order.
+    /// Expiry times with their byte counts, in ascending order.
     ends: VecDeque<(Duration, u64)>,
     pub(super) bytes: u64,
 }
@@ -51,9 +53,9 @@ impl Expiries {
     }
 }
 
-/// The most bytes that a record is believed for one step, so that no sum overflows.
+/// The cap on one step's bytes when a checkpoint is loaded, so that no sum overflows.
 const STEP_BYTES_MAX: u64 = 1 << 40;
-/// Stands in a record for a lag that is not known.
+/// Encodes an unknown lag in a checkpoint.
 const UNKNOWN: u64 = u64::MAX;
 
 fn millis(time: Duration) -> u64 {
@@ -66,7 +68,8 @@ fn take_number(rest: &mut &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(*number))
 }
 
-/// Adds the figures of a record to the ledger. Returns the record's revision, and how long ago the member was current then.
+/// Loads a checkpoint into the accounts. Returns its revision, and how long ago the member was last
+/// up to date.
 fn load(
     ledger: &mut Ledger,
     record: &[u8],
@@ -105,8 +108,8 @@ fn load(
 }
 
 impl Store {
-    /// A record of the bytes that count as written; `None` if no quota limits them. `unix_time` is on a clock that goes on
-    /// while the member is down.
+    /// A checkpoint of the bytes that count as written; `None` if no quota limits them. `unix_time`
+    /// is on a clock that keeps running while the member is down.
     pub fn save_written(&mut self, now: Duration, unix_time: Duration) -> Option<Vec<u8>> {
         if !self.limits_writes() {
             return None;
@@ -131,14 +134,16 @@ impl Store {
         Some(record)
     }
 
-    /// Takes the figures of the store that a snapshot has replaced, which has saved them with `now` on both clocks.
-    /// The writes that only the snapshot has do not count, because their age is not known.
+    /// Inherits the counters of the store that a snapshot has replaced, which has saved them with
+    /// `now` on both clocks. The writes that only the snapshot has do not count, because their age
+    /// is not known.
     pub fn inherit_written(&mut self, record: &[u8], now: Duration) {
         self.reader.shared.quotas.change(|ledger| load(ledger, record, now, now));
     }
 
-    /// Continues from the record of the member's last run, once the quotas are set. The writes since then count as if they had
-    /// been made when the record was saved. Returns false if the record is needed, but damaged.
+    /// Continues from the checkpoint of the member's last run, once the quotas are set. The writes
+    /// since then count as if they had been made when the checkpoint was saved. Returns false if
+    /// the checkpoint is needed, but damaged.
     pub fn resume_written(&mut self, record: &[u8], now: Duration, unix_time: Duration) -> bool {
         let quotas = &self.reader.shared.quotas;
         if !self.limits_writes() {
@@ -154,7 +159,8 @@ impl Store {
         if !is_recent {
             return true;
         }
-        // After a crash the database may have newer rows than the record. Reads and the scrub report damage.
+        // After a crash the database may have newer rows than the checkpoint. Reads and the scrub
+        // report damage.
         let from = Rev::first_of(revision.saturating_add(1)).to_key();
         let _ = self.reader.backend.scan(Bucket::Key, &from, b"", 0, |name, row| {
             if let Some((_, false)) = Rev::from_key(name)

@@ -1,5 +1,5 @@
-//! Sorts a batch of rows by key. Comparing whole keys would take most of the time of a start, so they are sorted eight
-//! bytes at a time.
+//! Sorts a batch of rows by key. Comparing whole keys would take most of the startup time, so they
+//! are sorted eight bytes at a time.
 
 use super::run::{Row, Run};
 use crate::index::shared_len;

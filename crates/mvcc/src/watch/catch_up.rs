@@ -1,4 +1,4 @@
-//! How watchers that are behind catch up from the store, one pass at a time.
+//! Syncs unsynced watchers from the store, one pass at a time.
 //!
 //! Most of them do so in a [sweep](super::sweep). Those that a sweep cannot serve wait in the *queue*: watchers whose stream
 //! was full, and those of a row with very many watchers. The queue serves some of them at a time, and returns a watcher to a
@@ -91,7 +91,8 @@ impl Hub {
         Ok(())
     }
 
-    /// Makes a pass for the next watchers of the queue. Returns the former place of the last one that has advanced.
+    /// Makes a pass for the next watchers of the queue. Returns the former position of the last one
+    /// that has advanced.
     fn serve_queue(
         &mut self,
         after: Bound<(i64, WatcherKey)>,
@@ -131,7 +132,8 @@ impl Hub {
         Ok(chosen.last().copied())
     }
 
-    /// The findings of a pass, if they can be used. If it has met damage, the watcher that was `furthest` behind ends.
+    /// The result of a pass, if it is usable. If the pass hit corruption, the watcher that was
+    /// `furthest` behind is cancelled.
     pub(super) fn accept(
         &mut self,
         walked: Result<Findings, Error>,
@@ -172,8 +174,8 @@ impl Hub {
             let slice = slices.entry(numbers).or_insert_with_key(|numbers| {
                 Arc::new(numbers.iter().map(|number| events[*number].clone()).collect())
             });
-            // DIFF(etcd): etcd names its current revision even if more events follow. Clients that
-            // resume after the header's revision would lose those.
+            // DIFF(etcd): etcd reports its current revision even if more events follow. Clients
+            // that resume after the header's revision would lose those.
             self.respond_events(watcher, end - 1, Arc::clone(slice), out);
             served.push((self.watchers[watcher].min_revision, watcher));
         }

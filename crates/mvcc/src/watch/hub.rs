@@ -35,7 +35,8 @@ pub struct Hub {
     pub(super) lanes: Lanes,
     /// The other watchers that are behind and not stalled, ordered by the first revision that they lack.
     pub(super) queue: BTreeSet<(i64, WatcherKey)>,
-    /// The place in `queue` up to which the present round has served it, and the revision at which that round ends.
+    /// The position in `queue` up to which the present round has served it, and the revision at
+    /// which that round ends.
     pub(super) cursor: (i64, WatcherKey),
     pub(super) round_end: i64,
     /// The lane or the part of the queue that has had the last pass.
@@ -112,8 +113,9 @@ impl Hub {
         self.reserve.bytes()
     }
 
-    /// The first keys of some watchers, from the position `from` on, and the position of the next ones if there are more.
-    /// The first position is 0. Keys are cut after `key_bytes_max` bytes.
+    /// The first keys of some watchers, from the position `from` on, and the position of the next
+    /// ones if there are more. The first position is 0. Keys are truncated after `key_bytes_max`
+    /// bytes.
     #[must_use]
     pub fn watched_keys(&self, from: usize, key_bytes_max: usize) -> (Vec<Vec<u8>>, Option<usize>) {
         const STEP_WATCHERS: usize = 1000;

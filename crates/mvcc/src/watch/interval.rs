@@ -1,6 +1,6 @@
-//! A map from intervals of keys to values, which finds all intervals that contain a key. It is an
-//! AVL tree ordered by start and end; each node knows the greatest end in its subtree. The tree
-//! stays balanced whatever intervals clients choose.
+//! An interval tree: a map from intervals of keys to values, which finds all intervals that contain
+//! a key. It is an AVL tree ordered by start and end; each node knows the greatest end in its
+//! subtree. The tree stays balanced whatever intervals clients choose.
 
 use std::cmp::Ordering;
 

@@ -1,11 +1,12 @@
-//! The front door's side of the hub: when a response goes to its connection, when it counts as sent, and when the hub learns
-//! of that.
+//! Watch flow control in the RPC layer: when a response is written to its connection, when it
+//! counts as sent, and when it is acknowledged to the hub.
 
 use std::collections::VecDeque;
 
 use super::{Command, Response, StreamId};
 
-/// With this many commands waiting for room in the hub's queue, the front door takes no more requests of watch streams.
+/// With this many commands blocked on the hub's full queue, the RPC layer stops reading requests
+/// from watch streams.
 const WATCH_BACKLOG_MAX: usize = 10_000;
 
 /// Acknowledgements wake the hub once they are for this many responses or bytes of events, which is an eighth of a stream's
@@ -13,13 +14,14 @@ const WATCH_BACKLOG_MAX: usize = 10_000;
 const HELD_RESPONSES_MAX: usize = 128;
 const HELD_BYTES_MAX: usize = 128 << 10;
 
-/// With more unsent bytes than this on all watch streams of a connection, only those without unsent bytes get responses. So
-/// streams that the client does not read hold up no others. Other calls do not count, or a large range would stop the events.
+/// With more unsent bytes than this on all watch streams of a connection, only those without unsent
+/// bytes get responses. So streams that the client does not read do not block others. Other RPCs do
+/// not count, or a large range would stop the events.
 const UNSENT_SHARED_MAX: usize = 4 << 20;
 /// With more than this, none of them gets a response.
 const UNSENT_TOTAL_MAX: usize = 16 << 20;
 
-/// The bytes of encoded responses that a client has not taken.
+/// The bytes of encoded responses that a client has not read.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Unsent {
     /// Those of one stream.
@@ -88,7 +90,7 @@ impl Outbox {
         is_due
     }
 
-    /// The oldest waiting response if there is room for it. The caller must send it.
+    /// The oldest waiting response if flow control permits. The caller must send it.
     #[must_use]
     #[inline]
     pub fn pop(&mut self, unsent: Unsent) -> Option<Response> {
@@ -120,7 +122,8 @@ impl Outbox {
     }
 }
 
-/// The commands of a thread of the front door that the hub has not got yet. They go there in batches.
+/// The commands of one client I/O thread that have not reached the hub. They are submitted in
+/// batches.
 #[derive(Debug, Default)]
 pub struct Commands {
     unsent: Vec<Command>,
@@ -146,13 +149,14 @@ impl Commands {
             self.held_responses >= HELD_RESPONSES_MAX || self.held_bytes >= HELD_BYTES_MAX;
     }
 
-    /// Makes the acknowledgements due that have waited. Call it regularly unless [`Commands::is_empty`].
+    /// Schedules the delayed acknowledgements for submission. Call it regularly unless
+    /// [`Commands::is_empty`].
     #[inline]
     pub fn tick(&mut self) {
         self.is_due = !self.is_empty();
     }
 
-    /// Whether [`Commands::hand_over`] must be called at the end of this turn.
+    /// Whether [`Commands::hand_over`] must be called at the end of this event loop iteration.
     #[must_use]
     #[inline]
     pub fn is_due(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Ends the watchers whose users may no longer read their keys.
+//! Cancels the watchers whose users may no longer read their keys.
 //!
 //! DIFF(etcd): etcd checks the permission only when a watcher is created.
 
@@ -17,8 +17,8 @@ impl Hub {
         !self.users.is_latest()
     }
 
-    /// Takes over the users and roles, and ends the watchers that they do not permit. Call it before [`Hub::notify`] gets the
-    /// events that follow a change.
+    /// Updates the users and roles, and cancels the watchers that they do not permit. Call it
+    /// before [`Hub::notify`] gets the events that follow a change.
     pub fn set_users(&mut self, users: &auth::Reader, out: &mut Vec<Response>) {
         let state = |users: &auth::Reader| (users.is_enabled(), users.revision());
         let has_changed = state(users) != state(&self.users);

@@ -140,19 +140,22 @@ impl Hub {
         };
         let current = self.reader.current_revision();
         let asking = &mut self.streams[stream];
-        // DIFF(etcd): etcd drops a request while a watcher of the stream is behind, and the client waits until it asks again.
-        // Here, such requests share one answer, which follows when all watchers have caught up.
+        // DIFF(etcd): etcd drops a request while a watcher of the stream is behind, and the client
+        // waits until it retries. Here, such requests share one response, which follows when all
+        // watchers have caught up.
         if asking.is_synced() || asking.progress_requests == 0 {
             asking.progress_requests = asking.progress_requests.saturating_add(1);
         }
-        // If the hub's revision is older than the store's, the answer waits until the hub has caught up, too.
+        // If the hub's revision is older than the store's, the response waits until the hub has
+        // caught up, too.
         asking.progress_revision = asking.progress_revision.max(current);
         self.progress.asking.insert(stream);
         self.answer_progress(out);
     }
 
-    /// Takes up the requests of a stream again if none of its watchers is behind any more. Call it whenever a watcher becomes
-    /// synced or ends. Waiting for the next event instead would not do, since a watcher can catch up without any.
+    /// Resumes a stream's progress requests if none of its watchers is behind any more. Call it
+    /// whenever a watcher becomes synced or ends. Waiting for the next event instead would not do,
+    /// since a watcher can catch up without any.
     pub(super) fn recall_progress(&mut self, key: StreamKey) {
         let stream = &self.streams[key];
         if stream.progress_requests > 0 && stream.is_synced() {
@@ -192,7 +195,7 @@ impl Hub {
     /// no watchers or if one of them starts at a later revision.
     fn answer_stream_progress(&mut self, stream: StreamKey, out: &mut Vec<Response>) -> bool {
         let asking = &self.streams[stream];
-        // The revision that the answer will have at least.
+        // The minimum revision of the response.
         let revision = asking.progress_revision.max(self.revision);
         // The watchers are inspected only if one was created with a revision that is still to come.
         let starts_later = asking.start_revision_max > revision

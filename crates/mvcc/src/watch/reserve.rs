@@ -1,8 +1,9 @@
-//! The reserve: memory that all streams share for responses beyond their own allowance.
+//! A memory pool that all watch streams share, for responses beyond their own flow control windows.
 //!
-//! Events that are only in the store are lost to a compaction. etcd keeps 130 responses of any size for a client that pauses,
-//! after the 4 MiB that the kernel takes, so such a client survives a compaction there. The reserve lends at least as much.
-//! It also shrinks the allowances while very many clients pause, since their sum has no other bound.
+//! Events that are only in the store are lost to a compaction. etcd keeps 130 responses of any size
+//! for a client that pauses, after the 4 MiB that the kernel buffers, so such a client survives a
+//! compaction there. The pool lends at least as much. It also shrinks the windows while very many
+//! clients pause, since their sum has no other bound.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,9 +24,10 @@ const RESPONSE_BYTES: usize = 192;
 /// The memory of a slice of events and of an event, besides the rows.
 const SLICE_BYTES: usize = 160;
 const EVENT_BYTES: usize = size_of::<Event>() + 64;
-/// A stream may hold this many times what is free. So a stream that never reads again leaves room for others.
+/// A stream may hold this many times what is free. So a stream that never reads again leaves memory
+/// for others.
 const SHARE_FACTOR: usize = 3;
-/// While the hub is crowded, the limits of one stream are divided by this.
+/// Under memory pressure, the limits of one stream are divided by this.
 const CROWDED_DIVISOR: usize = 32;
 
 #[derive(Debug)]
@@ -82,7 +84,7 @@ impl Reserve {
         self.unacknowledged_bytes >= options.crowded_bytes
     }
 
-    /// The bytes of events that a stream may have on their way without borrowing.
+    /// The bytes of events that a stream may have in flight without borrowing.
     pub(super) fn allowance(&self, options: &Options) -> usize {
         let bytes = options.outstanding_bytes_max;
         if self.is_crowded(options) { bytes.div_ceil(CROWDED_DIVISOR) } else { bytes }

@@ -1,4 +1,4 @@
-//! The state of one stream: its watchers, and the responses that the client has not taken yet.
+//! The state of one stream: its watchers, and the responses that the client has not read yet.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) struct Stream {
     unacknowledged: Unacknowledged,
     /// The stalled watchers, ordered by the first revision that they lack.
     pub(super) stalled: BTreeSet<(i64, WatcherKey)>,
-    /// The place in `stalled` of the last watcher that has resumed.
+    /// The position in `stalled` of the last watcher that has resumed.
     pub(super) resumed: (i64, WatcherKey),
     /// The number of unanswered progress requests.
     pub(super) progress_requests: u32,

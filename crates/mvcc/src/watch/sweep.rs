@@ -1,4 +1,5 @@
-//! Sweeps, in which any number of watchers that are behind share one reading of the rows.
+//! Shared scans (*sweeps*), which sync any number of unsynced watchers with a single read of the
+//! backend.
 //!
 //! A sweep reads from the lowest revision that one of its watchers lacks up to the hub's, in as many passes as that takes. It
 //! looks each row up among its watchers, so those without events cost nothing on the way. A watcher joins the sweep that is
@@ -65,7 +66,7 @@ struct Sweep {
     end: i64,
 }
 
-/// Names a sweep.
+/// Identifies a sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SweepKey {
     lane: u8,

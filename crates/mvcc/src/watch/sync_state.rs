@@ -72,7 +72,8 @@ impl Hub {
         self.recall_progress(stream);
     }
 
-    /// Takes a watcher from where its state says that it is. The caller must give it a new state, or remove it.
+    /// Removes a watcher from the collection for its current state. The caller must give it a new
+    /// state, or remove it.
     pub(super) fn leave(&mut self, key: WatcherKey) {
         #[cfg(test)]
         self.steps.count_watcher();

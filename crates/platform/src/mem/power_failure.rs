@@ -26,7 +26,7 @@ pub struct Losses {
     pub torn: u64,
     /// Changes that survived although an earlier one was lost.
     pub reordered: u64,
-    /// Changes of names that are lost.
+    /// Lost changes of directory entries.
     pub names: u64,
 }
 

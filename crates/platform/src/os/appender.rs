@@ -1,4 +1,5 @@
-//! Appends to a log past Linux's page cache, which saves the kernel the work of tracking a page and writing it back.
+//! Appends to the WAL with direct I/O on Linux, which avoids the cost of page cache tracking and
+//! writeback.
 
 use std::fs::File;
 use std::io;
@@ -13,11 +14,12 @@ const DIRECT_BYTES_MAX: usize = 64 << 10;
 ///
 /// The disk gets whole blocks, as it would from the cache: the earlier bytes of the first block again, the new bytes, and zeros.
 ///
-/// The first write to a reserved block makes the file system record in its journal that the block is used, which takes about three
-/// more blocks. So a series of short appends writes zeros ahead, and needs one such record for many blocks. Long appends do not,
-/// because they would write more zeros than they save.
+/// The first write to a preallocated block makes the file system record in its journal that the
+/// block is used, which takes about three more blocks. So a series of short appends writes zeros
+/// ahead, and needs one such record for many blocks. Long appends do not, because they would write
+/// more zeros than they save.
 pub(super) struct Appender {
-    /// The same file, without the cache. `None` if the system has refused that.
+    /// The same file, opened with `O_DIRECT`. `None` if the kernel rejected that.
     direct: Option<File>,
     file_len: u64,
     /// The offset of the block at which [`blocks`] begins.
@@ -69,7 +71,7 @@ impl Appender {
         self.start + self.len as u64
     }
 
-    /// Appends bytes, or keeps them for [`Appender::flush`].
+    /// Appends bytes, or buffers them for [`Appender::flush`].
     pub(super) fn append(&mut self, file: &File, bytes: &[u8]) -> io::Result<()> {
         self.flush(file)?;
         let end = self.end() + bytes.len() as u64;
@@ -104,7 +106,8 @@ impl Appender {
         Ok(())
     }
 
-    /// Adds zeros to the next write: no more than the short appends have had bytes, so that few are in vain if long ones follow.
+    /// Pads the next write with zeros, up to the total size of the recent short appends, so that
+    /// little is wasted if long ones follow.
     fn fill_ahead(&mut self) {
         let capacity = (self.file_len - self.start).min(DIRECT_BYTES_MAX as u64) as usize;
         let wanted = self.due.saturating_add(self.short_bytes).min(capacity);
@@ -112,7 +115,7 @@ impl Appender {
         self.filled_end = self.start + self.due as u64;
     }
 
-    /// Writes the bytes that were kept. They are not durable yet.
+    /// Writes the buffered bytes. They are not durable yet.
     pub(super) fn flush(&mut self, file: &File) -> io::Result<()> {
         if self.due == 0 {
             return Ok(());
@@ -163,7 +166,7 @@ fn is_suitable(file: &File) -> bool {
     })
 }
 
-/// Whether an error is about the way of writing, and says nothing about the disk.
+/// Whether an error means that direct I/O was rejected, as opposed to a disk failure.
 fn is_refusal(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP | libc::ENOMEM))
 }

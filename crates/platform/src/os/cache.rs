@@ -1,4 +1,4 @@
-//! Asks and tells Linux which parts of a file its page cache has.
+//! Queries and evicts a file's pages in the Linux page cache.
 
 use std::fs::File;
 use std::num::NonZeroU64;
@@ -8,7 +8,7 @@ use memmap2::{MmapRaw, UncheckedAdvice};
 use rustix::fs::{Advice, fadvise};
 use rustix::param::page_size;
 
-/// A file of this size fits on any host, which saves asking.
+/// A file of this size fits on any host, so no query is needed.
 const SMALL_BYTES: u64 = 32 << 20;
 
 /// See [`Map::fits_in_cache`](crate::Map::fits_in_cache).
@@ -23,18 +23,20 @@ pub(super) fn fits(bytes: u64) -> bool {
     [host, crate::Resources::read().memory_bytes].into_iter().flatten().all(|it| bytes <= it / 2)
 }
 
-/// Whether a filter of system calls may end this process for `mincore`.
+/// Whether a seccomp filter may kill this process for calling `mincore`.
 fn may_be_killed_for_asking() -> bool {
     let [own, first] = ["/proc/self/status", "/proc/1/status"]
         .map(|path| std::fs::read_to_string(path).unwrap_or_default());
     !is_harmless(&own, &first, std::env::var_os("INVOCATION_ID").is_some())
 }
 
-/// Whether a process has no filter, or only that of a container, by its text in `/proc/PID/status` and that of process 1.
+/// Whether a process has no seccomp filter, or only a container's, according to its
+/// `/proc/PID/status` and that of PID 1.
 ///
-/// A process cannot read what its filter does. The usual list of systemd, `@system-service`, lacks `mincore`, and ends a process
-/// that makes another call. Container runtimes only refuse one, and their filter is the one that process 1 has, too. `is_unit`
-/// only adds to the doubt, because a filter outlasts the environment.
+/// A process cannot inspect its own filter. systemd's usual allowlist, `@system-service`, lacks
+/// `mincore`, and a violation kills the process. Container runtimes only fail the call, and PID 1
+/// has their filter too. A false `is_unit` proves nothing, because a filter is inherited even if
+/// the environment is not.
 fn is_harmless(own: &str, first: &str, is_unit: bool) -> bool {
     let Some(mode) = field(own, "Seccomp:") else { return false };
     // Linux counts filters only since 5.9. Before that, a unit in a container looks like the container's systemd.
@@ -48,7 +50,7 @@ fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
 }
 
-/// The memory that is free or a cache, by the text of `/proc/meminfo`.
+/// Free memory plus caches, parsed from `/proc/meminfo`.
 fn available_bytes(text: &str) -> Option<u64> {
     field(text, "MemAvailable:")?.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
@@ -86,7 +88,7 @@ pub(super) fn evict(map: &MmapRaw, file: &File, range: Range<usize>) {
     drop_clean(file, start as u64..range.end.next_multiple_of(page_size()) as u64);
 }
 
-/// Evicts the pages that are neither mapped nor waiting to be written.
+/// Evicts the pages that are neither mapped nor dirty.
 pub(crate) fn drop_clean(file: &File, range: Range<u64>) {
     if let Some(len) = NonZeroU64::new(range.end - range.start) {
         let _ = fadvise(file, range.start, Some(len), Advice::DontNeed);

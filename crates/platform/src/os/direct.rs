@@ -11,8 +11,8 @@ use crate::CachedRead;
 /// The alignment of memory and of offsets that suits direct access to all common disks.
 pub(super) const ALIGNMENT: usize = 4096;
 
-/// Opens a file again, without the cache, since the flag would hold for all users of its descriptor. It need not have its name
-/// any more.
+/// Reopens a file with `O_DIRECT`, because setting the flag would affect all users of its
+/// descriptor. The file may be unlinked.
 pub(super) fn reopen(file: &File, is_written: bool) -> io::Result<File> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     File::options().read(true).write(is_written).custom_flags(libc::O_DIRECT).open(path)

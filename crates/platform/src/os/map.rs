@@ -1,4 +1,4 @@
-//! Files of the operating system, seen as memory.
+//! Memory-mapped files.
 
 use std::ops::Range;
 use std::sync::Arc;

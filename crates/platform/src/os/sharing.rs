@@ -6,8 +6,8 @@ use std::io;
 use super::OsFile;
 
 impl OsFile {
-    /// Whether the file has no name, and is neither open nor mapped anywhere else, in any process. `false` where the system
-    /// or the file system does not tell.
+    /// Whether the file is unlinked, and is neither open nor mapped anywhere else, in any process.
+    /// `false` where the system or the file system does not tell.
     pub fn is_last_reference(&self) -> io::Result<bool> {
         #[cfg(target_os = "linux")]
         if crate::is_linux() {

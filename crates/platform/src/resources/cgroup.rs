@@ -92,7 +92,7 @@ fn limit_of(group: &Path, version: Version) -> Option<u64> {
             let inherited = lines.find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
             [file("memory.limit_in_bytes"), inherited.unwrap_or_default().to_owned()]
         }
-        // Above `memory.high` the kernel slows the process down so much that it cannot serve.
+        // Above `memory.high` the kernel throttles the process so much that it cannot serve.
         Version::Two => [file("memory.max"), file("memory.high")],
     };
     let limits = texts.iter().filter_map(|text| text.trim().parse().ok());

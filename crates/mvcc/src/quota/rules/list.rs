@@ -1,4 +1,5 @@
-//! Finds the commas with which a list of rules has two readings, and the comments that may not end where they were meant to.
+//! Finds ambiguous commas in a list of rules, and the comments that may not end where they were
+//! meant to.
 
 use super::{RulesError, excerpt, is_limit, parse_rule};
 
@@ -62,7 +63,7 @@ pub(super) fn warnings(text: &str) -> impl Iterator<Item = String> {
 
 fn line_warning(line: &str, is_only_line: bool) -> Option<String> {
     for comment in entries(line).filter_map(comment_of) {
-        // Shells and YAML can join lines, after which a comment takes in the rules below it.
+        // Shells and YAML can join lines, after which a comment swallows the rules below it.
         let may_be_joined = is_only_line && !is_disabled_rule(comment);
         if comment.split(OTHER_LINE_ENDS).skip(usize::from(!may_be_joined)).any(has_amount) {
             return Some(format!("the comment {:?} {RULE_IN_COMMENT}", excerpt(comment)));

@@ -15,14 +15,14 @@ const BULLETS: [char; 4] = ['•', '◦', '▪', '·'];
 const LABELS: [&str; 6] =
     ["prefix", "prefixes", "prefix-quotas", "etcd_prefix_quotas", "path", "rule"];
 
-/// The first doubtful character in the first word of a rule.
+/// The first suspicious character in the first word of a rule.
 pub(super) fn in_prefix(word: &str) -> Option<Mark> {
     let checks: [fn(&str) -> Option<Mark>; 7] =
         [in_word, label, joined_limit, placeholder, at_start, at_end, empty_name];
     checks.into_iter().find_map(|check| check(word))
 }
 
-/// The first character that belongs into no word of a rule.
+/// The first character that is invalid anywhere in a rule.
 pub(super) fn in_word(word: &str) -> Option<Mark> {
     word.char_indices().find_map(|(at, c)| {
         let before = word[..at].chars().next_back().unwrap_or(' ');
