@@ -48,8 +48,8 @@ impl AuthState {
         self.users.insert(user.name.clone(), Arc::new(Account { user, is_root }));
     }
 
-    /// Adds or replaces a role, which has the permissions `gained` instead of `lost`. If any are lost, all of both are for
-    /// the same range.
+    /// Adds or replaces a role, which has the permissions `gained` instead of `lost`. If any are
+    /// lost, all of both are for the same range.
     pub(crate) fn put_role(&mut self, role: Role, lost: &[Permission], gained: &[Permission]) {
         for access in ACCESSES {
             let intervals = &mut self.intervals[access as usize];
@@ -73,8 +73,8 @@ impl AuthState {
         self.roles.remove(name.clone());
     }
 
-    /// The permissions of these roles for this kind of access, in the order in which they are stored. Roles that do not exist
-    /// have none.
+    /// The permissions of these roles for this kind of access, in the order in which they are
+    /// stored. Roles that do not exist have none.
     pub(crate) fn permissions(
         &self,
         roles: &[Bytes],

@@ -1,4 +1,5 @@
-//! Applies requests to users and roles, with the same checks, errors and stored bytes as etcd's `auth.AuthStore`.
+//! Applies requests to users and roles, with the same checks, errors and stored bytes as etcd's
+//! `auth.AuthStore`.
 
 use std::sync::Arc;
 
@@ -39,8 +40,8 @@ pub(crate) struct Change<'a> {
 impl Change<'_> {
     /// Applies a request about users, roles or authentication.
     ///
-    /// The outer error means that the entry is damaged. The inner one is the refusal that the client gets, such as for
-    /// a user that does not exist.
+    /// The outer error means that the entry is corrupted. The inner one is the refusal that the
+    /// client gets, such as for a user that does not exist.
     pub(crate) fn apply(
         mut self,
         op: OpRef<'_>,
@@ -121,8 +122,8 @@ impl Change<'_> {
         self.notes.push(LogMessage::Disabled);
     }
 
-    /// Logs a user in. The proposer has already checked the password, and the revision tells whether it may have changed
-    /// since.
+    /// Authenticates a user. The proposer has already checked the password, and the revision tells
+    /// whether it may have changed since.
     fn authenticate(&mut self, request: &Authenticate) -> Result<Answer> {
         if !self.state.is_enabled {
             return Err(api::Error::AuthNotEnabled);
@@ -131,11 +132,12 @@ impl Change<'_> {
         if has_no_password(user) {
             return Err(api::Error::AuthFailed);
         }
-        // DIFF(etcd): 3.5 and 3.6 accept the token of a user whose name is not UTF-8. Here such a user only works through them.
+        // DIFF(etcd): 3.5 and 3.6 accept the token of a user whose name is not UTF-8. Here such a
+        // user only works through them.
         let user: Arc<str> =
             str::from_utf8(&request.name).map_err(|_| api::Error::AuthFailed)?.into();
-        // As in etcd, the number in the token is the index of the entry before this one. The token must be the same on all
-        // members.
+        // As in etcd, the number in the token is the index of the entry before this one. The token
+        // must be the same on all members.
         let token = Token::new(format!("{}.{}", request.simple_token, self.index - 1));
         // Members that issue signed tokens do not request a simple one.
         if !request.simple_token.is_empty() {
@@ -328,7 +330,7 @@ impl Change<'_> {
         self.changed().put_role(role, lost, gained);
     }
 
-    /// Counts a change. The revision tells tokens that were issued before the change from later
+    /// Bumps the auth revision, which distinguishes tokens issued before the change from later
     /// ones.
     fn changed(&mut self) -> &mut AuthState {
         let state = Arc::make_mut(self.state);
@@ -337,9 +339,9 @@ impl Change<'_> {
         state
     }
 
-    /// The bcrypt hash of a password. The proposer sends the hash in base64. Only members before 3.5 send the password
-    /// itself, and each member then draws a salt. Here the salt is made from the request id and the index of the entry, which
-    /// no other entry has.
+    /// The bcrypt hash of a password. The proposer sends the hash in base64. Only members before
+    /// 3.5 send the password itself, and each member then draws a salt. Here the salt is made from
+    /// the request ID and the index of the entry, which no other entry has.
     fn stored_password(&self, password: &[u8], hashed: &[u8]) -> Result<Bytes> {
         if !password.is_empty() && hashed.is_empty() {
             let salt = u128::from(self.id) << 64 | u128::from(self.index);
@@ -351,14 +353,14 @@ impl Change<'_> {
     }
 }
 
-/// Refuses a name that cannot be the key of a row.
+/// Rejects a name that cannot be the key of a record.
 ///
-/// DIFF(etcd): there, such a name stops every member, and stops it again at each start.
+/// DIFF(etcd): in etcd, such a name stops every member, and stops it again at each start.
 fn check_length(name: &[u8]) -> Result<()> {
     if name.len() > NAME_BYTES_MAX { Err(api::Error::InvalidAuthMgmt) } else { Ok(()) }
 }
 
-/// A name for an answer or for the log, with U+FFFD in place of bytes that are not UTF-8.
+/// A name for a response or for the log, with U+FFFD in place of bytes that are not UTF-8.
 ///
 /// DIFF(etcd): 3.5 and 3.6 answer with the bytes, which most clients cannot decode.
 fn text(name: &[u8]) -> String {
@@ -389,9 +391,13 @@ fn take_role(user: &mut User, name: &[u8]) -> bool {
     user.roles.len() < before
 }
 
-/// Whether a grant replaces the role's first permission with the same key. As in etcd, the others are not compared.
+/// Whether a grant replaces the role's first permission with the same key. As in etcd, the others
+/// are not compared.
 pub(crate) fn is_replaced_by(first: &Permission, granted: &Permission) -> bool {
-    first.range_end == granted.range_end || known_bug!("7b8af95")
+    if known_bug!("grant-replaces-permission") {
+        return true;
+    }
+    first.range_end == granted.range_end
 }
 
 pub(crate) fn is_same_range(permission: &Permission, key: &[u8], range_end: &[u8]) -> bool {

@@ -1,8 +1,9 @@
 //! The entries that give a role exactly the granted permission for a range.
 //!
-//! An entry that grants a permission compares it only with the role's first one for the same key. If that has another
-//! end, the new permission is stored beside the old one for its range, which stays in force. Every member must apply the
-//! entry in this way, so the proposer has to revoke the old permission with an entry of its own.
+//! An entry that grants a permission compares it only with the role's first one for the same key.
+//! If that has another end, the new permission is stored beside the old one for its range, which
+//! stays in force. Every member must apply the entry in this way, so the proposer has to revoke the
+//! old permission with an entry of its own.
 
 use api::authpb::Permission;
 
@@ -10,15 +11,17 @@ use crate::Reader;
 use crate::auth_state::{ACCESSES, allows};
 use crate::change::{is_replaced_by, is_same_range, is_valid_range};
 
-/// What to propose for a grant. Whichever of the entries are committed, the role never has both the old and the new rights.
+/// What to propose for a grant. Whichever of the entries are committed, the role never has both the
+/// old and the new rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GrantPlan {
     /// The grant is enough.
     Alone,
-    /// A revocation of the range and then the grant, at once, so that the rights that remain are not interrupted. The
-    /// grant adds no right, so it does no harm without the revocation.
+    /// A revocation of the range and then the grant, at once, so that the rights that remain are
+    /// not interrupted. The grant adds no right, so it does no harm without the revocation.
     WithRevocation,
-    /// A revocation of the range, and the grant when that has succeeded. No right remains from before.
+    /// A revocation of the range, and the grant when that has succeeded. No right remains from
+    /// before.
     AfterRevocation,
 }
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-/// A user, with the revision of users and roles at which the user was authenticated. The default means that there is no user.
+/// A user, with the auth revision at which the user was authenticated. The default means that there
+/// is no user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Identity {
     /// The user's name; empty if there is no user.

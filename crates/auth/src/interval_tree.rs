@@ -1,8 +1,8 @@
 //! Reproduces etcd's permission check for a range that ends before it begins.
 //!
-//! Such a range has no keys, so the answer reveals nothing to the user. But either all members of a cluster must refuse a
-//! transaction with such a range, or none, and etcd's answer depends on how its tree of permissions is balanced. So the same
-//! tree is built here, only for such requests.
+//! Such a range has no keys, so the result reveals nothing to the user. But either all members of a
+//! cluster must reject a transaction with such a range, or none, and etcd's result depends on how
+//! its interval tree is balanced. So the same tree is built here, only for such requests.
 
 use std::cmp::Ordering;
 

@@ -1,7 +1,8 @@
 //! The keys that roles may read or write, as intervals that are searched for each request.
 //!
-//! The intervals of one role are merged when it changes. etcd also merges those of all roles of a user, which takes memory
-//! for each permission of each user. Here a check goes from the end of one interval to the next, whichever role has it.
+//! The intervals of one role are merged when it changes. etcd also merges those of all roles of a
+//! user, which takes memory for each permission of each user. Here a check goes from the end of one
+//! interval to the next, whichever role has it.
 
 use api::authpb::Permission;
 use bytes::Bytes;
@@ -58,7 +59,7 @@ impl Intervals {
             {
                 end = end.max(next_end);
             }
-            // A slice would keep the role's row in memory after the next change.
+            // A slice would keep the role's record in memory after the next change.
             if let End::Before(end) = &mut end {
                 *end = Bytes::copy_from_slice(end);
             }
@@ -145,7 +146,8 @@ impl Intervals {
     }
 }
 
-/// The interval of a permission, unless it has no keys. Old releases accept permissions for empty ranges.
+/// The interval of a permission, unless it has no keys. Old releases accept permissions for empty
+/// ranges.
 fn keys_of(permission: &Permission) -> Option<(Bytes, End)> {
     let (begin, end) = interval(permission);
     let end = if end.is_empty() { End::Open } else { End::Before(end) };

@@ -1,8 +1,8 @@
-//! Users, roles and permissions as in etcd, and the login tokens of this member.
+//! etcd's authentication and RBAC: users, roles, permissions, and this member's auth tokens.
 //!
-//! Committed entries change a [`Store`], which the applier owns. A [`Reader`] checks permissions on any thread. The
-//! front door owns the member's [`Tokens`]. Passwords are compared elsewhere, and the crate reads no clock and draws no
-//! random numbers.
+//! Committed entries change a [`Store`], which the applier owns. A [`Reader`] checks permissions on
+//! any thread. The RPC layer owns the member's [`Tokens`]. Passwords are compared elsewhere, and
+//! the crate reads no clock and draws no random numbers.
 //!
 //! ```text
 //! entry --Store::apply--> rows of auth, authUsers, authRoles

@@ -1,8 +1,9 @@
 //! The order in which etcd stores the permissions of a role.
 //!
-//! etcd appends a new permission and sorts all by key with Go's `sort.Sort`. With 13 to 49 permissions, this may reorder
-//! those with the same key. The order shows in the stored bytes of the role, and it decides which permission the next grant
-//! changes, so it must be the same here. This module therefore has the same quicksort, with the same pivots.
+//! etcd appends a new permission and sorts all by key with Go's `sort.Sort`. With 13 to 49
+//! permissions, this may reorder those with the same key. The order shows in the stored bytes of
+//! the role, and it decides which permission the next grant changes, so it must be the same here.
+//! This module therefore has the same pattern-defeating quicksort, with the same pivots.
 
 use api::authpb::Permission;
 
@@ -70,8 +71,8 @@ impl Quicksort<'_> {
         self.0[from..to].sort_by(|one, other| one.key.cmp(&other.key));
     }
 
-    /// Moves the pivot to the front, and all elements for which `is_before` holds before the others. Returns where the others
-    /// begin, and whether no element had to be moved.
+    /// Moves the pivot to the front, and all elements for which `is_before` holds before the
+    /// others. Returns where the others begin, and whether no element had to be moved.
     fn split(
         &mut self,
         from: usize,

@@ -46,14 +46,15 @@ impl Reader {
         self.state.is_enabled
     }
 
-    /// The revision of users and roles, which each change increases.
+    /// The auth revision, which each change increases.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.state.revision
     }
 
-    /// Whether this reader is still up to date. Data that was read with its permissions may only be returned if this is still
-    /// true afterwards. Otherwise a user could see a key that was written after the user had lost the permission for it.
+    /// Whether this reader is still up to date. Data that was read with its permissions may only be
+    /// returned if this is still true afterwards. Otherwise a user could see a key that was written
+    /// after the user had lost the permission for it.
     #[must_use]
     pub fn is_latest(&self) -> bool {
         self.latest.load(Ordering::Acquire) == self.version
@@ -77,7 +78,8 @@ impl Reader {
         self.checks(&identity.name, identity.revision)
     }
 
-    /// Whether the user may read these keys. An empty `range_end` means `key` alone, `"\0"` means all keys from `key` on.
+    /// Whether the user may read these keys. An empty `range_end` means `key` alone, `"\0"` means
+    /// all keys from `key` on.
     ///
     /// # Errors
     /// [`Error::UserEmpty`], [`Error::AuthOldRevision`] or [`Error::PermissionDenied`].
@@ -98,8 +100,9 @@ impl Reader {
         self.checks_of(identity).keys(Access::Write, key, &[])
     }
 
-    /// The ranges of keys that the user's roles may write: the first key of each, and its end, which is empty if it has none.
-    /// The list is empty for root, and while authentication is disabled.
+    /// The ranges of keys that the user's roles may write: the first key of each, and its end,
+    /// which is empty if it has none. The list is empty for root, and while authentication is
+    /// disabled.
     #[must_use]
     pub fn writable_ranges(&self, identity: &Identity) -> Vec<(Bytes, Bytes)> {
         let account = self.checks_of(identity).account.filter(|account| !account.is_root);
@@ -108,7 +111,8 @@ impl Reader {
         permissions.map(|it| intervals::interval(&it)).collect()
     }
 
-    /// Whether the user may read everything that a read-only transaction compares and reads, in both branches.
+    /// Whether the user may read everything that a read-only transaction compares and reads, in
+    /// both branches.
     ///
     /// # Errors
     /// As [`Reader::check_range`].
@@ -141,7 +145,8 @@ impl Reader {
     /// The bcrypt hash of the user's password, to compare with the password that a client sends.
     ///
     /// # Errors
-    /// [`Error::AuthNotEnabled`], [`Error::AuthFailed`] for an unknown user, or [`Error::NoPasswordUser`].
+    /// [`Error::AuthNotEnabled`], [`Error::AuthFailed`] for an unknown user, or
+    /// [`Error::NoPasswordUser`].
     pub fn password_hash(&self, name: &str) -> Result<Bytes, Error> {
         if !self.is_enabled() {
             return Err(Error::AuthNotEnabled);
@@ -155,7 +160,7 @@ impl Reader {
 }
 
 impl Checks<'_> {
-    /// The same checks with the answers of etcd 3.5 and 3.6 for ranges that end before they begin.
+    /// The same checks with the results of etcd 3.5 and 3.6 for ranges that end before they begin.
     #[must_use]
     pub fn before_3_7(self) -> Self {
         Self { trees: Default::default(), ties: Ties::ByArrival, ..self }
@@ -176,7 +181,10 @@ impl Checks<'_> {
             return Err(Error::AuthOldRevision);
         }
         let account = self.account.ok_or(Error::PermissionDenied)?;
-        let range_end = if known_bug!("73499") && range_end == [0] { &[] } else { range_end };
+        let mut range_end = range_end;
+        if known_bug!("open-range-checked-as-key") && range_end == [0] {
+            range_end = &[];
+        }
         let is_permitted = account.is_root
             || self.state.intervals(access).cover(&account.user.roles, key, range_end)
                 && (!is_reversed(key, range_end)
@@ -193,12 +201,13 @@ impl Checks<'_> {
         })
     }
 
-    /// Whether the user may read or write each of some keys, such as the keys of a lease. `next` returns the first of these
-    /// keys at or after a given one. All keys in a permitted interval are skipped at once, so `next` is not called for each
-    /// key.
+    /// Whether the user may read or write each of some keys, such as the keys of a lease. `next`
+    /// returns the first of these keys at or after a given one. All keys in a permitted interval
+    /// are skipped at once, so `next` is not called for each key.
     ///
     /// # Errors
-    /// As [`Reader::check_range`]. Root is never refused, not even with an old revision, as in etcd.
+    /// As [`Reader::check_range`]. Root is never refused, not even with an old revision, as in
+    /// etcd.
     pub fn each_key<'k>(
         &self,
         access: Access,

@@ -1,15 +1,17 @@
 //! The requests about users and roles as log entries have them.
 //!
-//! Their fields are declared as strings, but members of etcd 3.5 and 3.6 propose, apply and store any bytes in them. The
-//! generated messages refuse text that is not UTF-8, so these are decoded in their place.
-// DIFF(etcd): 3.7 stops at an entry with such text, and at a stored user who has a role with such a name.
+//! Their fields are declared as strings, but members of etcd 3.5 and 3.6 propose, apply and store
+//! any bytes in them. The generated messages reject text that is not UTF-8, so these are decoded in
+//! their place.
+// DIFF(etcd): 3.7 stops at an entry with such text, and at a stored user who has a role with such a
+// name.
 
 use api::authpb::{Permission, UserAddOptions};
 use bytes::Bytes;
 use gotext::base64::{self, Alphabet};
 use prost::Message;
 
-/// The longest name of a user or role, in bytes. The name is the key of its row.
+/// The longest name of a user or role, in bytes. The name is the key of its record.
 pub const NAME_BYTES_MAX: usize = bolt::KEY_BYTES_MAX;
 
 /// Decodes the `hashedPassword` of a request as Go's `base64.StdEncoding` does.
@@ -61,8 +63,8 @@ pub(crate) struct ChangePassword {
     pub(crate) hashed_password: Bytes,
 }
 
-/// `InternalAuthenticateRequest`, without the password, which the proposer has checked. The proposer draws the token from
-/// letters.
+/// `InternalAuthenticateRequest`, without the password, which the proposer has checked. The
+/// proposer draws the token from letters.
 #[derive(Message)]
 #[prost(skip_debug)]
 pub(crate) struct Authenticate {

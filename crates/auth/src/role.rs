@@ -10,13 +10,14 @@ use prost::encoding::message;
 /// The number of the field `keyPermission` of `authpb.Role`.
 const PERMISSION_FIELD: u32 = 2;
 
-/// A role as its row, with the permissions in the order of their keys.
+/// A role as its record, with the permissions in the order of their keys.
 ///
-/// Each change stores the whole row, as in etcd. It encodes only the permissions that change, and copies the other bytes.
+/// Each change stores the whole record, as in etcd. It encodes only the permissions that change,
+/// and copies the other bytes.
 pub(crate) struct Role {
     pub(crate) name: Bytes,
     pub(crate) row: Bytes,
-    /// Where the field of each permission begins in the row, and then the row's length.
+    /// Where the field of each permission begins in the record, and then the record's length.
     offsets: Vec<usize>,
 }
 
@@ -32,7 +33,8 @@ impl Role {
         self.offsets.len() - 1
     }
 
-    /// The permissions at these positions. Their keys are slices of the row, so whatever outlasts the role must copy them.
+    /// The permissions at these positions. Their keys are slices of the record, so whatever
+    /// outlasts the role must copy them.
     pub(crate) fn permissions(&self, places: Range<usize>) -> impl Iterator<Item = Permission> {
         places.map(|place| self.decode(self.offsets[place]))
     }
@@ -47,8 +49,8 @@ impl Role {
             .expect("`splice` has encoded a permission here")
     }
 
-    /// The positions of the permissions whose first key is `key`. If there is none, the range is empty, and starts at the
-    /// position at which such a permission would be inserted.
+    /// The positions of the permissions whose first key is `key`. If there is none, the range is
+    /// empty, and starts at the position at which such a permission would be inserted.
     pub(crate) fn places_of(&self, key: &[u8]) -> Range<usize> {
         let offsets = &self.offsets[..self.len()];
         let first = offsets.partition_point(|offset| self.decode(*offset).key < *key);

@@ -1,16 +1,18 @@
-//! An ordered map whose clones share their memory.
+//! A persistent ordered map: a copy-on-write B-tree whose clones share structure.
 //!
-//! Readers keep the users and roles of their revision, so each change is made to a clone. In this B-tree, that copies only
-//! the nodes on the way to the changed key.
+//! Readers keep the users and roles of their revision, so each change is made to a clone. In this
+//! B-tree, that copies only the nodes on the path to the changed key.
 
 use std::sync::Arc;
 
-/// The most entries in a node. Nodes are split, and dropped when they are empty, but never joined.
+/// The maximum number of entries in a node. Nodes are split, and dropped when they are empty, but
+/// never merged.
 const ENTRIES_MAX: usize = 16;
 
 /// A value of a [`SharedMap`].
 pub(crate) trait Value: Clone {
-    /// The order by which [`SharedMap::select`] skips nodes. By default, all values have the same rank.
+    /// The order by which [`SharedMap::select`] skips nodes. By default, all values have the same
+    /// rank.
     fn outranks(&self, _other: &Self) -> bool {
         false
     }
@@ -39,7 +41,8 @@ impl<K, V> Default for SharedMap<K, V> {
 }
 
 impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
-    /// The last entry whose key `is_early`. That must hold for all keys up to some key, and for no later one.
+    /// The last entry whose key `is_early`. That must hold for all keys up to some key, and for no
+    /// later one.
     pub(crate) fn last(&self, is_early: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
         let mut entries = &self.entries;
         loop {
@@ -61,8 +64,8 @@ impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
         (found.as_ref() == key).then_some(value)
     }
 
-    /// The entries whose key `is_early` and whose value `is_high`, in the order of the keys. If a value is high, all values
-    /// that it does not outrank must be high, too.
+    /// The entries whose key `is_early` and whose value `is_high`, in the order of the keys. If a
+    /// value is high, all values that it does not outrank must be high, too.
     pub(crate) fn select(
         &self,
         is_early: impl Fn(&K) -> bool,

@@ -1,4 +1,4 @@
-//! The store of users and roles, in the database and in memory.
+//! The auth store: users and roles, in the backend and in memory.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct Store {
 pub enum Answer {
     /// The request was applied.
     Done,
-    /// A user has logged in.
+    /// A user has authenticated.
     Authenticated {
         /// The user.
         user: Arc<str>,
@@ -55,17 +55,17 @@ pub enum Answer {
 /// Why users and roles could not be read; the caller stops the process.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The database is damaged or the disk failed.
+    /// The database is corrupted or the disk failed.
     #[error(transparent)]
     Backend(#[from] backend::Error),
-    /// A row does not contain a valid user or role.
+    /// A record does not contain a valid user or role.
     #[error("failed to unmarshal {message} {name:?}: {reason}")]
     Damaged {
-        /// The type that the row should have: `authpb.User` or `authpb.Role`.
+        /// The type that the record should have: `authpb.User` or `authpb.Role`.
         message: &'static str,
-        /// The row's key.
+        /// The record's key.
         name: String,
-        /// Why the row cannot be decoded.
+        /// Why the record cannot be decoded.
         reason: DecodeError,
     },
 }
@@ -74,7 +74,7 @@ impl Store {
     /// Reads users and roles from the database. A new database gets its first revision.
     ///
     /// # Errors
-    /// If the database is damaged or its disk failed.
+    /// If the database is corrupted or its disk failed.
     pub fn restore(backend: &mut Backend) -> Result<Self, RestoreError> {
         let is_enabled = backend.get(Bucket::Auth, AUTH_ENABLED_KEY)?.as_deref() == Some(&[1]);
         let revision = backend.get(Bucket::Auth, AUTH_REVISION_KEY)?.unwrap_or_default();
@@ -82,8 +82,11 @@ impl Store {
         let mut state = AuthState { is_enabled, revision, ..AuthState::default() };
         for stored in rows::<authpb::Role>(backend, Bucket::AuthRoles, "authpb.Role")? {
             let role = Role::new(stored.name).splice(0..0, &stored.key_permission);
-            let gained = if known_bug!("14409") { &[] } else { &stored.key_permission[..] };
-            state.put_role(role, &[], gained);
+            if known_bug!("permissions-lost-on-restart") {
+                state.put_role(role, &[], &[]);
+                continue;
+            }
+            state.put_role(role, &[], &stored.key_permission);
         }
         for user in rows::<User>(backend, Bucket::AuthUsers, "authpb.User")? {
             state.put_user(user);
@@ -124,12 +127,12 @@ impl Store {
         &self.reader
     }
 
-    /// Applies a committed request about users, roles or authentication. `id` is the id of the request, `index` the
-    /// index of its entry.
+    /// Applies a committed request about users, roles or authentication. `id` is the ID of the
+    /// request, `index` the index of its entry.
     ///
     /// # Errors
-    /// The outer error if the request cannot be decoded; nothing has changed then. The inner one is the refusal that the
-    /// client gets.
+    /// The outer error if the request cannot be decoded; nothing has changed then. The inner one is
+    /// the refusal that the client gets.
     ///
     /// # Panics
     /// If the request is of another kind.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
-/// The token of a user who has logged in. It is a secret, so `Debug` shows only its fingerprint.
+/// The token of an authenticated user. It is a secret, so `Debug` shows only its fingerprint.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Token(Arc<str>);
 

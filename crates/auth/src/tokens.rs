@@ -8,18 +8,19 @@ use rustc_hash::FxHashMap;
 
 use crate::Token;
 
-/// The maximum number of tokens. If there are more, those that were unused for the longest time are dropped, and their users
-/// have to log in again.
+/// The maximum number of tokens. Beyond it, the least recently used ones are evicted, and their
+/// users must authenticate again.
 const TOKENS_MAX: usize = 1 << 18;
 
-/// A token that is used more often than this is not renewed each time. In return, each token lives this much longer. etcd too
-/// looks for expired tokens only once a second.
+/// A token that is used more often than this is not renewed each time. In return, each token lives
+/// this much longer. etcd too looks for expired tokens only once a second.
 const RESOLUTION: Duration = Duration::from_secs(1);
 
-/// A change of tokens caused by a committed entry. Each member learns of all tokens, so a token is valid on every member.
+/// A change of tokens caused by a committed entry. Each member learns of all tokens, so a token is
+/// valid on every member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenChange {
-    /// A user has logged in.
+    /// A user has authenticated.
     Assigned {
         /// The token that the client will send.
         token: Token,
@@ -34,9 +35,9 @@ pub enum TokenChange {
     Enabled,
 }
 
-/// The valid tokens and their users. Using a token extends its life.
+/// The valid tokens and their users. Using a token refreshes its TTL.
 ///
-/// `now` may come from any clock that never goes back.
+/// `now` may come from any monotonic clock.
 #[derive(Debug)]
 pub struct Tokens {
     ttl: Duration,
@@ -99,7 +100,7 @@ impl Tokens {
         self.held.insert(token, Held { user, renewed_at: now, renewal: self.renewals });
     }
 
-    /// Finds the user of a token, and extends the life of the token.
+    /// Finds the user of a token, and refreshes the token's TTL.
     pub fn look_up(&mut self, token: &str, now: Duration) -> Option<Arc<str>> {
         let held = self.held.get_mut(token)?;
         if is_expired(held.renewed_at, self.ttl, now) {

@@ -1,4 +1,4 @@
-//! Alarms, which tell that a member is out of space or has damaged data.
+//! The NOSPACE and CORRUPT alarms.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -10,7 +10,8 @@ use prost::Message;
 
 use crate::RestoreError;
 
-/// The value of an alarm's row while it is [lapsed](Alarms::is_lapsed). etcd writes no value, and reads none.
+/// The value of an alarm's record while it is [lapsed](Alarms::is_lapsed). etcd writes no value,
+/// and reads none.
 const LAPSED: &[u8] = b"lapsed";
 
 /// The raised alarms, each for one member and one type (`AlarmType` on the wire: 1
@@ -27,14 +28,16 @@ impl Alarms {
     /// Reads the alarms from the backend.
     ///
     /// # Errors
-    /// If the database is damaged.
+    /// If the database is corrupted.
     pub fn restore(backend: &Backend) -> Result<Self, RestoreError> {
         let mut alarms = Self::default();
         let mut damaged = None;
         backend.reader().scan(Bucket::Alarm, &[], &[], 0, |key, value| match decode(key) {
             Some((member_id, alarm)) => {
                 alarms.raised.insert((alarm, member_id));
-                alarms.lapsed.extend((value == LAPSED).then_some(alarm));
+                if value == LAPSED {
+                    alarms.lapsed.insert(alarm);
+                }
                 ControlFlow::Continue(())
             }
             None => {
@@ -62,7 +65,7 @@ impl Alarms {
         is_new
     }
 
-    /// Ends an alarm of exactly this member and type. Returns whether it was raised.
+    /// Disarms an alarm of exactly this member and type. Returns whether it was raised.
     pub fn deactivate(&mut self, member_id: u64, alarm: i32, backend: &mut Backend) -> bool {
         let was_raised = self.raised.remove(&(alarm, member_id));
         if was_raised {
@@ -74,7 +77,8 @@ impl Alarms {
         was_raised
     }
 
-    /// Lets the alarms of all other types lapse, because this type has got its first alarm or lost its last.
+    /// Lets the alarms of all other types lapse, because this type has got its first alarm or lost
+    /// its last.
     pub fn lapse_others(&mut self, changed: i32, backend: &mut Backend) {
         for &(alarm, member_id) in self.raised.iter().filter(|(alarm, _)| *alarm != changed) {
             self.lapsed.insert(alarm);
@@ -82,8 +86,10 @@ impl Alarms {
         }
     }
 
-    /// Whether members of etcd 3.5 apply entries in spite of the alarms of this type, because the other type has changed since.
-    // DIFF(etcd): 3.5 forgets this when it restarts, and then differs from the members that have not.
+    /// Whether members of etcd 3.5 apply entries in spite of the alarms of this type, because the
+    /// other type has changed since.
+    // DIFF(etcd): 3.5 forgets this when it restarts, and then differs from the members that have
+    // not.
     pub fn is_lapsed(&self, alarm: i32) -> bool {
         self.lapsed.contains(&alarm)
     }
@@ -112,8 +118,8 @@ fn encode(member_id: u64, alarm: i32) -> Vec<u8> {
     AlarmMember { member_id, alarm }.encode_to_vec()
 }
 
-/// Decodes the member and the type of an alarm. `None` if [`encode`] gives other bytes, which etcd has never written and which
-/// [`Alarms::deactivate`] could not delete.
+/// Decodes the member and the type of an alarm. `None` if [`encode`] gives other bytes, which etcd
+/// has never written and which [`Alarms::deactivate`] could not delete.
 pub(crate) fn decode(key: &[u8]) -> Option<(u64, i32)> {
     let AlarmMember { member_id, alarm } = AlarmMember::decode(key).ok()?;
     (encode(member_id, alarm) == key).then_some((member_id, alarm))

@@ -1,7 +1,9 @@
-//! Keeps the voters that a move or a takeover has left behind from adding themselves again with `--join`.
+//! A denylist that keeps the old voters from rejoining with `--join` after a switchover or a
+//! failover.
 //!
-//! Their peer URLs are *barred* until an operator gives them to a member. The URLs are in a row of the database, so they outlast the
-//! disks and the flags of all members. etcd ignores that row, and the mark on the removal that writes it.
+//! Their peer URLs are barred until an operator assigns them to a member. The list is stored in the
+//! database, so it survives the replacement of all members' disks and flags. etcd ignores that
+//! record, and the marker on the removal that writes it.
 
 use std::collections::BTreeSet;
 
@@ -38,24 +40,27 @@ impl Cluster {
         peer_urls.iter().any(|url| self.barred.contains(url))
     }
 
-    /// Bars the voters of `old` that this cluster, which takes over from it, does not have. The bars of `old` stay.
+    /// Bars the voters of `old`, the cluster before a failover, that this cluster does not have.
+    /// The denylist of `old` is kept.
     pub fn bar_voters_of(&mut self, old: &Self, backend: &mut Backend) {
         let urls = old.voters().flat_map(|voter| &voter.peer_urls);
         self.barred.extend(urls.chain(&old.barred).cloned());
         self.save_bars(backend);
     }
 
-    /// The body of the peer page `/members`. Its last entry also has the barred URLs, in a field that other releases skip.
+    /// The body of the peer endpoint `/members`. Its last entry also has the barred URLs, in a
+    /// field that other releases skip.
     // DIFF(etcd): etcd bars no URLs.
     pub fn to_page(&self) -> String {
         let list = members_to_json(self.members());
-        let Some(head) = list.strip_suffix("}]").filter(|_| !self.barred.is_empty()) else {
+        if self.barred.is_empty() {
             return list;
-        };
+        }
+        let Some(head) = list.strip_suffix("}]") else { return list };
         format!("{head},\"barredPeerURLs\":{}}}]", self.bars_to_json())
     }
 
-    /// Reads the page `/members` of any release.
+    /// Reads the endpoint `/members` of any release.
     ///
     /// # Errors
     /// If the bytes are not the JSON of a list of members.
@@ -66,7 +71,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Reads the row. It can name members, if a release that ignores it has applied their addition.
+    /// Reads the record. It can name members, if a release that ignores it has applied their
+    /// addition.
     pub(crate) fn load_bars(&mut self, reader: &Reader) -> Result<(), RestoreError> {
         let Some(row) = reader.get(Bucket::Cluster, BARRED_KEY)? else { return Ok(()) };
         self.barred = serde_json::from_slice::<BTreeSet<String>>(&row).unwrap_or_default();
@@ -74,7 +80,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Writes the row, without the URLs that members have.
+    /// Writes the record, without the URLs that members have.
     pub(crate) fn save_bars(&mut self, backend: &mut Backend) {
         self.lift_bars_of_members();
         if self.barred.is_empty() {

@@ -1,4 +1,5 @@
-//! The cluster at a member's first start: from `--initial-cluster` alone, or with the ids of a cluster that runs already.
+//! The cluster at a member's first start: from `--initial-cluster` alone, or with the IDs of a
+//! cluster that runs already.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ impl Cluster {
     /// are added there when the first entries of the log are applied.
     ///
     /// # Errors
-    /// If two members get the same id.
+    /// If two members get the same ID.
     pub fn bootstrap(initial: &InitialCluster, token: &str) -> Result<Self, InitialError> {
         let mut cluster = Self::default();
         for (name, urls) in &initial.members {
@@ -29,8 +30,9 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns the names that must be resolved before [`Cluster::assign_ids`]: each `host:port` whose host is a name, from
-    /// members for which the other cluster has no member with the same URLs.
+    /// Returns the names that must be resolved before [`Cluster::assign_ids`]: each `host:port`
+    /// whose host is a name, from members for which the other cluster has no member with the same
+    /// URLs.
     #[must_use]
     pub fn names_to_resolve(&self, existing: &Self) -> BTreeSet<String> {
         let lone = |some: &Self, others: &Self| {
@@ -44,7 +46,7 @@ impl Cluster {
         lone(self, existing).into_iter().chain(lone(existing, self)).collect()
     }
 
-    /// Takes over the ids of a running cluster's members, which are recognized by their peer URLs.
+    /// Adopts the IDs of a running cluster's members, which are recognized by their peer URLs.
     ///
     /// # Errors
     /// If the members are not the same.

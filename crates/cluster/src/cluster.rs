@@ -1,4 +1,5 @@
-//! The members and the version of the cluster. [`conf_change`](crate::conf_change) changes the members.
+//! The members and the version of the cluster. [`conf_change`](crate::conf_change) changes the
+//! members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use crate::proposal::{is_decided, learner_limit};
 use crate::releases::{LAST_ALARM_DECIDES, OLD_ENTRIES_REPLAYED};
 use crate::{Attributes, Member, Version};
 
-/// The value of each row in bucket `members_removed`, whose keys are ids.
+/// The value of each record in bucket `members_removed`, whose keys are IDs.
 pub const MEMBERS_REMOVED_VALUE: &[u8] = b"removed";
 /// How many learners a cluster may have, unless `--max-learners` says otherwise.
 const LEARNERS_MAX: usize = 1;
@@ -41,17 +42,17 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Creates a cluster from the id and the members that another member has reported.
+    /// Creates a cluster from the ID and the members that another member has reported.
     pub fn from_members(cluster_id: u64, members: impl IntoIterator<Item = Member>) -> Self {
         let members = members.into_iter().map(|member| (member.id, member)).collect();
         Self { cluster_id, members, ..Self::default() }
     }
 
-    /// Reads the cluster from the backend. The ids of this member and of the cluster are in the log;
-    /// [`Cluster::set_ids`] adds them.
+    /// Reads the cluster from the backend. The IDs of this member and of the cluster are in the
+    /// WAL; [`Cluster::set_ids`] adds them.
     ///
     /// # Errors
-    /// If the database is damaged.
+    /// If the database is corrupted.
     pub fn restore(backend: &Backend) -> Result<Self, RestoreError> {
         let reader = backend.reader();
         let (members, removed) = persist::load_members(&reader)?;
@@ -66,7 +67,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Sets the ids of this member and of the cluster.
+    /// Sets the IDs of this member and of the cluster.
     pub fn set_ids(&mut self, local_id: u64, cluster_id: u64) {
         self.local_id = local_id;
         self.cluster_id = cluster_id;
@@ -93,37 +94,38 @@ impl Cluster {
         is_decided(self.version) && LAST_ALARM_DECIDES.concerns(self.version)
     }
 
-    /// Whether this member's files may go back to a release that must not find changes of the members after the last snapshot.
+    /// Whether this member's files may be rolled back to a release that must not find membership
+    /// changes after the last snapshot.
     pub fn must_snapshot_changes(&self) -> bool {
         is_decided(self.version) && OLD_ENTRIES_REPLAYED.concerns(self.version)
     }
 
-    /// This member's id.
+    /// This member's ID.
     pub fn local_id(&self) -> u64 {
         self.local_id
     }
 
-    /// The cluster's id.
+    /// The cluster's ID.
     pub fn id(&self) -> u64 {
         self.cluster_id
     }
 
-    /// The members by ascending id.
+    /// The members by ascending ID.
     pub fn members(&self) -> impl ExactSizeIterator<Item = &Member> + Clone {
         self.members.values()
     }
 
-    /// The members that have a vote, by ascending id.
+    /// The voting members, by ascending ID.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| !member.is_learner)
     }
 
-    /// Whether so many voters are more than half of all.
+    /// Whether this many voters are a majority.
     pub fn is_quorum(&self, voters: usize) -> bool {
         crate::is_majority(voters, self.voters().count())
     }
 
-    /// The member with this id.
+    /// The member with this ID.
     pub fn member(&self, id: u64) -> Option<&Member> {
         self.members.get(&id)
     }
@@ -133,17 +135,17 @@ impl Cluster {
         self.members.values().find(|member| member.name == name)
     }
 
-    /// Whether a member with this id was removed.
+    /// Whether a member with this ID was removed.
     pub fn is_removed(&self, id: u64) -> bool {
         self.removed.contains(&id)
     }
 
-    /// The ids of removed members, ascending.
+    /// The IDs of removed members, ascending.
     pub fn removed(&self) -> impl Iterator<Item = u64> {
         self.removed.iter().copied()
     }
 
-    /// Whether this member has no vote.
+    /// Whether this member is a learner.
     pub fn is_local_learner(&self) -> bool {
         self.member(self.local_id).is_some_and(|member| member.is_learner)
     }
@@ -163,12 +165,13 @@ impl Cluster {
         self.version
     }
 
-    /// The state of the cluster's downgrade. It says whether a downgrade is enabled, and to which version.
+    /// The state of the cluster's downgrade. It says whether a downgrade is enabled, and to which
+    /// version.
     pub fn downgrade(&self) -> &Downgrade {
         &self.downgrade
     }
 
-    /// Whether a server of this version may be in the cluster; the text of the error is etcd's.
+    /// Whether a server of this version may be in the cluster; the error message is etcd's.
     ///
     /// # Errors
     /// If the cluster is at a later version than the server.
@@ -181,7 +184,8 @@ impl Cluster {
         }
     }
 
-    /// The members as raft's configuration. etcd makes no joint changes, so there is only this one configuration.
+    /// The members as Raft's configuration. etcd makes no joint changes, so there is only this one
+    /// configuration.
     pub fn conf_state(&self) -> ConfState {
         persist::conf_state_of_members(&self.members)
     }
@@ -222,7 +226,8 @@ impl Cluster {
         backend.put(Bucket::Cluster, persist::CLUSTER_VERSION_KEY, text);
     }
 
-    /// Applies the start or the end of a downgrade. A target that is not a version ends the current downgrade.
+    /// Applies the start or the end of a downgrade. A target that is not a version ends the current
+    /// downgrade.
     pub fn set_downgrade(&mut self, mut downgrade: Downgrade, backend: &mut Backend) {
         if !downgrade.enabled || Version::parse(&downgrade.target_version).is_none() {
             downgrade = Downgrade::default();
@@ -236,11 +241,11 @@ impl Cluster {
         persist::save_conf_state(&self.conf_state(), backend);
     }
 
-    /// Replaces all members in the backend, including the removed and the barred ones, by those of this cluster.
-    /// This is meant for a snapshot from which a new cluster starts.
+    /// Replaces all members in the backend, including the removed and the barred ones, by those of
+    /// this cluster. This is meant for a snapshot from which a new cluster starts.
     ///
     /// # Errors
-    /// If the database is damaged.
+    /// If the database is corrupted.
     pub fn replace_members(&self, backend: &mut Backend) -> Result<(), RestoreError> {
         persist::trim_members(backend)?;
         backend.delete(Bucket::Cluster, BARRED_KEY);

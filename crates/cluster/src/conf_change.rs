@@ -1,4 +1,4 @@
-//! Changes of the membership: their checks, and their effect on the members and the backend.
+//! Validates membership changes, and applies them to the member list and the backend.
 
 use backend::Backend;
 use known_bugs::known_bug;
@@ -8,25 +8,26 @@ use crate::bars::FOR_GOOD;
 use crate::member::Context;
 use crate::{Cluster, JsonError, Member, persist};
 
-/// Why a configuration change is refused.
+/// Why a configuration change is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfChangeError {
-    /// The member with this id was removed, and ids are never used again.
+    /// The member with this ID was removed, and IDs are never used again.
     #[error("membership: ID removed")]
     IdRemoved,
-    /// There already is a member with this id.
+    /// There already is a member with this ID.
     #[error("membership: ID exists")]
     IdExists,
-    /// There is no member with this id.
+    /// There is no member with this ID.
     #[error("membership: ID not found")]
     IdNotFound,
     /// Another member has the URL.
     #[error("membership: peerURL exists")]
     PeerUrlExists,
-    /// No member with a vote would be left. This is possible although each change is checked before it is proposed.
+    /// No voter would be left. This is possible although each change is checked before it is
+    /// proposed.
     #[error("membership: the last voting member can't be removed")]
     LastVoter,
-    /// The member to promote already has a vote.
+    /// The member to promote is already a voter.
     #[error("membership: can only promote a learner member")]
     MemberNotLearner,
     /// There would be more learners than allowed.
@@ -45,7 +46,7 @@ pub enum ConfChangeError {
 pub enum MembershipChange {
     /// A new member, voter or learner.
     Added(Member),
-    /// A learner got its vote.
+    /// A learner was promoted.
     Promoted(u64),
     /// A member was removed.
     Removed(u64),
@@ -57,8 +58,8 @@ impl Cluster {
     /// Checks a change against the current members.
     ///
     /// # Errors
-    /// See [`ConfChangeError`]. A change from the log that is refused must still be passed to raft,
-    /// with node id 0, so that it counts as done.
+    /// See [`ConfChangeError`]. A change from the log that is rejected must still be passed to
+    /// Raft, with node ID 0, so that it counts as done.
     pub fn validate_conf_change(&self, change: &ConfChange) -> Result<(), ConfChangeError> {
         self.plan(change).map(drop)
     }
@@ -87,14 +88,15 @@ impl Cluster {
                 self.expect_new_urls(&context.member)?;
                 let is_learner = change.change_type == ConfChangeType::AddLearnerNode;
                 if is_learner && context.member.is_learner {
-                    self.expect_room_for_learner()?;
+                    self.expect_learner_slot()?;
                 }
                 expect_id(id, &context.member)?;
                 Ok(MembershipChange::Added(context.member))
             }
             ConfChangeType::RemoveNode => {
                 current.ok_or(ConfChangeError::IdNotFound)?;
-                // DIFF(etcd): in etcd, raft panics at such a change, on every member and again at each start.
+                // DIFF(etcd): in etcd, Raft panics at such a change, on every member and again at
+                // each start.
                 if self.is_last_voter(id) {
                     return Err(ConfChangeError::LastVoter);
                 }
@@ -105,9 +107,12 @@ impl Cluster {
                 let update = Member::from_json(&change.context)?;
                 expect_id(id, &update)?;
                 self.expect_new_urls(&update)?;
-                // Only the URLs change: the context does not tell whether the member has a vote (etcd issue 21694).
+                // Only the URLs change: the context does not tell whether the member has a vote
+                // (etcd issue 21694).
                 member.peer_urls = update.peer_urls;
-                member.is_learner &= !known_bug!("21694");
+                if known_bug!("update-promotes-learner") {
+                    member.is_learner = false;
+                }
                 Ok(MembershipChange::Updated(member))
             }
         }
@@ -121,7 +126,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn expect_room_for_learner(&self) -> Result<(), ConfChangeError> {
+    fn expect_learner_slot(&self) -> Result<(), ConfChangeError> {
         let learners = self.members.values().filter(|member| member.is_learner).count();
         if learners >= self.learner_limit() {
             return Err(ConfChangeError::TooManyLearners);
@@ -149,12 +154,14 @@ impl Cluster {
                     .get_mut(id)
                     .expect("the change was planned for an existing member");
                 member.is_learner = false;
-                if !known_bug!("19557") {
-                    persist::save_member(member, backend);
+                if known_bug!("promotion-not-persisted") {
+                    return Ok(planned);
                 }
+                persist::save_member(member, backend);
             }
             MembershipChange::Removed(id) => {
-                let leaving = self.member(*id).filter(|_| change.context == FOR_GOOD).cloned();
+                let leaving =
+                    if change.context == FOR_GOOD { self.member(*id).cloned() } else { None };
                 self.drop_member(*id, backend);
                 if let Some(member) = leaving {
                     self.barred.extend(member.peer_urls);

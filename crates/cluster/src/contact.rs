@@ -1,10 +1,10 @@
-//! What `/version` on a peer port tells about the role of its member.
+//! A member's role, as reported by `/version` on its peer port.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{hex, hex_id};
 
-/// What answers at the peer URLs of a member.
+/// What responds at the peer URLs of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Contact {
@@ -13,14 +13,14 @@ pub enum Contact {
     Silent,
     /// A member without `--standby`.
     Ordinary,
-    /// A member with `--standby`, in the cluster with this id.
+    /// A member with `--standby`, in the cluster with this ID.
     Standby(#[serde(with = "hex_id")] u64),
-    /// A member with `--standby` that is deciding about a takeover, or has accepted one.
+    /// A member with `--standby` that is deciding about a failover, or has accepted one.
     Busy,
 }
 
 impl Contact {
-    /// The header with which a member answers in this way.
+    /// The header with which a member responds in this way.
     #[must_use]
     pub fn to_header(self) -> Option<String> {
         match self {
@@ -30,7 +30,7 @@ impl Contact {
         }
     }
 
-    /// Reads the header of an answer. One that is not understood holds a takeover up.
+    /// Parses the response header. An unknown value blocks a failover.
     #[must_use]
     pub fn from_header(header: Option<&[u8]>) -> Self {
         let Some(header) = header else { return Self::Ordinary };

@@ -1,7 +1,8 @@
-//! Compares the hashes of members' keys: which revision to ask for, which answers are comparable, and who has the majority.
+//! Compares the hashes of members' keys: which revision to ask for, which answers are comparable,
+//! and who has the majority.
 //!
-//! The corruption checks, self-healing, the doctor, the migration and the backups all follow these rules. Each of them
-//! decides whose votes count, and what follows from a difference.
+//! The corruption checks, self-healing, the doctor, the migration and the backups all follow these
+//! rules. Each of them decides whose votes count, and what follows from a difference.
 
 use std::cmp::Reverse;
 
@@ -10,14 +11,16 @@ pub const NEWEST: i64 = 0;
 
 /// The revision to ask others for, to compare data that stands at `revision`.
 ///
-/// The revision of a compaction is of no use: a member that has run the compaction repeats the hash from before it, and older
-/// releases of etcd refuse the request. A caller that cannot foresee this asks again for [`NEWEST`].
+/// The revision of a compaction is of no use: a member that has run the compaction repeats the hash
+/// from before it, and older releases of etcd reject the request. A caller that cannot foresee this
+/// asks again for [`NEWEST`].
 #[must_use]
 pub fn revision_to_ask(revision: i64, compact_revision: i64) -> i64 {
     if revision == compact_revision { NEWEST } else { revision }
 }
 
-/// The revision that a member at `current` has hashed when it was `asked`. etcd 3.5 leaves that out of its answer.
+/// The revision that a member at `current` has hashed when it was `asked`. etcd 3.5 leaves that out
+/// of its response.
 #[must_use]
 pub fn hashed_revision(asked: i64, current: i64) -> i64 {
     if asked == NEWEST { current } else { asked }
@@ -54,7 +57,8 @@ impl Hash {
     }
 }
 
-/// Groups the ids of members by their votes. The largest group comes first, and among equals the one that has voted first.
+/// Groups the IDs of members by their votes. The largest group comes first, and among equals the
+/// one that has voted first.
 pub fn tally<T: PartialEq>(votes: impl IntoIterator<Item = (u64, T)>) -> Vec<(T, Vec<u64>)> {
     let mut groups: Vec<(T, Vec<u64>)> = Vec::new();
     for (id, vote) in votes {

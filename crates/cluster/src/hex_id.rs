@@ -1,4 +1,4 @@
-//! Ids in our own JSON are hexadecimal texts, because many readers of JSON round numbers of 64 bits.
+//! IDs in our own JSON are hexadecimal strings, because many JSON parsers round 64-bit numbers.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serializer};

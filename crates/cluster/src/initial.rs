@@ -1,4 +1,4 @@
-//! The first members of a cluster, as given by `--initial-cluster`.
+//! The initial members of a cluster, as given by `--initial-cluster`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,7 +7,7 @@ use urls::{InitialError, Url};
 
 use crate::names::{self, Names};
 
-/// Names and peer URLs of the first members.
+/// Names and peer URLs of the initial members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InitialCluster {
     /// URLs by name, sorted.
@@ -15,8 +15,8 @@ pub struct InitialCluster {
 }
 
 impl InitialCluster {
-    /// Reads `name=url,name=url,...`; a name may occur more than once. Spaces around a name are ignored, because lists that
-    /// are written over several lines have them.
+    /// Reads `name=url,name=url,...`; a name may occur more than once. Spaces around a name are
+    /// ignored, because lists that are written over several lines have them.
     ///
     /// # Errors
     /// If a URL is not acceptable.
@@ -45,8 +45,8 @@ impl InitialCluster {
         urls
     }
 
-    /// Returns the names that must be resolved before [`InitialCluster::verify_bootstrap`]: each `host:port` whose host is a
-    /// name, if the two lists of URLs are not already the same.
+    /// Returns the names that must be resolved before [`InitialCluster::verify_bootstrap`]: each
+    /// `host:port` whose host is a name, if the two lists of URLs are not already the same.
     #[must_use]
     pub fn names_to_resolve(&self, name: &str, advertised: &[String]) -> BTreeSet<String> {
         let initial = self.members.get(name).map_or(&[][..], Vec::as_slice);
@@ -56,7 +56,7 @@ impl InitialCluster {
         names::named(advertised.iter().chain(initial))
     }
 
-    /// Checks the list for the start of a new cluster. `discovers` tells whether the members are
+    /// Checks the list for bootstrapping a new cluster. `discovers` tells whether the members are
     /// found by discovery.
     ///
     /// # Errors

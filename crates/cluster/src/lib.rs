@@ -1,13 +1,14 @@
 //! The replicated state of the cluster itself: its members, its version, and the raised alarms.
 //!
-//! Start with [`Cluster`], [`Member`], [`Alarms`] and [`Version`]; [`InitialCluster`] is for the first start, and
-//! [`Url`] is the type of all URLs. The apply thread owns the state, and other threads read clones. The crate checks
-//! and applies changes. It resolves no names and connects to no peers. [`hashes`] compares the data of members.
+//! Start with [`Cluster`], [`Member`], [`Alarms`] and [`Version`]; [`InitialCluster`] is for the
+//! first start, and [`Url`] is the type of all URLs. The apply thread owns the state, and other
+//! threads read clones. The crate checks and applies changes. It resolves no names and connects to
+//! no peers. [`hashes`] compares the data of members.
 //!
 //! The data in the backend has etcd's format: members are JSON with the same order of fields,
-//! escapes and omissions, and ids are unpadded hexadecimal. [`Cluster::v2_snapshot`] also
-//! writes the membership in the form of etcd's retired v2 store, which releases up to 3.6 read
-//! from `.snap` files.
+//! escapes and omissions, and IDs are unpadded hexadecimal. [`Cluster::v2_snapshot`] also writes
+//! the membership in the form of etcd's retired v2 store, which releases up to 3.6 read from
+//! `.snap` files.
 
 mod alarm;
 mod bars;

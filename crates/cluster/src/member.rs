@@ -1,4 +1,4 @@
-//! Members, their JSON, and the calculation of ids.
+//! Members, their JSON, and the calculation of IDs.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -6,8 +6,8 @@ use sha1::{Digest, Sha1};
 
 use crate::json::{put_string, put_strings};
 
-/// The name under which `etcdctl migrate shadow` adds its learner. A server of this name advertises no client URL, so no
-/// leader promotes it by itself.
+/// The name under which `etcdctl migrate shadow` adds its learner. A server of this name advertises
+/// no client URL, so no leader promotes it by itself.
 pub const SHADOW_NAME: &str = "quorate-shadow";
 
 /// Bytes that are not the JSON of a member.
@@ -27,11 +27,11 @@ pub struct Attributes {
 /// A member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Its id; see [`member_id`].
+    /// Its ID; see [`member_id`].
     pub id: u64,
     /// Where other members reach it.
     pub peer_urls: Vec<String>,
-    /// Whether it has no vote.
+    /// Whether it is a learner.
     pub is_learner: bool,
     /// Its name; empty until it has started for the first time.
     pub name: String,
@@ -39,7 +39,7 @@ pub struct Member {
     pub client_urls: Vec<String>,
 }
 
-/// An id of a member or of a cluster as etcd writes it: hexadecimal, not padded.
+/// An ID of a member or of a cluster as etcd writes it: hexadecimal, not padded.
 pub fn hex(id: u64) -> String {
     format!("{id:x}")
 }
@@ -50,13 +50,14 @@ impl Member {
         !self.name.is_empty()
     }
 
-    /// Whether the member has published its client URLs. Unlike [`Member::is_started`], this is false for a founder that has
-    /// never run, whose name comes from the flags of the others.
+    /// Whether the member has published its client URLs. Unlike [`Member::is_started`], this is
+    /// false for an initial member that has never run, whose name comes from the flags of the
+    /// others.
     pub fn is_published(&self) -> bool {
         !self.client_urls.is_empty()
     }
 
-    /// Its id in hexadecimal, as in keys and logs.
+    /// Its ID in hexadecimal, as in keys and logs.
     pub fn id_text(&self) -> String {
         hex(self.id)
     }
@@ -191,7 +192,7 @@ impl From<JsonMember> for Context {
     }
 }
 
-/// Calculates the id of a member from its sorted peer URLs and `salt`. The salt is the cluster's
+/// Calculates the ID of a member from its sorted peer URLs and `salt`. The salt is the cluster's
 /// token at bootstrap, and the time in decimal Unix seconds for a member that is added later.
 pub fn member_id(peer_urls: &[String], salt: &str) -> u64 {
     let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
@@ -204,7 +205,7 @@ pub fn member_id(peer_urls: &[String], salt: &str) -> u64 {
     first_8_bytes(&hash.finalize())
 }
 
-/// Calculates the id of a cluster from the ids of its first members, in ascending order.
+/// Calculates the ID of a cluster from the IDs of its initial members, in ascending order.
 pub fn cluster_id(members: impl IntoIterator<Item = u64>) -> u64 {
     let mut ids: Vec<u64> = members.into_iter().collect();
     ids.sort_unstable();

@@ -1,4 +1,4 @@
-//! Compares URLs of which one may have a name and the other one its address.
+//! Compares URLs where one may have a host name and the other its IP address.
 
 // Only the types of addresses are needed, not sockets.
 use core::net::{IpAddr, SocketAddr};
@@ -9,7 +9,8 @@ use urls::Url;
 /// The addresses for the names in URLs. The caller resolves the names before it compares URLs.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
-    /// For each `host:port` as it is written in a URL: its address, or why it could not be resolved.
+    /// For each `host:port` as it is written in a URL: its address, or why it could not be
+    /// resolved.
     known: BTreeMap<String, Result<SocketAddr, String>>,
 }
 
@@ -30,7 +31,8 @@ impl Names {
         }
     }
 
-    /// Checks that two lists of URLs are the same; the errors have etcd's texts. As in etcd, `localhost` is not resolved.
+    /// Checks that two lists of URLs are the same; the errors have etcd's messages. As in etcd,
+    /// `localhost` is not resolved.
     pub(crate) fn compare(&self, a: &[String], b: &[String]) -> Result<(), String> {
         if a.len() != b.len() {
             return Err(format!("len({}) != len({})", go_strings(a), go_strings(b)));
@@ -66,7 +68,8 @@ pub(crate) fn named<'a>(urls: impl IntoIterator<Item = &'a String>) -> BTreeSet<
     urls.filter(is_named).map(|url| url.address().to_owned()).collect()
 }
 
-/// Writes the IP address in a URL in its canonical form, so that the same address always has the same text.
+/// Writes the IP address in a URL in its canonical form, so that the same address always has the
+/// same text.
 fn normalized(url: &str) -> String {
     let Ok(url) = Url::parse(url) else { return url.to_owned() };
     let address = url.host_port().and_then(|(host, port)| match host.parse().ok()? {

@@ -1,4 +1,4 @@
-//! Reads and writes members, versions and raft's configuration in the backend.
+//! Reads and writes members, versions and Raft's configuration in the backend.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -14,22 +14,22 @@ use crate::{Downgrade, JsonError, MEMBERS_REMOVED_VALUE, Member, Url, Version, a
 
 pub(crate) const CLUSTER_VERSION_KEY: &[u8] = b"clusterVersion";
 const DOWNGRADE_KEY: &[u8] = b"downgrade";
-/// The key in bucket `meta` for raft's configuration, which is stored as JSON.
+/// The key in bucket `meta` for Raft's configuration, which is stored as JSON.
 pub const CONF_STATE_KEY: &[u8] = b"confState";
 const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
 
 /// Why the membership could not be read; the caller stops the process.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The database is damaged or the disk failed.
+    /// The database is corrupted or the disk failed.
     #[error(transparent)]
     Backend(#[from] backend::Error),
-    /// A row is not what etcd writes.
+    /// A record is not what etcd writes.
     #[error("couldn't read {bucket} from backend: key {key:?}: {reason}")]
     Damaged {
         /// The bucket's name.
         bucket: &'static str,
-        /// The row's key.
+        /// The record's key.
         key: String,
         /// What is wrong.
         reason: String,
@@ -51,12 +51,14 @@ fn parse_member(key: &[u8], value: &[u8]) -> Result<(u64, Member), String> {
     Ok((parse_member_key(key)?, member))
 }
 
-/// Whether all releases from 3.5 to 3.7 that may open the file can load this row. Rows that this crate does not read pass.
+/// Whether all releases from 3.5 to 3.7 that may open the file can load this record. Records that
+/// this crate does not read pass.
 #[must_use]
 pub fn is_loadable(bucket: Bucket, key: &[u8], value: &[u8]) -> bool {
     let is_known = |version: Version| version.cluster() <= Version::STORAGE_MAX;
     match (bucket, key) {
-        // Raft leaves the id 0 out of its configuration, and then finds that this differs from the stored one.
+        // Raft leaves the ID 0 out of its configuration, and then finds that this differs from the
+        // stored one.
         (Bucket::Members, _) => parse_member(key, value)
             .is_ok_and(|(id, member)| id != 0 && Url::parse_all(&member.peer_urls).is_ok()),
         (Bucket::MembersRemoved, _) => parse_member_key(key).is_ok(),
@@ -70,7 +72,7 @@ pub fn is_loadable(bucket: Bucket, key: &[u8], value: &[u8]) -> bool {
     }
 }
 
-/// Visits all rows of a bucket until one is wrong.
+/// Visits all records of a bucket until one is wrong.
 fn for_each(
     reader: &Reader,
     bucket: Bucket,
@@ -88,10 +90,10 @@ fn for_each(
     result
 }
 
-/// Reads the members, and the ids of the removed ones.
+/// Reads the members, and the IDs of the removed ones.
 ///
 /// # Errors
-/// If the database is damaged.
+/// If the database is corrupted.
 pub fn load_members(
     reader: &Reader,
 ) -> Result<(BTreeMap<u64, Member>, BTreeSet<u64>), RestoreError> {
@@ -117,7 +119,7 @@ pub(crate) fn remove_member(id: u64, backend: &mut Backend) {
     let key = hex(id);
     let mut writer = backend.write();
     writer.delete(Bucket::Members, key.as_bytes());
-    if known_bug!("13196") {
+    if known_bug!("removed-members-forgotten") {
         return;
     }
     let value = Bytes::from_static(MEMBERS_REMOVED_VALUE);
@@ -145,7 +147,7 @@ fn parse_version(text: &[u8]) -> Option<Version> {
 /// Reads the cluster's version; `None` until it is decided.
 ///
 /// # Errors
-/// If the database is damaged.
+/// If the database is corrupted.
 pub fn load_version(reader: &Reader) -> Result<Option<Version>, RestoreError> {
     let Some(text) = reader.get(Bucket::Cluster, CLUSTER_VERSION_KEY)? else { return Ok(None) };
     match parse_version(&text) {
@@ -189,7 +191,8 @@ pub(crate) fn save_downgrade(downgrade: &Downgrade, backend: &mut Backend) {
     backend.put(Bucket::Cluster, DOWNGRADE_KEY, json.into());
 }
 
-/// Encodes raft's configuration as JSON, without empty lists, and without `auto_leave` if it is unset.
+/// Encodes Raft's configuration as JSON, without empty lists, and without `auto_leave` if it is
+/// unset.
 pub fn conf_state_to_json(conf_state: &ConfState) -> String {
     let lists = [
         ("voters", &conf_state.voters),
@@ -235,11 +238,12 @@ pub fn conf_state_from_json(bytes: &[u8]) -> Result<ConfState, JsonError> {
     })
 }
 
-/// Returns raft's configuration according to the members in the file. The row that [`save_conf_state`] writes is not
-/// reliable: after a backup was restored, etcd leaves the old cluster's configuration there until the next change.
+/// Returns Raft's configuration according to the members in the file. The record that
+/// [`save_conf_state`] writes is not reliable: after a backup was restored, etcd leaves the old
+/// cluster's configuration there until the next change.
 ///
 /// # Errors
-/// If the database is damaged.
+/// If the database is corrupted.
 pub fn conf_state_of(file: &bolt::ReadTx) -> Result<ConfState, RestoreError> {
     let damaged = |err| RestoreError::Backend(backend::Error::Bolt(err));
     let mut members = BTreeMap::new();
@@ -270,21 +274,21 @@ pub(crate) fn conf_state_of_members(members: &BTreeMap<u64, Member>) -> ConfStat
 /// Whether authentication is enabled in the database.
 ///
 /// # Errors
-/// If the database is damaged.
+/// If the database is corrupted.
 pub fn is_auth_enabled(reader: &Reader) -> Result<bool, RestoreError> {
     Ok(reader.get(Bucket::Auth, AUTH_ENABLED_KEY)?.is_some_and(|value| value[..] == [1]))
 }
 
-/// Writes raft's configuration to bucket `meta`.
+/// Writes Raft's configuration to bucket `meta`.
 pub fn save_conf_state(conf_state: &ConfState, backend: &mut Backend) {
     backend.put(Bucket::Meta, CONF_STATE_KEY, conf_state_to_json(conf_state).into());
 }
 
-/// Reads what [`save_conf_state`] has written; `None` in databases from before etcd 3.5. It may be out of date, see
-/// [`conf_state_of`].
+/// Reads what [`save_conf_state`] has written; `None` in databases from before etcd 3.5. It may be
+/// out of date, see [`conf_state_of`].
 ///
 /// # Errors
-/// If the database is damaged.
+/// If the database is corrupted.
 pub fn load_conf_state(reader: &Reader) -> Result<Option<ConfState>, RestoreError> {
     let Some(json) = reader.get(Bucket::Meta, CONF_STATE_KEY)? else { return Ok(None) };
     match conf_state_from_json(&json) {
@@ -293,8 +297,8 @@ pub fn load_conf_state(reader: &Reader) -> Result<Option<ConfState>, RestoreErro
     }
 }
 
-/// Writes the storage version, which is the version whose data the backend holds; `None` removes the field, as etcd 3.5
-/// does not have it.
+/// Writes the storage version, which is the version whose data the backend holds; `None` removes
+/// the field, as etcd 3.5 does not have it.
 pub fn save_storage_version(version: Option<Version>, backend: &mut Backend) {
     match version {
         Some(version) => {
@@ -305,11 +309,11 @@ pub fn save_storage_version(version: Option<Version>, backend: &mut Backend) {
     }
 }
 
-/// Reads the storage version, which is the version whose data the backend holds; `None` in databases from before etcd 3.6, or
-/// if the value is not a version.
+/// Reads the storage version, which is the version whose data the backend holds; `None` in
+/// databases from before etcd 3.6, or if the value is not a version.
 ///
 /// # Errors
-/// If the database is damaged.
+/// If the database is corrupted.
 pub fn load_storage_version(reader: &Reader) -> Result<Option<Version>, RestoreError> {
     let text = reader.get(Bucket::Meta, STORAGE_VERSION_KEY)?;
     Ok(text.and_then(|text| parse_version(&text)))

@@ -1,4 +1,5 @@
-//! Which changes of the members this member proposes, so that members of etcd neither stop at them nor apply them differently.
+//! Restricts the membership changes that this member proposes, so that etcd members neither crash
+//! on them nor apply them differently.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +9,24 @@ use raft::{ConfChange, ConfChangeType};
 use crate::releases::{ONE_LEARNER, UPDATE_REPLAYED, UnsafeRelease};
 use crate::{Cluster, ConfChangeError, Member, Version};
 
-/// What another member runs, according to its page `/version`.
+/// What another member runs, according to its endpoint `/version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerRelease {
-    /// It is quorate. Its version says nothing about its rules, because `--max-cluster-version` lowers it.
+    /// It is quorate. Its version says nothing about its rules, because `--max-cluster-version`
+    /// lowers it.
     Quorate {
         /// Its `--max-learners`.
         max_learners: usize,
     },
     /// It is etcd, or quorate up to the first build of 0.2.0, which cannot be told from etcd.
     Other(Version),
-    /// It answers without a version.
+    /// It responds without a version.
     Unnamed,
 }
 
 impl PeerRelease {
-    /// What the operator must do about this peer; `None` if it is safe in a cluster with this member.
+    /// What the operator must do about this peer; `None` if it is safe in a cluster with this
+    /// member.
     #[must_use]
     pub fn warning(self) -> Option<String> {
         match self {
@@ -41,7 +44,7 @@ impl PeerRelease {
     }
 }
 
-/// Why a change of the members is not proposed.
+/// Why a membership change is not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
     /// The cluster has as many learners as this member accepts.
@@ -49,7 +52,7 @@ pub enum ProposalError {
         "the cluster has as many learners as --max-learners permits, or one at version 3.5, which --max-cluster-version or a member of etcd may hold"
     )]
     NoRoom,
-    /// The member with this id may refuse another learner.
+    /// The member with this ID may reject another learner.
     #[error(
         "member {0:x} is not known to be quorate with room for another learner. Give all members the same --max-learners; \
          beside etcd, add the learner through a member of etcd"
@@ -68,9 +71,12 @@ pub enum ProposalError {
 /// How many learners a member with this `--max-learners` accepts in a cluster of this version.
 #[must_use]
 pub fn learner_limit(version: Option<Version>, max_learners: usize) -> usize {
+    if known_bug!("second-learner-accepted") {
+        return max_learners;
+    }
     // A new cluster has no version, or 3.0. Its members must be able to add learners.
     let is_fixed = is_decided(version) && ONE_LEARNER.concerns(version);
-    if is_fixed && !known_bug!("second-learner") { 1 } else { max_learners }
+    if is_fixed { 1 } else { max_learners }
 }
 
 /// Whether this is the version of a cluster whose leader has once heard from all members.
@@ -78,10 +84,11 @@ pub(crate) fn is_decided(version: Option<Version>) -> bool {
     version >= Some(Version::STORAGE_MIN)
 }
 
-/// Checks that all members accept another learner. `limit` is the caller's [`learner_limit`], and `others` are the other
-/// members, with their releases as far as those are known. etcd does not tell its limit, so it counts as the default of one.
-/// Only the members for which `counts` holds can be in doubt.
-fn check_room<'a>(
+/// Checks that all members accept another learner. `limit` is the caller's [`learner_limit`], and
+/// `others` are the other members, with their releases as far as those are known. etcd does not
+/// report its limit, so it counts as the default of one. Only the members for which `counts` holds
+/// can be in doubt.
+fn check_learner_limit<'a>(
     limit: usize,
     others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
     counts: impl Fn(&(&Member, Option<PeerRelease>)) -> bool,
@@ -90,31 +97,37 @@ fn check_room<'a>(
     if learners >= limit {
         return Err(ProposalError::NoRoom);
     }
-    if learners == 0 || known_bug!("second-learner") {
+    if known_bug!("second-learner-accepted") {
+        return Ok(());
+    }
+    if learners == 0 {
         return Ok(());
     }
     let in_doubt = first_in_doubt(others.filter(|other| counts(other)), learners + 1);
     in_doubt.map_or(Ok(()), |id| Err(ProposalError::NoRoomAt(id)))
 }
 
-/// Checks that the `others` accept the learner with which a member heals or joins. `max_learners` is the caller's flag.
+/// Checks that the `others` accept the learner with which a member heals or joins. `max_learners`
+/// is the caller's flag.
 ///
-/// A learner of an unknown release does not count, so that a voter is replaced while a site with standbys is down. That learner may
-/// skip the change later, and then warns. Until the version is decided, it may be etcd 3.5, which would stop.
+/// A learner of an unknown release does not count, so that a voter is replaced while a site with
+/// standbys is down. That learner may skip the change later, and then warns. Until the version is
+/// decided, it may be etcd 3.5, which would stop.
 ///
 /// # Errors
-/// If a member may refuse the learner.
+/// If a member may reject the learner.
 pub fn check_room_for_learner<'a>(
     version: Option<Version>,
     max_learners: usize,
     others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
 ) -> Result<(), ProposalError> {
-    check_room(learner_limit(version, max_learners), others, |(member, release)| {
+    check_learner_limit(learner_limit(version, max_learners), others, |(member, release)| {
         !member.is_learner || release.is_some() || !is_decided(version)
     })
 }
 
-/// The first member that runs or has started, and is not known to be quorate with room for this many learners.
+/// The first member that runs or has started, and is not known to be quorate with a limit that
+/// allows this many learners.
 fn first_in_doubt<'a>(
     mut members: impl Iterator<Item = (&'a Member, Option<PeerRelease>)>,
     learners: usize,
@@ -128,10 +141,12 @@ fn first_in_doubt<'a>(
 }
 
 impl Cluster {
-    /// Whether a change needs [`Cluster::check_proposal`], with the current members and their releases.
+    /// Whether a change needs [`Cluster::check_proposal`], with the current members and their
+    /// releases.
     pub fn must_check_proposal(&self, change: &ConfChange) -> bool {
         match change.change_type {
-            // An entry that all members refuse now would be accepted by one that replays it with a higher `--max-learners`.
+            // An entry that all members refuse now would be accepted by one that replays it with a
+            // higher `--max-learners`.
             ConfChangeType::AddLearnerNode => {
                 self.max_learners() > 1
                     || matches!(
@@ -141,9 +156,11 @@ impl Cluster {
             }
             // A voter never becomes a learner, so outdated members can show that an update is safe.
             ConfChangeType::UpdateNode => {
+                if known_bug!("learner-update-accepted") {
+                    return false;
+                }
                 UPDATE_REPLAYED.concerns(self.version())
                     && !self.voters().any(|voter| voter.id == change.node_id)
-                    && !known_bug!("learner-update")
             }
             ConfChangeType::AddNode | ConfChangeType::RemoveNode => false,
         }
@@ -157,7 +174,8 @@ impl Cluster {
             != self.check_proposal(change, &all(PeerRelease::Unnamed))
     }
 
-    /// Checks that all members will apply a change alike. `releases` has those of the other members, by id.
+    /// Checks that all members will apply a change alike. `releases` has those of the other
+    /// members, by ID.
     ///
     /// # Errors
     /// See [`ProposalError`].
@@ -174,10 +192,11 @@ impl Cluster {
             let own = Some(PeerRelease::Quorate { max_learners: self.max_learners() });
             let local = self.member(self.local_id).map(|member| (member, own));
             let members = self.others(releases).chain(local);
-            return check_room(self.learner_limit(), members, |_| true);
+            return check_learner_limit(self.learner_limit(), members, |_| true);
         }
         self.member(change.node_id).ok_or(ProposalError::NotFound)?;
-        // A learner with a wrong URL keeps a new cluster from getting its version, so the members' releases count then.
+        // A learner with a wrong URL keeps a new cluster from getting its version, so the members'
+        // releases count then.
         if is_decided(self.version()) || first_in_doubt(self.others(releases), 0).is_some() {
             return Err(ProposalError::LearnerUpdate);
         }

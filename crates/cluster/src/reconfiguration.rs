@@ -1,4 +1,5 @@
-//! Whether a membership change would endanger the quorum. etcd checks this before it proposes the change.
+//! Whether a membership change would endanger the quorum. etcd checks this before it proposes the
+//! change.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use raft::{ConfChange, ConfChangeType};
 
 use crate::{Cluster, Member, is_majority};
 
-/// Why a change is refused before it is proposed.
+/// Why a change is rejected before it is proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReconfigurationError {
     /// After the change, the members that have started might not be a quorum.
@@ -28,23 +29,30 @@ pub enum Connected {
     Long,
 }
 
+/// A number of voters, and how many of them have started.
+struct VoterCount {
+    voters: usize,
+    started: usize,
+}
+
 impl Cluster {
     /// Whether a quorum of voters would have started after another voter, which has not, is added.
     /// A single member that has started may always get a second one.
     pub fn is_ready_to_add_voter(&self) -> bool {
-        let (voters, started) = self.count_voters(|_| true);
+        let VoterCount { voters, started } = self.count_voters(|_| true);
         (voters == 1 && started == 1) || started > voters.div_ceil(2)
     }
 
     /// Whether a quorum of voters would have started after this one is removed.
     pub fn is_ready_to_remove_voter(&self, id: u64) -> bool {
-        let (voters, started) = self.count_voters(|member| member.id != id);
+        let VoterCount { voters, started } = self.count_voters(|member| member.id != id);
         is_majority(started, voters)
     }
 
-    /// Whether a quorum of voters would have started after a learner, which counts as started, is promoted.
+    /// Whether a quorum of voters would have started after a learner, which counts as started, is
+    /// promoted.
     pub fn is_ready_to_promote(&self) -> bool {
-        let (voters, started) = self.count_voters(|_| true);
+        let VoterCount { voters, started } = self.count_voters(|_| true);
         started >= voters.div_ceil(2)
     }
 
@@ -78,7 +86,8 @@ impl Cluster {
             ConfChangeType::AddLearnerNode => healthy(voters == 1 || is_majority(active(), voters)),
             ConfChangeType::AddNode => {
                 enough(self.is_ready_to_add_voter())?;
-                // The new member counts as not active. A single voter may always get a second member.
+                // The new member counts as not active. A single voter may always get a second
+                // member.
                 healthy(voters == 1 || active() > voters.div_ceil(2))
             }
             ConfChangeType::RemoveNode if self.member(id).is_some_and(|m| !m.is_learner) => {
@@ -107,10 +116,9 @@ impl Cluster {
         self.check_reconfiguration(change, connected)
     }
 
-    fn count_voters(&self, counts: impl Fn(&Member) -> bool) -> (usize, usize) {
-        let voters = self.voters().filter(|member| counts(member));
-        voters.fold((0, 0), |(all, started), member| {
-            (all + 1, started + usize::from(member.is_started()))
-        })
+    fn count_voters(&self, counts: impl Fn(&Member) -> bool) -> VoterCount {
+        let voters = || self.voters().filter(|member| counts(member));
+        let started = voters().filter(|member| member.is_started()).count();
+        VoterCount { voters: voters().count(), started }
     }
 }

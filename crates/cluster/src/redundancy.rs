@@ -1,13 +1,14 @@
-//! Whether a member that has started may tell a rolling restart to go on.
+//! Readiness during a rolling restart: whether it is safe to stop the next member.
 
 use crate::Cluster;
 
 /// Another voter that has just completed a linearizable read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Partner {
-    /// Its member id.
+    /// Its member ID.
     pub id: u64,
-    /// Whether it has opened its streams to this member. After a restart at another address, a cached name can delay that.
+    /// Whether it has opened its streams to this member. After a restart at another address, a
+    /// cached name can delay that.
     pub has_connected: bool,
     /// Whether it waits for the same decision, and so gets no clients either.
     pub is_waiting: bool,
@@ -16,8 +17,9 @@ pub struct Partner {
 impl Cluster {
     /// Whether this member may report that it is ready, to a caller that then stops another member.
     ///
-    /// It may if a connected quorum remains whichever partner stops. If the cluster lacks that and all partners wait too, then
-    /// the one with the lowest id may, because clients would otherwise reach none although there is a quorum.
+    /// It may if a connected quorum remains whichever partner stops. If the cluster lacks that and
+    /// all partners wait too, then the one with the lowest ID may, because clients would otherwise
+    /// reach none although there is a quorum.
     pub fn is_ready_for_restart(&self, partners: &[Partner]) -> bool {
         if self.member(self.local_id).is_none_or(|member| member.is_learner) {
             return false;

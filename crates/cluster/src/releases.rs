@@ -1,17 +1,20 @@
-//! The rules by which releases of etcd apply a committed entry differently from this one, and what is done about each.
+//! The rules by which releases of etcd apply a committed entry differently from this one, and what
+//! is done about each.
 //!
-//! Members that apply one entry differently have different data from then on, and nothing tells them. [`DIFFERENCES`] is the
-//! one list of such rules. A rule that ends with a patch release cannot be followed, because the log does not say which patch
-//! releases the members run. Those rules determine [`oldest_safe`]. Most of them show only under some [`Condition`], so the
-//! [`Verdict`] on an older release depends on what the cluster does. A verdict may decide what a member proposes, but never
-//! how it applies an entry, because members learn of each other's releases at different times.
+//! Members that apply one entry differently diverge silently. [`DIFFERENCES`] is the one list of
+//! such rules. A rule that ends with a patch release cannot be followed, because the log does not
+//! say which patch releases the members run. Those rules determine [`oldest_safe`]. Most of them
+//! show only under some [`Condition`], so the [`Verdict`] on an older release depends on what the
+//! cluster does. That assessment may decide what a member proposes, but never how it applies an
+//! entry, because members learn of each other's releases at different times.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::Version;
 
-/// The newest release of each minor version that can be in a cluster with this one. [`DIFFERENCES`] says nothing about later ones.
+/// The newest release of each minor version that can be in a cluster with this one. [`DIFFERENCES`]
+/// says nothing about later ones.
 // A script reads this line.
 #[rustfmt::skip]
 pub const NEWEST_KNOWN: [Version; 3] = [Version::new(3, 5, 37), Version::new(3, 6, 18), Version::new(3, 7, 5)];
@@ -25,7 +28,7 @@ pub struct Difference {
     pub old_rule: &'static str,
     /// The first patch releases of 3.5, 3.6 and 3.7 without the old rule.
     ends: [u64; 3],
-    /// What keeps the members equal.
+    /// What keeps the members consistent.
     pub remedy: Remedy,
     /// For [`Remedy::Upgrade`], what must all be met for members to differ.
     conditions: &'static [Condition],
@@ -36,8 +39,9 @@ pub struct Difference {
 pub enum Condition {
     /// Authentication is on. Users and roles that are only stored do not count.
     Users,
-    /// An alarm is raised. This always counts as met: any member raises NOSPACE by itself when its database or its disk is full,
-    /// and holding that alarm back would do more harm than any old rule.
+    /// An alarm is raised. This always counts as met: any member raises NOSPACE by itself when its
+    /// database or its disk is full, and suppressing that alarm would do more harm than any old
+    /// rule.
     Alarm,
     /// The log has a transaction whose puts are all in nested ones.
     NestedTransactions,
@@ -88,22 +92,25 @@ impl Condition {
     }
 }
 
-/// What keeps members equal in spite of a [`Difference`].
+/// What keeps members consistent in spite of a [`Difference`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
     /// This member does not propose such an entry, and neither does etcd.
     Avoid,
-    /// This member does not propose such an entry. A member of etcd does, and then etcd's members stop or differ among themselves.
+    /// This member does not propose such an entry. An etcd member does, and then etcd's members
+    /// stop or differ among themselves.
     AvoidOwn,
-    /// This member follows the old rule: while the cluster has the old version, or always if only old members cause such entries.
+    /// This member follows the old rule: while the cluster has the old version, or always if only
+    /// old members cause such entries.
     Follow,
-    /// The members of etcd must be upgraded.
+    /// The etcd members must be upgraded.
     Upgrade,
-    /// No remedy exists. The outcome depends on each member's flags, build or crashes, among members of etcd too, or no client sees it.
+    /// No remedy exists. The outcome depends on each member's flags, build or crashes, among etcd
+    /// members too, or no client sees it.
     None,
 }
 
-/// Declares [`DIFFERENCES`], and a constant for each row.
+/// Declares [`DIFFERENCES`], and a constant for each entry.
 macro_rules! differences {
     ($($name:ident: $ends:expr, $remedy:ident $(if $($condition:ident)&+)?, $old_rule:literal;)+) => {
         $(
@@ -115,7 +122,8 @@ macro_rules! differences {
                 conditions: &[$($(Condition::$condition),+)?],
             };
         )+
-        /// All known differences, from the first patch releases of 3.5, 3.6 and 3.7 to [`NEWEST_KNOWN`].
+        /// All known differences, from the first patch releases of 3.5, 3.6 and 3.7 to
+        /// [`NEWEST_KNOWN`].
         pub const DIFFERENCES: &[Difference] = &[$($name),+];
     };
 }
@@ -179,15 +187,16 @@ differences! {
 }
 
 impl Difference {
-    /// Whether this release of etcd has the old rule. Releases before 3.5 count as 3.5.0, and those after 3.7 have none.
+    /// Whether this release of etcd has the old rule. Releases before 3.5 count as 3.5.0, and those
+    /// after 3.7 have none.
     #[must_use]
     pub fn is_in(&self, release: Version) -> bool {
         let release = release.max(Version::STORAGE_MIN);
         self.end_in(release).is_some_and(|end| release.patch < end)
     }
 
-    /// Whether a cluster of this version is old, and may have a member with the old rule. Until the version is decided,
-    /// it may have any member.
+    /// Whether a cluster of this version is old, and may have a member with the old rule. Until the
+    /// version is decided, it may have any member.
     #[must_use]
     pub fn concerns(&self, cluster_version: Option<Version>) -> bool {
         let lowest = cluster_version.unwrap_or_default();
@@ -206,8 +215,8 @@ impl Difference {
     }
 }
 
-/// The oldest release of the same minor version that is safe beside this one, whatever the cluster does. For a release before 3.5,
-/// it is that of 3.5.
+/// The oldest release of the same minor version that is safe beside this one, whatever the cluster
+/// does. For a release before 3.5, it is that of 3.5.
 #[must_use]
 pub fn oldest_safe(release: Version) -> Version {
     let release = release.max(Version::STORAGE_MIN);
@@ -230,18 +239,21 @@ pub enum Verdict {
     Unsafe {
         /// The old rules that can show.
         rules: Vec<&'static Difference>,
-        /// The conditions without which it would be safe. There are none if it is safe in no cluster.
+        /// The conditions without which it would be safe. There are none if it is safe in no
+        /// cluster.
         causes: Vec<Condition>,
     },
-    /// That is unknown, because it is a later patch release than this one of [`NEWEST_KNOWN`]. Such releases seldom change a rule,
-    /// and operators must be able to install their fixes, so this is no reason to refuse it.
+    /// That is unknown, because it is a later patch release than this one of [`NEWEST_KNOWN`]. Such
+    /// releases seldom change a rule, and operators must be able to install their fixes, so this is
+    /// no reason to refuse it.
     NewerPatch(Version),
-    /// That is unknown, because its minor version is later than all of [`NEWEST_KNOWN`]. Each minor version has changed rules.
+    /// That is unknown, because its minor version is later than all of [`NEWEST_KNOWN`]. Each minor
+    /// version has changed rules.
     NewerMinor,
 }
 
 impl Verdict {
-    /// Judges a release for a cluster that is known to meet the conditions `met`.
+    /// Checks a release for a cluster that is known to meet the conditions `met`.
     #[must_use]
     pub fn of(release: Version, met: &[Condition]) -> Self {
         if NEWEST_KNOWN.iter().all(|known| known.cluster() < release.cluster()) {
@@ -274,7 +286,8 @@ fn distinct(conditions: impl Iterator<Item = Option<Condition>>) -> Vec<Conditio
     conditions.flatten().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// A release of etcd that can apply entries differently from this one, at least in a cluster that meets all conditions.
+/// A release of etcd that can apply entries differently from this one, at least in a cluster that
+/// meets all conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnsafeRelease(Version);
 

@@ -1,13 +1,14 @@
 //! Corrects stored members that releases before 3.7 have left wrong.
 //!
-//! Those releases use the members in the log and in `.snap` files, and only write the rows of the database in addition. Some
-//! of them got these rows wrong: `snapshot restore` of 3.4 left the old cluster's members there and did not add the new ones,
-//! `--force-new-cluster` kept members that it had removed, up to 3.5.19 a promoted learner stayed a learner, an updated
-//! learner became a voter, and early releases of 3.5 never stored a new name or URL. Releases since 3.7 use the rows, so the
-//! rows are corrected first.
+//! Those releases use the members in the log and in `.snap` files, and only write the records of
+//! the database in addition. Some of them got these records wrong: `snapshot restore` of 3.4 left
+//! the old cluster's members there and did not add the new ones, `--force-new-cluster` kept members
+//! that it had removed, up to 3.5.19 a promoted learner stayed a learner, an updated learner became
+//! a voter, and early releases of 3.5 never stored a new name or URL. Releases since 3.7 use the
+//! records, so the records are corrected first.
 //!
-//! The log also has the changes that were refused when they were applied, and does not say which. A change that may be one of
-//! them corrects nothing.
+//! The log also has the changes that were rejected when they were applied, and does not say which.
+//! A change that may be one of them corrects nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,12 +28,13 @@ pub struct LoggedMembers {
     learners: BTreeSet<u64>,
     /// Names and URLs, as far as they are known.
     described: BTreeMap<u64, Member>,
-    /// The members whose addition or new peer URLs may have been refused. They are described with all URLs that they may have.
+    /// The members whose addition or new peer URLs may have been rejected. They are described with
+    /// all URLs that they may have.
     doubtful: BTreeSet<u64>,
     has_v2_keys: bool,
 }
 
-/// How a wrong row was corrected.
+/// How a wrong record was corrected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Correction {
     /// A member was in the log, but not in the database.
@@ -49,7 +51,7 @@ impl LoggedMembers {
     /// Whether the release that has written this database uses the members in the log.
     ///
     /// # Errors
-    /// If the database is damaged.
+    /// If the database is corrupted.
     pub fn count_in(reader: &Reader) -> Result<bool, RestoreError> {
         let version = persist::load_storage_version(reader)?;
         Ok(version.is_none_or(|version| version < STORE_COUNTS_SINCE))
@@ -58,7 +60,7 @@ impl LoggedMembers {
     /// The members of a snapshot. `data` is that of the `.snap` file; it may be empty.
     #[must_use]
     pub fn new(conf_state: &ConfState, data: &[u8]) -> Self {
-        let (members, has_v2_keys) = v2store::read(data);
+        let v2store::Contents { members, has_v2_keys } = v2store::read(data);
         Self {
             voters: conf_state.voters.iter().copied().collect(),
             learners: conf_state.learners.iter().copied().collect(),
@@ -68,7 +70,7 @@ impl LoggedMembers {
         }
     }
 
-    /// Whether the snapshot has keys that clients wrote through the API v2.
+    /// Whether the snapshot has keys that clients wrote through the v2 API.
     #[must_use]
     pub fn has_v2_keys(&self) -> bool {
         self.has_v2_keys
@@ -131,7 +133,8 @@ impl LoggedMembers {
         others.any(|other| self.described.get(other).is_none_or(has_url))
     }
 
-    /// A stored member with the name and the URLs that it has in the log, as far as those are certain.
+    /// A stored member with the name and the URLs that it has in the log, as far as those are
+    /// certain.
     fn update(&self, stored: &Member) -> Member {
         let mut member = stored.clone();
         let Some(logged) = self.described.get(&stored.id) else { return member };
@@ -147,14 +150,15 @@ impl LoggedMembers {
 }
 
 impl Cluster {
-    /// Corrects the stored members by those of the log, which must be as of the backend's last applied entry. Members that are
-    /// missing are added first. If then no stored member has a vote in the log, it is the log of another cluster, and nothing
-    /// else is changed. Databases of 3.7 and later are left alone.
+    /// Corrects the stored members by those of the log, which must be as of the backend's last
+    /// applied entry. Members that are missing are added first. If then no stored member has a vote
+    /// in the log, it is the log of another cluster, and nothing else is changed. Databases of 3.7
+    /// and later are left alone.
     ///
     /// Names and URLs are updated, too, but not reported: the old release has shown the same ones.
     ///
     /// # Errors
-    /// If the database is damaged.
+    /// If the database is corrupted.
     pub fn correct(
         &mut self,
         logged: &LoggedMembers,

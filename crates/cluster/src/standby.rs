@@ -1,8 +1,11 @@
-//! The decisions about standby members, which the server, `etcdctl standby` and the simulator carry out.
+//! The decision logic for disaster recovery with standby members, shared by the server,
+//! `etcdctl standby` and the simulator.
 //!
-//! A standby is a learner that was started with `--standby`. The log does not know that, so the voters may run etcd. [`Lag`] says how
-//! far one is behind. [`relocation`] moves a working cluster to the standbys, and [`takeover`] makes a new cluster of them. The
-//! [`Lookout`] of each member finds out that this has happened, and the [`Gate`] decides which calls a member serves.
+//! A standby is a learner started with `--standby`. The Raft log does not record that, so the
+//! voters may run etcd. [`Lag`] measures replication lag. [`relocation`] is the planned switchover
+//! of a healthy cluster to the standbys, and [`takeover`] is the failover, which forms a new
+//! cluster from them. Each member detects a failover with its [`Lookout`], and the [`Gate`] decides
+//! which RPCs it serves.
 
 mod announcement;
 mod concern;

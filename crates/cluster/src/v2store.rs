@@ -1,8 +1,9 @@
 //! The membership in the form of etcd's v2 store, a tree of paths with a history of events.
 //!
-//! Releases since 3.7 write it to `.snap` files, but never read it; 3.6 and earlier read the members from it when they start.
-//! It has the content that a v2 store would have if the members had just been written into an empty one, by ascending id. The
-//! data of old releases is read to correct the database.
+//! Releases since 3.7 write it to `.snap` files, but never read it; 3.6 and earlier read the
+//! members from it when they start. It has the content that a v2 store would have if the members
+//! had just been written into an empty one, by ascending ID. The data of old releases is read to
+//! correct the database.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use serde::Deserialize;
 use crate::json::put_string;
 use crate::{Cluster, Member, Url, Version};
 
-/// How many events the history has room for.
+/// The capacity of the event history.
 const HISTORY_CAPACITY: usize = 1000;
 /// Go's zero time: the node never expires.
 const PERMANENT: &str = "0001-01-01T00:00:00Z";
@@ -88,7 +89,8 @@ struct Stored {
     root: StoredNode,
 }
 
-/// Whether etcd 3.5 and 3.6 can load the members, the removed members and the version from the data of a `.snap` file.
+/// Whether etcd 3.5 and 3.6 can load the members, the removed members and the version from the data
+/// of a `.snap` file.
 #[must_use]
 pub fn is_loadable_v2_store(data: &[u8]) -> bool {
     let Ok(Stored { root }) = serde_json::from_slice(data) else { return false };
@@ -104,19 +106,27 @@ pub fn is_loadable_v2_store(data: &[u8]) -> bool {
         && version.is_none_or(|text| Version::parse(text).is_some())
 }
 
-/// Reads the members in the data of a `.snap` file, and whether it has keys of clients. Data that is no v2 store has neither.
-pub(crate) fn read(data: &[u8]) -> (Vec<Member>, bool) {
-    let Ok(Stored { root }) = serde_json::from_slice(data) else { return (Vec::new(), false) };
+/// What quorate uses of a v2 store.
+#[derive(Default)]
+pub(crate) struct Contents {
+    pub(crate) members: Vec<Member>,
+    pub(crate) has_v2_keys: bool,
+}
+
+/// Reads the members in the data of a `.snap` file, and whether it has keys of clients. Data that
+/// is no v2 store has neither.
+pub(crate) fn read(data: &[u8]) -> Contents {
+    let Ok(Stored { root }) = serde_json::from_slice(data) else { return Contents::default() };
     let keys = root.at(&["1"]).and_then(|node| node.children.as_ref());
     let members = root.at(&["0", "members"]).and_then(|node| node.children.as_ref());
     let member = |(id, node): (&String, &StoredNode)| {
         let id = u64::from_str_radix(id, 16).ok()?;
         node.member(id)
     };
-    (
-        members.into_iter().flatten().filter_map(member).collect(),
-        keys.is_some_and(|it| !it.is_empty()),
-    )
+    Contents {
+        members: members.into_iter().flatten().filter_map(member).collect(),
+        has_v2_keys: keys.is_some_and(|it| !it.is_empty()),
+    }
 }
 
 impl Store {

@@ -46,15 +46,17 @@ impl Version {
         Self { patch: 0, ..self }
     }
 
-    /// The storage version of a database in a cluster of this version; `None` before 3.6, when databases did not have one.
+    /// The storage version of a database in a cluster of this version; `None` before 3.6, when
+    /// databases did not have one.
     pub fn storage(self) -> Option<Self> {
         Some(self.cluster()).filter(|version| *version >= Self::new(3, 6, 0))
     }
 
-    /// The storage versions that a database of this version takes, one after the other, on its way to `target`.
+    /// The storage versions that a database of this version takes, one after the other, on its way
+    /// to `target`.
     ///
     /// # Errors
-    /// With etcd's text, if this release does not know one of the steps.
+    /// With etcd's message, if this release does not know one of the steps.
     pub fn migration_steps(self, target: Self) -> Result<Vec<Self>, String> {
         if self.major != target.major {
             return Err("changing major storage version is not supported".to_owned());

@@ -14,11 +14,11 @@ use crate::{Lease, Reader, Table};
 /// The longest TTL that can be granted, in seconds: what Go can represent in nanoseconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
 
-/// The shortest TTL that is granted, in seconds: about one and a half election timeouts, so that a lease survives the time
-/// without a leader.
+/// The shortest TTL that is granted, in seconds: about one and a half election timeouts, so that a
+/// lease survives the time without a leader.
 ///
-/// It is rounded as in etcd, down to whole heartbeats and then up to whole seconds. It is stored with the lease, so members
-/// with different rounding would store different bytes.
+/// It is rounded as in etcd, down to whole heartbeats and then up to whole seconds. It is stored
+/// with the lease, so members with different rounding would store different bytes.
 #[must_use]
 pub fn ttl_min(heartbeat_ms: u64, election_ms: u64) -> i64 {
     let heartbeat_ms = heartbeat_ms.max(1);
@@ -29,13 +29,13 @@ pub fn ttl_min(heartbeat_ms: u64, election_ms: u64) -> i64 {
 /// Why a lease was not granted or revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A lease with this id already exists.
+    /// A lease with this ID already exists.
     #[error("lease already exists")]
     Exists,
     /// The TTL is above [`LEASE_TTL_MAX`].
     #[error("too large lease TTL")]
     TtlTooLarge,
-    /// There is no lease with this id. Id 0 always means "no lease".
+    /// There is no lease with this ID. ID 0 always means "no lease".
     #[error("lease not found")]
     NotFound,
 }
@@ -43,10 +43,10 @@ pub enum Error {
 /// Why the leases could not be read; the caller stops the process.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The database is damaged or the disk failed.
+    /// The database is corrupted or the disk failed.
     #[error(transparent)]
     Backend(#[from] backend::Error),
-    /// A row does not contain a valid lease.
+    /// A record does not contain a valid lease.
     #[error("failed to Unmarshal lease proto item; lease ID={0}")]
     Damaged(String),
 }
@@ -57,7 +57,7 @@ fn save(id: i64, lease: Lease, backend: &mut Backend) {
     backend.put(Bucket::Lease, &row_key(id), row.encode_to_vec().into());
 }
 
-/// The key of a lease in the backend. Negative ids sort after positive ones.
+/// The key of a lease in the backend. Negative IDs sort after positive ones.
 fn row_key(id: i64) -> [u8; 8] {
     id.to_be_bytes()
 }
@@ -72,10 +72,11 @@ pub struct Lessor {
 }
 
 impl Lessor {
-    /// Restores the leases from the backend. The caller must attach the keys. For `ttl_min`, see [`ttl_min`].
+    /// Restores the leases from the backend. The caller must attach the keys. For `ttl_min`, see
+    /// [`ttl_min`].
     ///
     /// # Errors
-    /// If the database is damaged.
+    /// If the database is corrupted.
     pub fn restore(backend: &Backend, ttl_min: i64) -> Result<Self, RestoreError> {
         let mut table = Table::default();
         let mut damaged = None;
@@ -85,8 +86,10 @@ impl Lessor {
             &[],
             0,
             |key, value| match leasepb::Lease::decode(value) {
-                Ok(row) if row.id < 0 && known_bug!("12535") => ControlFlow::Continue(()),
                 Ok(leasepb::Lease { id, ttl, remaining_ttl }) => {
+                    if known_bug!("negative-lease-ids-lost") && id < 0 {
+                        return ControlFlow::Continue(());
+                    }
                     let lease = Lease { ttl: ttl.max(ttl_min), remaining_ttl, generation: 0 };
                     table.leases.insert(id, lease);
                     ControlFlow::Continue(())
@@ -105,7 +108,8 @@ impl Lessor {
         Ok(Self { reader, ttl_min, generation: 0 })
     }
 
-    /// Takes over the leases and keys of a lessor that was restored from a snapshot. Readers see all of them at once.
+    /// Adopts the leases and keys of a lessor that was restored from a snapshot. Readers see all of
+    /// them at once.
     pub fn replace(&mut self, restored: Self) {
         let Self { reader, .. } = restored;
         std::mem::swap(&mut *self.reader.0.write(), &mut *reader.0.write());
@@ -129,7 +133,8 @@ impl Lessor {
         self.table().get(id).is_some()
     }
 
-    /// Grants a lease of `ttl` seconds, or of the minimum if that is longer. Returns the granted seconds.
+    /// Grants a lease of `ttl` seconds, or of the minimum if that is longer. Returns the granted
+    /// seconds.
     ///
     /// # Errors
     /// See [`Error`]; nothing has changed then.
@@ -151,8 +156,8 @@ impl Lessor {
         Ok(ttl)
     }
 
-    /// Removes a lease and returns its keys in order. The keys are detached already; the caller must delete them at one
-    /// revision, in the same batch of the backend.
+    /// Removes a lease and returns its keys in order. The keys are detached already; the caller
+    /// must delete them at one revision, in the same batch of the backend.
     ///
     /// # Errors
     /// [`Error::NotFound`].
@@ -162,8 +167,8 @@ impl Lessor {
         Ok(self.reader.0.write().detach_all(id))
     }
 
-    /// Makes the keys of a range, in the form of etcd's requests, count as detached at once. The caller must detach each of them
-    /// before [`Lessor::end_hiding`], and attach none.
+    /// Makes the keys of a range, in the form of etcd's requests, count as detached at once. The
+    /// caller must detach each of them before [`Lessor::end_hiding`], and attach none.
     pub fn hide(&mut self, key: &[u8], range_end: &[u8]) {
         let end = (range_end != b"\0").then(|| range_end.into());
         self.reader.0.write().hidden = Some(KeyRange { start: key.into(), end });
@@ -189,10 +194,11 @@ impl Lessor {
         self.reader.0.write().detach(id, key);
     }
 
-    /// Applies a checkpoint: a later primary starts the lease with this many seconds, or with its whole TTL if they are 0.
-    /// Nothing happens if the lease does not exist.
+    /// Applies a checkpoint: a later primary starts the lease with this many seconds, or with its
+    /// whole TTL if they are 0. Nothing happens if the lease does not exist.
     ///
-    /// `persist` says whether the checkpoint is written to the backend. etcd does so from cluster version 3.6 on.
+    /// `persist` says whether the checkpoint is written to the backend. etcd does so from cluster
+    /// version 3.6 on.
     pub fn apply_checkpoint(
         &mut self,
         backend: &mut Backend,

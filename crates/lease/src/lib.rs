@@ -1,12 +1,14 @@
 //! etcd's lessor: leases, the keys attached to them, their expiry and their checkpoints.
 //!
-//! The existence of leases is replicated, and so are their TTL, the remaining TTL at the last checkpoint and the attached
-//! keys. These make up the [`Table`]. Only the [`Lessor`] changes it, which the apply thread owns. Others have a [`Reader`].
+//! The existence of leases is replicated, and so are their TTL, the remaining TTL at the last
+//! checkpoint and the attached keys. These make up the [`Table`]. Only the [`Lessor`] changes it,
+//! which the apply thread owns. Others have a [`Reader`].
 //!
-//! The time at which leases expire is not replicated. Only the [`Primary`] counts time, and consensus has one while the
-//! member leads, so that a renewal does not wait for apply. A new primary renews all leases, because it cannot know when the
-//! previous one last did. It only reports what is due. The revocation of an expired lease is applied like any other entry, so
-//! all members delete the same keys at the same revision.
+//! The time at which leases expire is not replicated. Only the [`Primary`] tracks expiry, and
+//! consensus has one while the member leads, so that a keep-alive does not wait for apply. A new
+//! primary renews all leases, because it cannot know when the previous one last did. It only
+//! reports what is due. The revocation of an expired lease is applied like any other entry, so all
+//! members delete the same keys at the same revision.
 //!
 //! `now` is the time since some fixed moment, which must be the same for all calls.
 

@@ -1,33 +1,36 @@
-//! The primary, which counts the time of leases on raft's leader.
+//! The primary lessor, which tracks lease expiry on the Raft leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::{Lease, Table};
 
-/// How often the remaining TTL of longer leases is checkpointed, if the feature gate `LeaseCheckpoint` is on, as in etcd.
+/// How often the remaining TTL of longer leases is checkpointed, if the feature gate
+/// `LeaseCheckpoint` is on, as in etcd.
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5 * 60);
-/// The time from an election to the first checkpoints. It then doubles up to the interval, so that leases also run out if no
-/// leader lasts for that long.
-// DIFF(etcd): there a new leader waits for a whole interval.
+/// The time from an election to the first checkpoints. It then doubles up to the interval, so that
+/// leases also expire if no leader lasts for that long.
+// DIFF(etcd): in etcd, a new leader waits for a whole interval.
 const FIRST_CHECKPOINT_AFTER: Duration = Duration::from_secs(2);
-/// The time from finding an expired lease to handing it out. If the process was suspended, the renewals that have waited in its
-/// sockets arrive meanwhile.
+/// The grace period between finding an expired lease and returning it for revocation. If the
+/// process was suspended, the keep-alives that have waited in its sockets arrive meanwhile.
 const GRACE: Duration = Duration::from_millis(100);
-/// The leases that are revoked together, plus their keys: a few milliseconds of work, for which other writes wait.
+/// The leases that are revoked together, plus their keys: a few milliseconds of work, for which
+/// other writes wait.
 const REVOKED_TOGETHER_MAX: usize = 1000;
-/// The time after which a lease is handed out again if it was not revoked.
+/// The time after which the revocation of a lease is retried.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum number of checkpoints in one proposal.
 const CHECKPOINT_BATCH_MAX: usize = 1000;
 
-/// The time of one lease.
+/// The expiry timer of one lease.
 #[derive(Debug)]
 struct Timer {
     /// The lease, as the primary has last seen it.
     lease: Lease,
     expiry: Duration,
-    /// Its place in [`Primary::wakes`]. A renewal leaves it there, so this may be before `expiry`.
+    /// Its place in [`Primary::wakes`]. A keep-alive leaves it there, so this may be before
+    /// `expiry`.
     wake_at: Duration,
     /// Its place in [`Primary::checkpoints`].
     checkpoint_at: Option<Duration>,
@@ -61,7 +64,7 @@ pub struct Primary {
 }
 
 impl Primary {
-    /// Begins to count at `now`, with the TTL that each lease has left according to the log.
+    /// Starts the timers at `now`, with the TTL that each lease has left according to the log.
     #[must_use]
     pub fn new(table: &Table, has_checkpoints: bool, now: Duration) -> Self {
         let mut primary = Self {
@@ -78,21 +81,21 @@ impl Primary {
         primary
     }
 
-    /// Lets all leases last as if their count began at `from`, unless they last longer anyway.
+    /// Extends all leases as if their timers had started at `from`. No lease is shortened.
     pub fn extend(&mut self, from: Duration) {
         for timer in self.timers.values_mut() {
             timer.prolong(replicated_ttl(timer.lease), from);
         }
     }
 
-    /// Follows an entry about a lease that was applied, whether it has had an effect or not. The count of a new lease begins
-    /// at `now`.
+    /// Follows an entry about a lease that was applied, whether it has had an effect or not. The
+    /// timer of a new lease starts at `now`.
     pub fn follow(&mut self, id: i64, table: &Table, now: Duration) {
         let lease = table.get(id);
         if let (Some(lease), Some(timer)) = (lease, self.timers.get_mut(&id))
             && lease.generation == timer.lease.generation
         {
-            // The former leader has cleared a checkpoint for a renewal.
+            // The former leader has cleared a checkpoint for a keep-alive.
             if replicated_ttl(lease) > replicated_ttl(timer.lease) {
                 timer.prolong(replicated_ttl(lease), now);
             }
@@ -128,7 +131,7 @@ impl Primary {
         self.timers.is_empty()
     }
 
-    /// The lease with this id, as of the last entry about it that was followed.
+    /// The lease with this ID, as of the last entry about it that was followed.
     #[must_use]
     pub fn get(&self, id: i64) -> Option<Lease> {
         self.timers.get(&id).map(|timer| timer.lease)
@@ -141,14 +144,15 @@ impl Primary {
         }
     }
 
-    /// Whether a lease exists although its time is over.
+    /// Whether a lease has expired but still exists.
     #[must_use]
     pub fn is_expired(&self, id: i64, now: Duration) -> bool {
         self.timers.get(&id).is_some_and(|timer| timer.expiry <= now)
     }
 
-    /// The whole seconds until a lease expires, rounded towards zero; negative if it has expired. The moment `now` counts as
-    /// over, so a new lease has less than its TTL, as on etcd's running clock.
+    /// The whole seconds until a lease expires, rounded towards zero; negative if it has expired.
+    /// The moment `now` counts as over, so a new lease has less than its TTL, as on etcd's running
+    /// clock.
     #[must_use]
     pub fn remaining(&self, id: i64, now: Duration) -> Option<i64> {
         let expiry = self.timers.get(&id)?.expiry;
@@ -158,7 +162,8 @@ impl Primary {
         })
     }
 
-    /// Sorts ids so that the next lease to expire comes first. Leases that the primary has not seen yet come last.
+    /// Sorts IDs so that the next lease to expire comes first. Leases that the primary has not seen
+    /// yet come last.
     pub fn sort(&self, ids: &mut [i64]) {
         ids.sort_by_cached_key(|id| self.timers.get(id).map_or(Duration::MAX, |it| it.expiry));
     }
@@ -171,7 +176,8 @@ impl Primary {
         expiry.into_iter().chain(first(&self.checkpoints)).min()
     }
 
-    /// The next expired leases to revoke together. A lease that is neither revoked nor renewed is returned again after 3 s.
+    /// The next expired leases to revoke together. A lease that is neither revoked nor renewed is
+    /// returned again after 3 s.
     // DIFF(etcd): etcd revokes up to 500 leases every half second, however many keys they have.
     pub fn take_expired(&mut self, table: &Table, now: Duration) -> Vec<i64> {
         let mut expired = Vec::new();
@@ -202,7 +208,8 @@ impl Primary {
         expired
     }
 
-    /// The next checkpoints that are due and fit into one proposal, as lease id and remaining seconds.
+    /// The next checkpoints that are due and fit into one proposal, as lease ID and remaining
+    /// seconds.
     pub fn take_checkpoints(&mut self, now: Duration) -> Vec<(i64, i64)> {
         let mut due = Vec::new();
         while due.len() < CHECKPOINT_BATCH_MAX

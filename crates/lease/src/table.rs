@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-/// The replicated facts of a lease.
+/// The replicated state of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
     /// The granted TTL in seconds.
     pub ttl: i64,
     /// The remaining TTL at the last checkpoint; 0 means the whole TTL.
     pub remaining_ttl: i64,
-    /// Tells the lease from an earlier one with its id. It counts the grants since the table was read from the database.
+    /// Distinguishes the lease from an earlier one with its ID. It counts the grants since the
+    /// table was read from the database.
     pub(crate) generation: u64,
 }
 
@@ -29,7 +30,8 @@ pub struct Table {
 
 type Key = Box<[u8]>;
 
-/// The keys from `start` on, and before `end` if there is one. The range is empty unless `end` is above `start`.
+/// The keys from `start` on, and before `end` if there is one. The range is empty unless `end` is
+/// above `start`.
 #[derive(Debug)]
 pub(crate) struct KeyRange {
     pub(crate) start: Key,
@@ -41,7 +43,8 @@ impl KeyRange {
         *self.start <= *key && self.end.as_deref().is_none_or(|end| key < end)
     }
 
-    /// Moves a lower bound to the end of the range, unless it is past that already. Returns `None` if the range has no end.
+    /// Moves a lower bound to the end of the range, unless it is past that already. Returns `None`
+    /// if the range has no end.
     fn skip<'a>(&'a self, from: Bound<&'a [u8]>) -> Option<Bound<&'a [u8]>> {
         let end = self.end.as_deref()?.max(&*self.start);
         Some(match from {
@@ -51,7 +54,8 @@ impl KeyRange {
     }
 }
 
-/// The keys of one lease. Most leases have a single one, for which a set would mostly consist of an empty node.
+/// The keys of one lease. Most leases have a single one, for which a set would mostly consist of an
+/// empty node.
 #[derive(Debug)]
 enum Keys {
     One(Key),
@@ -71,13 +75,13 @@ impl Keys {
 }
 
 impl Table {
-    /// The lease with this id.
+    /// The lease with this ID.
     #[must_use]
     pub fn get(&self, id: i64) -> Option<Lease> {
         self.leases.get(&id).copied()
     }
 
-    /// The ids of all leases, in ascending order.
+    /// The IDs of all leases, in ascending order.
     pub fn ids(&self) -> impl Iterator<Item = i64> {
         self.leases.keys().copied()
     }
@@ -97,7 +101,8 @@ impl Table {
         }
     }
 
-    /// All attached keys with their leases, ordered by lease and then by key. They begin after `after`, if it is given.
+    /// All attached keys with their leases, ordered by lease and then by key. They begin after
+    /// `after`, if it is given.
     pub fn attachments(&self, after: Option<(i64, &[u8])>) -> impl Iterator<Item = (i64, &[u8])> {
         let leases = self.attachments.range(after.map_or(i64::MIN, |(id, _)| id)..);
         leases.flat_map(move |(&id, _)| {
@@ -149,7 +154,8 @@ impl Table {
         }
     }
 
-    /// Detaches all keys of a lease, and returns those that are not hidden. If none can be hidden, it visits none of them.
+    /// Detaches all keys of a lease, and returns those that are not hidden. If none can be hidden,
+    /// it visits none of them.
     pub(crate) fn detach_all(&mut self, id: i64) -> BTreeSet<Key> {
         let mut keys = match self.attachments.remove(&id) {
             None => BTreeSet::new(),
@@ -163,12 +169,14 @@ impl Table {
     }
 }
 
-/// Reads a member's table from any thread, also while apply is in the middle of a long entry. The default has no leases.
+/// Reads a member's table from any thread, also while apply is in the middle of a long entry. The
+/// default has no leases.
 #[derive(Clone, Debug, Default)]
 pub struct Reader(pub(crate) Arc<RwLock<Table>>);
 
 impl Reader {
-    /// The table, which cannot change until the result is dropped. The lessor holds it only to change one lease or key.
+    /// The table, which cannot change until the result is dropped. The lessor holds it only to
+    /// change one lease or key.
     #[must_use]
     pub fn table(&self) -> impl Deref<Target = Table> {
         self.0.read()

@@ -1,4 +1,5 @@
-//! Three threads propose to one member, and the main thread applies: `cargo run -p raft-node --example proposers`.
+//! Three threads propose to one member, and the main thread applies:
+//! `cargo run -p raft-node --example proposers`.
 
 #![expect(clippy::print_stdout, reason = "an example")]
 

@@ -13,9 +13,11 @@ use raft::{Message, MessageType, Ready, Storage};
 use crate::error::Error;
 use crate::shared::Shared;
 
-/// A message to be handled by the member. A proposal waits while there is no leader; other messages do not wait.
+/// A message to be handled by the member. A proposal waits while there is no leader; other messages
+/// do not wait.
 ///
-/// Nothing happens before the future is awaited. If it is dropped before it is finished, the call has no effect.
+/// Nothing happens before the future is awaited. If it is dropped before it is finished, the call
+/// has no effect.
 #[must_use = "a proposal does nothing unless it is awaited"]
 pub struct Proposal<'a, S: Storage> {
     shared: &'a Shared<S>,
@@ -25,11 +27,11 @@ pub struct Proposal<'a, S: Storage> {
     key: u64,
 }
 
-/// The next [`Ready`]. It is available when the previous one was passed to [`Node::advance`](crate::Node::advance) and
-/// there is work.
+/// The next [`Ready`]. It is available when the previous one was passed to
+/// [`Node::advance`](crate::Node::advance) and there is work.
 ///
-/// The work is taken only when the future returns it. If the future is dropped before, the work stays for the next
-/// call.
+/// The work is taken only when the future returns it. If the future is dropped before, the work
+/// stays for the next call.
 #[must_use = "a future does nothing unless it is awaited"]
 pub struct NextReady<'a, S: Storage> {
     shared: &'a Shared<S>,
@@ -41,8 +43,8 @@ impl<'a, S: Storage> Proposal<'a, S> {
         Self { shared, message: Some(message), key: 0 }
     }
 
-    /// Returns the result if it is available. Otherwise registers `waker`, which is woken when it makes sense to try
-    /// again.
+    /// Returns the result if it is available. Otherwise registers `waker`, which is woken when it
+    /// makes sense to try again.
     fn attempt(&mut self, waker: Option<&Waker>) -> Option<Result<(), Error>> {
         let mut state = self.shared.lock();
         if state.is_stopped {
@@ -60,12 +62,13 @@ impl<'a, S: Storage> Proposal<'a, S> {
         }
         let mut message = self.message.take()?;
         if message.msg_type == MessageType::Prop {
-            // as in etcd, this member becomes the sender, even if a follower has forwarded the proposal
+            // as in etcd, this member becomes the sender, even if a follower has forwarded the
+            // proposal
             message.from = state.raw.basic_status().id;
         }
         Some(match state.raw.step(message) {
-            // like etcd, ignore messages that only a member itself may send, and responses from outside the
-            // configuration
+            // like etcd, ignore messages that only a member itself may send, and responses from
+            // outside the configuration
             Err(raft::Error::StepLocalMsg | raft::Error::StepPeerNotFound) => Ok(()),
             result => result.map_err(Error::from),
         })
@@ -74,7 +77,8 @@ impl<'a, S: Storage> Proposal<'a, S> {
     /// Blocks this thread until the member has handled the message.
     ///
     /// # Errors
-    /// [`Error::Stopped`], or an error of raft. After `ProposalDropped` the proposal may be retried.
+    /// [`Error::Stopped`], or an error of Raft. After `ProposalDropped` the proposal may be
+    /// retried.
     pub fn wait(mut self) -> Result<(), Error> {
         self.attempt(None).or_else(|| block(&mut self, None)).unwrap_or(Err(Error::Stopped))
     }
@@ -114,8 +118,8 @@ impl<'a, S: Storage> NextReady<'a, S> {
         Some(Ok(ready))
     }
 
-    /// Returns the `Ready` if there is one now. `None` means that there is no work, or that the previous `Ready` is not
-    /// acknowledged yet.
+    /// Returns the `Ready` if there is one now. `None` means that there is no work, or that the
+    /// previous `Ready` is not acknowledged yet.
     ///
     /// # Errors
     /// [`Error::Stopped`].

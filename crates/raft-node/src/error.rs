@@ -3,14 +3,15 @@
 /// Why a call of a [`Node`](crate::Node) failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The member was stopped before the call or while it waited: etcd's `ErrStopped`. A panic inside the member, on
-    /// any thread, stops it too, because a step was then left incomplete.
+    /// The member was stopped before the call or while it waited: etcd's `ErrStopped`. A panic
+    /// inside the member, on any thread, stops it too, because a step was then left incomplete.
     #[error("raft: stopped")]
     Stopped,
     /// The timeout of `wait_for` has expired. The call has had no effect.
     #[error("context deadline exceeded")]
     DeadlineExceeded,
-    /// Raft refused the call; see [`raft::Error`], which also lists the reasons for `ProposalDropped`.
+    /// Raft refused the call; see [`raft::Error`], which also lists the reasons for
+    /// `ProposalDropped`.
     #[error(transparent)]
     Raft(#[from] raft::Error),
     /// The configuration change is impossible.
@@ -24,8 +25,8 @@ pub enum StartError {
     /// The configuration contradicts itself or the storage.
     #[error(transparent)]
     Config(#[from] raft::ConfigError),
-    /// `peers` is empty or contains an invalid id, or the storage is not empty. In the last case use
-    /// [`Node::restart`](crate::Node::restart).
+    /// `peers` is empty or contains an invalid ID, or the storage is not empty. In the last case
+    /// use [`Node::restart`](crate::Node::restart).
     #[error(transparent)]
     Bootstrap(#[from] raft::BootstrapError),
 }

@@ -1,22 +1,26 @@
-//! The `Node` of etcd-io/raft: a handle to a [`raft::RawNode`] that threads and async tasks can share.
+//! The `Node` of etcd-io/raft: a handle to a [`raft::RawNode`] that threads and async tasks can
+//! share.
 //!
-//! All clones of a [`Node`] share one member, which is protected by one lock. Calls that wait return a future, a
-//! [`Proposal`] or a [`NextReady`]. The crate starts no threads and uses no disks or sockets.
+//! All clones of a [`Node`] share one member, which is protected by one lock. Calls that wait
+//! return a future, a [`Proposal`] or a [`NextReady`]. The crate starts no threads and uses no
+//! disks or sockets.
 //!
-//! etcd's `Node` is a goroutine that owns the state machine and receives requests through channels. Here there is no
-//! such thread or task: a call takes the lock, does its step and returns. So a call costs no thread switch, and no
-//! async runtime is needed. (This lock is the reason for a separate crate; [`raft`] itself has none.) The lock is held
-//! for one step of the state machine, and never while a call waits.
+//! etcd's `Node` is a goroutine that owns the state machine and receives requests through channels.
+//! Here there is no such thread or task: a call takes the lock, does its step and returns. So a
+//! call costs no thread switch, and no async runtime is needed. (This lock is the reason for a
+//! separate crate; [`raft`] itself has none.) The lock is held for one step of the state machine,
+//! and never while a call waits.
 //!
 //! # Two kinds of calls
 //!
 //! *Plain calls* ([`tick`](Node::tick), [`campaign`](Node::campaign), [`advance`](Node::advance),
 //! [`status`](Node::status) and so on) do their work at once. Threads and tasks can use them alike.
 //!
-//! *Waiting calls* return a future. [`propose`](Node::propose), [`propose_conf_change`](Node::propose_conf_change) and
-//! [`step`](Node::step) wait while there is no leader, [`ready`](Node::ready) waits while there is no work. A task
-//! awaits the future in any executor; a thread calls its `wait`, or `wait_for` with a timeout. To cancel a call, drop
-//! the future: the call then has no effect, and other waiting calls are not affected.
+//! *Waiting calls* return a future. [`propose`](Node::propose),
+//! [`propose_conf_change`](Node::propose_conf_change) and [`step`](Node::step) wait while there is
+//! no leader, [`ready`](Node::ready) waits while there is no work. A task awaits the future in any
+//! executor; a thread calls its `wait`, or `wait_for` with a timeout. To cancel a call, drop the
+//! future: the call then has no effect, and other waiting calls are not affected.
 //!
 //! # The application's main loop
 //!
@@ -64,12 +68,12 @@
 //! # Ok::<(), raft_node::StartError>(())
 //! ```
 //!
-//! Another thread or task calls [`tick`](Node::tick) at a regular interval, and the receiver of network messages calls
-//! [`step`](Node::step). The crate [`raft`] explains what a [`Ready`](raft::Ready) is, and the two ways of writing to
-//! storage.
+//! Another thread or task calls [`tick`](Node::tick) at a regular interval, and the receiver of
+//! network messages calls [`step`](Node::step). The crate [`raft`] explains what a
+//! [`Ready`](raft::Ready) is, and the two ways of writing to storage.
 //!
-//! There is no equivalent of the contexts that etcd's calls take. Use `wait_for` for a timeout, and drop the future to
-//! cancel.
+//! There is no equivalent of the contexts that etcd's calls take. Use `wait_for` for a timeout, and
+//! drop the future to cancel.
 
 mod call;
 mod error;

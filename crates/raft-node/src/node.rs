@@ -12,12 +12,13 @@ use crate::call::{NextReady, Proposal};
 use crate::error::{Error, StartError};
 use crate::shared::Shared;
 
-/// A handle to a member of a raft cluster, for use by several threads and tasks at once. A clone is another handle to
-/// the same member.
+/// A handle to a member of a Raft cluster, for use by several threads and tasks at once. A clone is
+/// another handle to the same member.
 ///
-/// Names and behaviour are those of etcd-io/raft's `Node` interface (node.go); differences are documented at each call.
-/// After [`stop`](Self::stop), each call returns [`Error::Stopped`], or does nothing if it has no result. The
-/// exceptions are [`with_storage`](Self::with_storage) and [`take_log_lines`](Self::take_log_lines), which still work.
+/// Names and behaviour are those of etcd-io/raft's `Node` interface (node.go); differences are
+/// documented at each call. After [`stop`](Self::stop), each call returns [`Error::Stopped`], or
+/// does nothing if it has no result. The exceptions are [`with_storage`](Self::with_storage) and
+/// [`take_log_lines`](Self::take_log_lines), which still work.
 #[derive(Debug)]
 pub struct Node<S> {
     shared: Arc<Shared<S>>,
@@ -30,21 +31,21 @@ impl<S> Clone for Node<S> {
 }
 
 impl<S: Storage> Node<S> {
-    /// Starts an initial member of a new cluster: etcd's `StartNode`. Each initial member must do this with the same
-    /// `peers` in the same order, and with an empty storage.
+    /// Starts an initial member of a new cluster: etcd's `StartNode`. Each initial member must do
+    /// this with the same `peers` in the same order, and with an empty storage.
     ///
     /// # Errors
-    /// The errors of [`RawNode::new`] and [`RawNode::bootstrap`]. In these cases etcd panics, or logs a warning and
-    /// continues.
+    /// The errors of [`RawNode::new`] and [`RawNode::bootstrap`]. In these cases etcd panics, or
+    /// logs a warning and continues.
     pub fn start(config: Config, storage: S, peers: &[Peer]) -> Result<Self, StartError> {
         let node = Self::restart(config, storage)?;
         node.shared.lock().raw.bootstrap(peers)?;
         Ok(node)
     }
 
-    /// Starts a member with the state in `storage`: etcd's `RestartNode`. Use this also for a new member that joins an
-    /// existing cluster, with an empty storage. [`Config::applied`] tells raft what the application has already
-    /// applied.
+    /// Starts a member with the state in `storage`: etcd's `RestartNode`. Use this also for a new
+    /// member that joins an existing cluster, with an empty storage. [`Config::applied`] tells Raft
+    /// what the application has already applied.
     ///
     /// # Errors
     /// The errors of [`RawNode::new`].
@@ -66,8 +67,9 @@ impl<S: Storage> Node<S> {
 
     // ---- time ----
 
-    /// Advances the clock by one tick. Never blocks: while another thread is inside a call, the tick is kept and
-    /// applied when that call ends. Up to 128 ticks are kept; further ones are dropped with a warning in the log.
+    /// Advances the clock by one tick. Never blocks: while another thread is inside a call, the
+    /// tick is kept and applied when that call ends. Up to 128 ticks are kept; further ones are
+    /// dropped with a warning in the log.
     pub fn tick(&self) {
         self.shared.tick();
     }
@@ -82,31 +84,33 @@ impl<S: Storage> Node<S> {
 
     // ---- proposals and messages ----
 
-    /// Proposes an entry. The call waits while there is no leader; if this member was removed from the configuration,
-    /// it waits for the next leader. A follower forwards the proposal to its leader. Success means only that the
-    /// proposal is on its way. It is committed when it appears in [`Ready::committed_entries`]; before that it may be
-    /// lost without notice, so retry after a while.
+    /// Proposes an entry. The call waits while there is no leader; if this member was removed from
+    /// the configuration, it waits for the next leader. A follower forwards the proposal to its
+    /// leader. Success means only that the proposal is on its way. It is committed when it appears
+    /// in [`Ready::committed_entries`]; before that it may be lost without notice, so retry after a
+    /// while.
     ///
     /// # Errors
-    /// [`Error::Stopped`], or `ProposalDropped` of [`raft::Error`] during a leadership transfer, on a follower that
-    /// must not forward, and if too much is uncommitted.
+    /// [`Error::Stopped`], or `ProposalDropped` of [`raft::Error`] during a leadership transfer, on
+    /// a follower that must not forward, and if too much is uncommitted.
     pub fn propose(&self, data: Bytes) -> Proposal<'_, S> {
         self.propose_entry(Entry { data, ..Entry::default() })
     }
 
-    /// Proposes a configuration change of one member. Waits like [`propose`](Self::propose). While an earlier change is
-    /// not applied, the leader appends an empty entry instead, without an error.
+    /// Proposes a configuration change of one member. Waits like [`propose`](Self::propose). While
+    /// an earlier change is not applied, the leader appends an empty entry instead, without an
+    /// error.
     ///
     /// # Errors
-    /// As for [`propose`](Self::propose). (etcd's call does not wait for the result, so it does not report a dropped
-    /// proposal.)
+    /// As for [`propose`](Self::propose). (etcd's call does not wait for the result, so it does not
+    /// report a dropped proposal.)
     pub fn propose_conf_change(&self, change: &ConfChange) -> Proposal<'_, S> {
         let data = change.encode_to_vec().into();
         self.propose_entry(Entry { entry_type: EntryType::ConfChange, data, ..Entry::default() })
     }
 
-    /// Proposes a configuration change of any number of members; an empty change leaves a joint configuration. All
-    /// members must know this newer format, which etcd does since 3.4.
+    /// Proposes a configuration change of any number of members; an empty change leaves a joint
+    /// configuration. All members must know this newer format, which etcd does since 3.4.
     ///
     /// # Errors
     /// As for [`propose`](Self::propose).
@@ -123,12 +127,13 @@ impl<S: Storage> Node<S> {
         })
     }
 
-    /// Handles a message from a peer. A proposal that a follower has forwarded waits like [`propose`](Self::propose);
-    /// other messages do not wait. Messages that a member may only send to itself are ignored, and so are responses
-    /// from members that are not in the configuration.
+    /// Handles a message from a peer. A proposal that a follower has forwarded waits like
+    /// [`propose`](Self::propose); other messages do not wait. Messages that a member may only send
+    /// to itself are ignored, and so are responses from members that are not in the configuration.
     ///
     /// # Errors
-    /// [`Error::Stopped`], or an error of [`RawNode::step`]. After `LogLost` the member must not continue.
+    /// [`Error::Stopped`], or an error of [`RawNode::step`]. After `LogLost` the member must not
+    /// continue.
     pub fn step(&self, message: Message) -> Proposal<'_, S> {
         Proposal::new(&self.shared, message)
     }
@@ -147,18 +152,19 @@ impl<S: Storage> Node<S> {
 
     // ---- work ----
 
-    /// Waits for the next work, which must be done in the order that [`Ready`] describes. This is meant for a single
-    /// thread or task. If several wait, each `Ready` goes to one of them.
+    /// Waits for the next work, which must be done in the order that [`Ready`] describes. This is
+    /// meant for a single thread or task. If several wait, each `Ready` goes to one of them.
     pub fn ready(&self) -> NextReady<'_, S> {
         NextReady::new(&self.shared)
     }
 
-    /// Acknowledges that all work in `ready` is done, which makes the next one available. The application may take the
-    /// committed entries out of `ready` and apply them later, as long as it keeps their order.
+    /// Acknowledges that all work in `ready` is done, which makes the next one available. The
+    /// application may take the committed entries out of `ready` and apply them later, as long as
+    /// it keeps their order.
     ///
     /// # Panics
-    /// If there is no `Ready` to acknowledge, or with [`Config::async_storage_writes`], where responses to the storage
-    /// messages are used instead.
+    /// If there is no `Ready` to acknowledge, or with [`Config::async_storage_writes`], where
+    /// responses to the storage messages are used instead.
     pub fn advance(&self, ready: Ready) {
         let mut state = self.shared.lock();
         if state.is_stopped {
@@ -168,20 +174,23 @@ impl<S: Storage> Node<S> {
         state.is_ready_out = false;
     }
 
-    /// Calls `f` with the storage, to write what a [`Ready`] contains. The member is locked meanwhile. So if the
-    /// storage is on a disk, write to the disk first, and use this call only to make the data visible to raft.
+    /// Calls `f` with the storage, to write what a [`Ready`] contains. The member is locked
+    /// meanwhile. So if the storage is on a disk, write to the disk first, and use this call only
+    /// to make the data visible to Raft.
     pub fn with_storage<T>(&self, f: impl FnOnce(&mut S) -> T) -> T {
         f(self.shared.lock().raw.storage_mut())
     }
 
     // ---- the configuration ----
 
-    /// Applies a committed configuration change. The application must call this for each such entry when it applies the
-    /// entry, unless it rejects the change. Returns the configuration to store with the next snapshot. If the change
-    /// removes this member, proposals wait from now on until there is another leader.
+    /// Applies a committed configuration change. The application must call this for each such entry
+    /// when it applies the entry, unless it rejects the change. Returns the configuration to store
+    /// with the next snapshot. If the change removes this member, proposals wait from now on until
+    /// there is another leader.
     ///
     /// # Errors
-    /// [`Error::Stopped`], or [`Error::ConfChange`], see [`RawNode::apply_conf_change`]. (etcd panics instead.)
+    /// [`Error::Stopped`], or [`Error::ConfChange`], see [`RawNode::apply_conf_change`]. (etcd
+    /// panics instead.)
     pub fn apply_conf_change(&self, change: &ConfChangeV2) -> Result<ConfState, Error> {
         let mut state = self.shared.lock();
         if state.is_stopped {
@@ -189,7 +198,8 @@ impl<S: Storage> Node<S> {
         }
         let was_member = is_member(&state.raw);
         let conf_state = state.raw.apply_conf_change(change)?;
-        // If this member was not in the configuration before, it may just not have learned yet that it was added.
+        // If this member was not in the configuration before, it may just not have learned yet that
+        // it was added.
         if was_member && !is_member(&state.raw) {
             state.takes_proposals = false;
         }
@@ -198,8 +208,9 @@ impl<S: Storage> Node<S> {
 
     // ---- leadership and reads ----
 
-    /// Asks the leader to transfer leadership to `transferee`. There is no response: check the status, and retry if
-    /// necessary. (etcd's call also takes the leader's id, which has no effect.)
+    /// Asks the leader to transfer leadership to `transferee`. There is no response: check the
+    /// status, and retry if necessary. (etcd's call also takes the leader's ID, which has no
+    /// effect.)
     ///
     /// # Errors
     /// [`Error::Stopped`].
@@ -216,8 +227,8 @@ impl<S: Storage> Node<S> {
         Ok(self.with_raw(RawNode::forget_leader)??)
     }
 
-    /// Requests an index at which a read is linearizable. It comes in [`Ready::read_states`] with the same context. If
-    /// it does not come, retry; see [`RawNode::read_index`].
+    /// Requests an index at which a read is linearizable. It comes in [`Ready::read_states`] with
+    /// the same context. If it does not come, retry; see [`RawNode::read_index`].
     ///
     /// # Errors
     /// [`Error::Stopped`].
@@ -233,8 +244,8 @@ impl<S: Storage> Node<S> {
         let _ = self.with_raw(|raw| raw.report_unreachable(id));
     }
 
-    /// Reports how sending a snapshot to `id` ended. A failure must be reported, or the leader sends that member no
-    /// more entries.
+    /// Reports how sending a snapshot to `id` ended. A failure must be reported, or the leader
+    /// sends that member no more entries.
     pub fn report_snapshot(&self, id: u64, status: SnapshotStatus) {
         // a stopped member ignores reports
         let _ = self.with_raw(|raw| raw.report_snapshot(id, status));
@@ -258,16 +269,16 @@ impl<S: Storage> Node<S> {
         self.with_raw(|raw| raw.basic_status())
     }
 
-    /// Returns the log lines since the last call: those of raft, and those about changes of leader and missed ticks.
-    /// See [`Config::log_level`].
+    /// Returns the log lines since the last call: those of Raft, and those about changes of leader
+    /// and missed ticks. See [`Config::log_level`].
     pub fn take_log_lines(&self) -> Vec<LogLine> {
         self.shared.lock().take_lines()
     }
 
     // ---- stopping ----
 
-    /// Stops the member. All waiting and later calls return [`Error::Stopped`]. The storage stays as it is and can be
-    /// used for [`restart`](Self::restart). A second call does nothing.
+    /// Stops the member. All waiting and later calls return [`Error::Stopped`]. The storage stays
+    /// as it is and can be used for [`restart`](Self::restart). A second call does nothing.
     pub fn stop(&self) {
         self.shared.lock().is_stopped = true;
     }

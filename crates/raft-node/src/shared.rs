@@ -8,11 +8,12 @@ use std::thread;
 
 use raft::{Level, LogLine, NONE, RawNode, Storage};
 
-/// Maximum number of ticks that are kept while the member is busy; more are dropped. etcd's `tickc` has this capacity.
+/// Maximum number of ticks that are kept while the member is busy; more are dropped. etcd's `tickc`
+/// has this capacity.
 const TICKS_MAX: u32 = 128;
 
-/// The calls that wait for the same condition. All are woken together. If only one were woken and then dropped before
-/// it was polled again, the others would miss the event.
+/// The calls that wait for the same condition. All are woken together. If only one were woken and
+/// then dropped before it was polled again, the others would miss the event.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     /// The wakers in the order in which the calls began to wait. Invariant: one for each key.
@@ -46,19 +47,20 @@ pub(crate) struct State<S> {
     pub(crate) raw: RawNode<S>,
     /// The leader after the last step.
     lead: u64,
-    /// Whether proposals are handled at once instead of waiting. This is so if there is a leader, and this member was
-    /// not removed from the configuration since that leader appeared.
+    /// Whether proposals are handled at once instead of waiting. This is so if there is a leader,
+    /// and this member was not removed from the configuration since that leader appeared.
     pub(crate) takes_proposals: bool,
     /// Whether a `Ready` was returned that must still be passed to `advance`.
     pub(crate) is_ready_out: bool,
-    /// Whether the member uses asynchronous storage writes, so that a `Ready` is not passed to `advance`.
+    /// Whether the member uses asynchronous storage writes, so that a `Ready` is not passed to
+    /// `advance`.
     pub(crate) is_async: bool,
     pub(crate) is_stopped: bool,
     pub(crate) proposers: Waiters,
     pub(crate) readers: Waiters,
     next_key: u64,
     log_level: Option<Level>,
-    /// The log lines of raft and of this crate, in order.
+    /// The log lines of Raft and of this crate, in order.
     lines: Vec<LogLine>,
 }
 
@@ -80,7 +82,8 @@ impl<S: Storage> State<S> {
         }
     }
 
-    /// Updates the state after a change of leader, like the beginning of the loop in etcd's node.go.
+    /// Updates the state after a change of leader, like the beginning of the loop in etcd's
+    /// node.go.
     fn follow_leader(&mut self) {
         let status = self.raw.basic_status();
         let before = self.lead;
@@ -166,7 +169,8 @@ impl<S: Storage> Shared<S> {
         if self.ticks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more).is_err() {
             self.missed.fetch_add(1, Ordering::SeqCst);
         }
-        // Either this thread finds the lock free, or its holder finds the tick after releasing the lock.
+        // Either this thread finds the lock free, or its holder finds the tick after releasing the
+        // lock.
         fence(Ordering::SeqCst);
         if let Some(state) = self.try_lock() {
             drop(Guard::new(self, state));
@@ -196,13 +200,14 @@ impl<S: Storage> Shared<S> {
     }
 }
 
-/// The lock guard. Dropping it finishes the step: it picks up a change of leader, applies ticks that arrived while the
-/// lock was held, and wakes the calls that can continue.
+/// The lock guard. Dropping it finishes the step: it picks up a change of leader, applies ticks
+/// that arrived while the lock was held, and wakes the calls that can continue.
 pub(crate) struct Guard<'a, S: Storage> {
     shared: &'a Shared<S>,
     /// `Some` until the guard is dropped.
     state: Option<MutexGuard<'a, State<S>>>,
-    /// Whether the thread was already panicking when it took the lock, so that this step is not to blame.
+    /// Whether the thread was already panicking when it took the lock, so that this step is not to
+    /// blame.
     was_panicking: bool,
 }
 
@@ -230,8 +235,8 @@ impl<S: Storage> Drop for Guard<'_, S> {
     fn drop(&mut self) {
         let mut held = self.state.take();
         while let Some(mut state) = held {
-            // After a panic in this step the member's state may be incomplete. Stop the member; otherwise other calls
-            // could wait for ever for work that this thread no longer does.
+            // After a panic in this step the member's state may be incomplete. Stop the member;
+            // otherwise other calls could wait for ever for work that this thread no longer does.
             state.is_stopped |= thread::panicking() && !self.was_panicking;
             if !state.is_stopped {
                 state.follow_leader();

@@ -1,4 +1,5 @@
-//! Tests that `Node` behaves like etcd-io/raft's node.go, with threads and with tasks in a minimal executor.
+//! Tests that `Node` behaves like etcd-io/raft's node.go, with threads and with tasks in a minimal
+//! executor.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -39,8 +40,8 @@ impl Wake for TaskWaker {
     }
 }
 
-/// Runs tasks on this thread, polling each when it is woken. When no task is left to poll, returns the number of
-/// unfinished ones.
+/// Runs tasks on this thread, polling each when it is woken. When no task is left to poll, returns
+/// the number of unfinished ones.
 fn run(tasks: Vec<Pin<Box<dyn Future<Output = ()> + '_>>>) -> usize {
     let queue = Queue::default();
     let mut tasks: Vec<_> = tasks.into_iter().map(Some).collect();
@@ -545,8 +546,8 @@ fn a_broken_step_stops_the_member_for_all() {
 
 // ---- clusters ----
 
-/// Three members, each with one thread for its work and one for incoming messages, apply the same sequence of
-/// proposals.
+/// Three members, each with one thread for its work and one for incoming messages, apply the same
+/// sequence of proposals.
 #[test]
 fn three_members_on_threads_agree() {
     const PROPOSALS: usize = 200;

@@ -1,8 +1,10 @@
-//! The writes of clients, from their requests until their results. Each thread of the front door has one [`Admission`].
+//! Admission control for client writes. Each client I/O thread has one [`Admission`], which tracks
+//! a write from its request to its result.
 //!
-//! Nothing overtakes in the log, so only a *window* of writes is in flight. The others wait in a fair queue, as all do while
-//! there is no leader. A write that was never handed to consensus has no effect, and its client may be told so. The window
-//! stretches over a long link or a slow disk, so that writes which only wait for those hold up no others.
+//! The Raft log is first in, first out, so only a *window* of writes is in flight. The others wait
+//! in a fair queue, as all writes do while there is no leader. A write that was never proposed has
+//! no effect, and its client may be told so. The window grows with the bandwidth-delay product, so
+//! that a high-latency link or a slow disk does not limit throughput.
 //!
 //! ```text
 //! add -> queued -> in flight -> take (a reply or a refusal), or expire
@@ -10,7 +12,7 @@
 //!                   |     +-- repeat (Effect::Lost)
 //!                   +-> in doubt (Effect::InDoubt): it may still be applied, but holds up no other connection
 //! ```
-// DIFF(etcd): etcd proposes each write at once, and refuses all of them while apply is far behind.
+// DIFF(etcd): etcd proposes each write at once, and rejects all of them while apply is far behind.
 
 mod fair_queue;
 mod stretch;
@@ -31,34 +33,36 @@ use self::stretch::Stretch;
 use self::window::{Grant, Window};
 use crate::{ConfProposal, Proposal};
 
-/// The *plain* window: the cost of the writes that a thread has in flight while the member keeps up, and results come quickly.
+/// The minimum window: the total cost of the writes that a thread may have in flight while the
+/// member keeps up and latency is low.
 pub const WINDOW: u64 = 2 << 20;
 
-/// About the memory of a call besides its proposal. Smaller proposals count only if they pass the queue: otherwise the
-/// plain window bounds them.
+/// The approximate memory of an RPC, excluding its proposal. Smaller proposals are counted only if
+/// they are queued; otherwise the minimum window bounds them.
 const CALL_BYTES: usize = 1 << 10;
 
-/// The most changes of the members that wait for a leader. More are refused.
+/// The maximum number of membership changes that wait for a leader. Further ones are rejected.
 const CHANGES_MAX: usize = 4096;
 
-/// Whose share of the member a call uses. The numbers are hashes; two clients with the same one would only have one share together.
+/// The fair queueing flow of an RPC. The fields are hashes; two clients whose hashes collide merely
+/// split one share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Flow {
-    /// Stands for the user, or without one for the client's certificate and host.
+    /// Identifies the user or, without one, the client's certificate and host.
     pub client: u32,
     /// Tells the connections of that client apart.
     pub connection: u32,
 }
 
 impl Flow {
-    /// The number for the name of a client or of a connection.
+    /// Hashes the name of a client or of a connection.
     #[must_use]
     pub fn number(name: &[u8]) -> u32 {
         FxBuildHasher.hash_one(name) as u32
     }
 }
 
-/// The keys that a write visits.
+/// The keys that a write touches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// Only keys that it names.
@@ -69,29 +73,29 @@ pub enum Reach {
     LongRange,
 }
 
-/// A point in time on the owner's clock, which never goes back.
+/// An instant on the caller's monotonic clock.
 pub trait Time: Copy + Debug + Ord + Add<Duration, Output = Self> + Sub<Output = Duration> {}
 
 impl<T: Copy + Debug + Ord + Add<Duration, Output = T> + Sub<Output = Duration>> Time for T {}
 
-/// A call that waits for the result of its write. It has one write at a time.
+/// An RPC that waits for the result of its write. It has one write at a time.
 pub trait Call: Debug {
-    /// Identifies a call.
+    /// Identifies an RPC.
     type Key: Copy + Debug + Eq + Hash;
     /// A point in time on the owner's clock.
     type Time: Time;
     /// Bytes that count against [`Member::memory_max`] until this is dropped.
     type Memory: Debug;
 
-    /// Identifies this call.
+    /// Identifies this RPC.
     fn key(&self) -> Self::Key;
     /// Its connection.
     fn flow(&self) -> Flow;
     /// When its client stops waiting.
     fn deadline(&self) -> Option<Self::Time>;
-    /// The data of the log entry; empty for a change of the members.
+    /// The data of the log entry; empty for a membership change.
     fn data(&self) -> &Bytes;
-    /// The keys that the write visits.
+    /// The keys that the write touches.
     fn reach(&self) -> Reach;
 }
 
@@ -104,39 +108,40 @@ pub trait Member {
     fn has_leader(&self) -> bool;
     /// The number of committed entries that wait for apply.
     fn unapplied(&self) -> u64;
-    /// For how long apply has worked on entries since the start.
+    /// The total time spent applying entries since startup.
     fn apply_time(&self) -> Duration;
-    /// How far the database's file is behind, in bytes.
+    /// The bytes that are applied but not yet written to the database file.
     fn unwritten_bytes(&self) -> u64;
-    /// The most bytes of waiting writes in all threads.
+    /// The memory limit for pending writes, across all threads.
     fn memory_max(&self) -> usize;
-    /// Counts `bytes`, unless all threads together would then have more than `max`.
+    /// Reserves `bytes`, unless the total of all threads would exceed `max`.
     fn reserve(&self, bytes: usize, max: usize) -> Option<Self::Memory>;
     /// How long a write waits in the queue, and then how long for its result.
     fn request_timeout(&self) -> Duration;
-    /// The size of the plain window.
+    /// The size of the minimum window.
     #[inline]
     fn window(&self) -> u64 {
         WINDOW
     }
 }
 
-/// How far a write has come that ends without a result.
+/// The stage that a write had reached when it ended without a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It has found no room in the window for [`Member::request_timeout`], and has no effect.
+    /// It was queued for [`Member::request_timeout`], and has no effect.
     QueueTimeout,
-    /// It was not handed to consensus, and has no effect.
+    /// It was not proposed, and has no effect.
     Unsent,
-    /// It was handed to consensus, and may still be applied.
+    /// It was proposed, and may still be applied.
     Sent,
 }
 
 impl Stage {
     /// The error for a write that times out at this stage.
     ///
-    /// clientv3 retries a write after "context deadline exceeded" unless its own timer has fired, which a member cannot know.
-    /// So a write that was sent never gets that error, not even after its client's deadline.
+    /// clientv3 retries a write after "context deadline exceeded" unless its own timer has fired,
+    /// which a member cannot know. So a write that was sent never gets that error, not even after
+    /// its client's deadline.
     #[must_use]
     pub fn timeout_error(self) -> Error {
         if known_bug!("retriable-timeout") {
@@ -153,11 +158,11 @@ impl Stage {
 /// A write that ends without a result.
 #[derive(Debug)]
 pub struct Ended<C> {
-    /// The id of its proposal.
+    /// The ID of its proposal.
     pub id: u64,
-    /// Its call.
+    /// Its RPC.
     pub call: C,
-    /// How far it has come.
+    /// The stage that it had reached.
     pub stage: Stage,
 }
 
@@ -170,30 +175,31 @@ struct Write<C: Call> {
     _memory: Option<C::Memory>,
 }
 
-/// Where a write is that ends together with its call.
+/// The location of a write that is cancelled together with its RPC.
 #[derive(Clone, Copy, Debug)]
 enum Place {
     /// In the queue.
     Queue(Ticket),
-    /// Among the changes of the members that were not handed over.
+    /// Among the membership changes that are not proposed yet.
     Changes,
     /// In doubt.
     Doubt,
 }
 
-/// Decides when the writes of one thread are proposed, so that one client cannot hold up the others, and when they end.
+/// Schedules the writes of one thread, so that one client cannot starve the others, and times them
+/// out.
 #[derive(Debug)]
 pub struct Admission<C: Call> {
-    /// All writes, by the ids of their proposals.
+    /// All writes, by the IDs of their proposals.
     writes: FxHashMap<u64, Write<C>>,
-    /// The ids and places of the writes that are not simply in flight, by their calls.
+    /// The IDs and places of the writes that are not simply in flight, by their RPCs.
     places: FxHashMap<C::Key, (u64, Place)>,
     window: Window<C::Time>,
     stretch: Stretch<C::Time>,
-    /// The proposals of this turn.
+    /// The proposals of this event loop iteration.
     batch: Vec<Proposal>,
     changes: Vec<ConfProposal>,
-    /// Whether writes waited for a leader at the end of the last turn.
+    /// Whether writes waited for a leader at the end of the last iteration.
     waits_for_leader: bool,
 }
 
@@ -212,7 +218,8 @@ impl<C: Call> Default for Admission<C> {
 }
 
 impl<C: Call> Admission<C> {
-    /// Takes a write whose entry has this `id`. `user` is empty without authentication. An urgent write passes the queue.
+    /// Adds a write whose entry has this `id`. `user` is empty without authentication. An urgent
+    /// write bypasses the queue.
     ///
     /// # Errors
     /// If the member has no memory for it.
@@ -244,12 +251,13 @@ impl<C: Call> Admission<C> {
         Ok(())
     }
 
-    /// Whether the next range of this connection counts as [`Reach::LongRange`], whatever the store has there.
+    /// Whether the next range of this connection counts as [`Reach::LongRange`], whatever the store
+    /// has there.
     pub fn has_shown_long_ranges(&self, connection: Flow) -> bool {
         self.window.has_shown_long_ranges(connection)
     }
 
-    /// Makes a write wait in the queue, and returns its memory.
+    /// Queues a write, and returns its memory reservation.
     #[cold]
     fn enqueue(
         &mut self,
@@ -262,7 +270,8 @@ impl<C: Call> Admission<C> {
         if !user.is_empty() {
             flow.client = Flow::number(user.as_bytes());
         }
-        // Under a leader, the last quarter of the memory is for the clients that have little queued.
+        // Under a leader, the last quarter of the memory is for the clients that have little
+        // queued.
         let all = member.memory_max();
         let shared = all - all / 4;
         let is_heavy = member.has_leader() && self.window.queue.exceeds_share(flow, shared / 2);
@@ -277,7 +286,8 @@ impl<C: Call> Admission<C> {
         assert!(earlier.is_none(), "a call makes one proposal at a time");
     }
 
-    /// Takes a change of the members. Without a leader it waits as long as its client does, as in etcd; only a promotion does not wait.
+    /// Adds a membership change. Without a leader it waits as long as its client does, as in etcd;
+    /// only a promotion does not wait.
     ///
     /// # Errors
     /// If too many wait.
@@ -293,18 +303,19 @@ impl<C: Call> Admission<C> {
         Ok(())
     }
 
-    /// Adds a proposal to the turn's batch for which no call waits.
+    /// Adds a proposal that no RPC waits for to the current batch.
     pub fn add_unawaited(&mut self, proposal: Proposal) {
         self.batch.push(proposal);
     }
 
-    /// Whether the turn must end with [`Admission::admit_waiting`].
+    /// Whether this event loop iteration must end with [`Admission::admit_waiting`].
     #[inline]
     pub fn has_waiting(&self) -> bool {
         !self.places.is_empty()
     }
 
-    /// Adds the waiting writes for which there is room now to the turn's batch. Returns the changes of the members to hand over.
+    /// Moves the queued writes that now fit the window to the current batch. Returns the membership
+    /// changes to propose.
     pub fn admit_waiting(&mut self, member: &impl Member, now: C::Time) -> Vec<ConfProposal> {
         let has_leader = member.has_leader();
         if has_leader {
@@ -324,28 +335,32 @@ impl<C: Call> Admission<C> {
 
     fn admit_queued(&mut self, member: &impl Member, now: C::Time) {
         const WAITS: &str = "the call of a queued write waits";
-        let full =
-            if known_bug!("few-locks") { member.window() } else { self.stretch.size(member, now) };
+        let mut full = self.stretch.size(member, now);
+        if known_bug!("window-ignores-latency") {
+            full = member.window();
+        }
         while let Some((id, grant)) =
             self.window.dequeue(full, member, |id| &self.writes.get(&id).expect(WAITS).call)
         {
             let write = self.writes.get_mut(&id).expect(WAITS);
             write.grant = grant;
-            // As in etcd, the timeout counts from the proposal. Otherwise a write that has waited long would take effect and fail.
+            // As in etcd, the timeout counts from the proposal. Otherwise a write that has waited
+            // long would take effect and fail.
             write.deadline = Some(deadline_of(&write.call, member, now));
             self.places.remove(&write.call.key());
             self.batch.push(Proposal { id, data: write.call.data().clone() });
         }
     }
 
-    /// How many proposals the turn has.
+    /// The number of proposals in the current batch.
     #[inline]
     #[must_use]
     pub fn batch_len(&self) -> usize {
         self.batch.len()
     }
 
-    /// Removes and returns the turn's proposals, which go to consensus as one [`Event::Propose`](crate::Event::Propose).
+    /// Removes and returns the current batch, which goes to consensus as one
+    /// [`Event::Propose`](crate::Event::Propose).
     #[inline]
     pub fn take_batch(&mut self, member: &impl Member, now: C::Time) -> Vec<Proposal> {
         if let Some(last) = self.batch.last() {
@@ -357,19 +372,20 @@ impl<C: Call> Admission<C> {
         std::mem::take(&mut self.batch)
     }
 
-    /// The call that waits for the result of this proposal.
+    /// The RPC that waits for the result of this proposal.
     #[inline]
     pub fn get(&self, id: u64) -> Option<&C> {
         self.writes.get(&id).map(|write| &write.call)
     }
 
-    /// Ends a write, gives back all that it holds, and returns its call.
+    /// Removes a write, releases its resources, and returns its RPC.
     #[inline]
     pub fn take(&mut self, id: u64) -> Option<C> {
         let write = self.writes.remove(&id)?;
         self.window.release(write.grant, write.call.flow());
         self.stretch.forget(id);
-        // Another member with the same low bits in its id can cause a reply under the id of a write that is still queued.
+        // Another member with the same low bits in its ID can cause a reply under the ID of a write
+        // that is still queued.
         if matches!(write.grant, Grant::None | Grant::Doubted(_)) {
             self.leave_place(write.call.key());
         }
@@ -393,7 +409,7 @@ impl<C: Call> Admission<C> {
         Some(Ended { id, call: self.take(id)?, stage })
     }
 
-    /// Like [`Admission::take`], for a write that is applied, which `took` so long.
+    /// Like [`Admission::take`], for an applied write. `took` is its apply time.
     #[inline]
     pub fn take_applied(
         &mut self,
@@ -410,8 +426,9 @@ impl<C: Call> Admission<C> {
         Some(call)
     }
 
-    /// Handles [`Effect::Lost`](crate::Effect::Lost): proposes the write again, within its deadline. `is_open` says whether its
-    /// call has not ended. A client that has given up may have written something newer since, so its write ends and is returned.
+    /// Handles [`Effect::Lost`](crate::Effect::Lost): proposes the write again, within its
+    /// deadline. `is_open` says whether its RPC has not ended. A client that has given up may have
+    /// written something newer since, so its write ends and is returned.
     pub fn on_lost(&mut self, id: u64, is_open: bool, now: C::Time) -> Option<C> {
         self.stretch.forget(id);
         let call = self.get(id)?;
@@ -422,10 +439,10 @@ impl<C: Call> Admission<C> {
         None
     }
 
-    /// Handles [`Effect::InDoubt`](crate::Effect::InDoubt): the write leaves the window, and is never repeated for this reason.
-    /// If its call has ended, so does the write, which is returned.
+    /// Handles [`Effect::InDoubt`](crate::Effect::InDoubt): the write leaves the window, and is
+    /// never retried for this reason. If its RPC has ended, so does the write, which is returned.
     pub fn on_doubt(&mut self, id: u64, is_open: bool) -> Option<Ended<C>> {
-        if known_bug!("lost-window") {
+        if known_bug!("lost-writes-keep-window") {
             return None;
         }
         if !is_open {
@@ -441,8 +458,8 @@ impl<C: Call> Admission<C> {
         None
     }
 
-    /// Ends the write of a call that has ended, and returns it. A write in flight stays and keeps its part of the window, so
-    /// that a client cannot get more by cancelling.
+    /// Ends the write of an RPC that has ended, and returns it. A write in flight stays and keeps
+    /// its part of the window, so that a client cannot get more by cancelling.
     #[inline]
     pub fn withdraw(&mut self, call: C::Key) -> Option<Ended<C>> {
         if self.places.is_empty() {
@@ -451,7 +468,8 @@ impl<C: Call> Admission<C> {
         self.end(self.places.get(&call)?.0)
     }
 
-    /// Ends the writes that have timed out, and returns them. For one that `is_running`, only its client's deadline counts.
+    /// Ends the writes that have timed out, and returns them. For one that `is_running`, only its
+    /// client's deadline counts.
     pub fn expire(
         &mut self,
         member: &impl Member,
@@ -501,13 +519,14 @@ impl<C: Call> Admission<C> {
         self.writes.is_empty()
     }
 
-    /// Whether nothing is queued, and all of the window is free. This must hold whenever there are no writes.
+    /// Whether nothing is queued, and all of the window is free. This must hold whenever there are
+    /// no writes.
     pub fn is_unused(&self) -> bool {
         self.places.is_empty() && self.changes.is_empty() && self.window.is_unused()
     }
 }
 
-/// When a write times out that begins to wait now.
+/// The deadline of a write that starts waiting now.
 #[inline]
 fn deadline_of<C: Call>(call: &C, member: &impl Member, now: C::Time) -> C::Time {
     let timeout = now + member.request_timeout();

@@ -1,4 +1,4 @@
-//! The entries that apply has been given, and how far it is behind with them.
+//! Tracks the entries submitted to the applier, and its lag.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ const STALLED_TICKS: u64 = 6;
 pub(crate) struct Applying {
     /// Invariant: the indexes ascend.
     batches: VecDeque<Batch>,
-    /// Ticks since the start.
+    /// Ticks since startup.
     now: u64,
     /// The tick in which apply has last finished entries.
     progressed_at: u64,
@@ -58,8 +58,9 @@ impl Applying {
         }
     }
 
-    /// Takes the next response for entries up to `applied`. Apply may stop within a batch. Raft must then hear of the applied
-    /// part, because those entries may leave the log, and raft reads all unapplied ones before a campaign.
+    /// Takes the next response for entries up to `applied`. Apply may stop within a batch. Raft
+    /// must then hear of the applied part, because those entries may leave the log, and Raft reads
+    /// all unapplied ones before a campaign.
     pub(crate) fn finish(&mut self, applied: u64) -> Option<Message> {
         let batch = self.batches.front_mut()?;
         if batch.last_index <= applied {
@@ -79,7 +80,8 @@ impl Applying {
         self.now - oldest.since.max(self.progressed_at) < STALLED_TICKS
     }
 
-    /// Whether apply works, but gets more than it can do. Fewer entries would not help if it has stalled.
+    /// Whether apply makes progress but cannot keep up. Backpressure would not help if it has
+    /// stalled.
     pub(crate) fn is_overloaded(&self) -> bool {
         self.batches.front().is_some_and(|oldest| self.now - oldest.since >= BEHIND_TICKS)
             && self.now - self.progressed_at < STALLED_TICKS

@@ -1,23 +1,28 @@
 //! Bounds the entries that a member keeps beyond its last snapshot.
 //!
-//! These entries wait for the log's file, for apply, or for the database's file. While they have too many bytes, a leader
-//! holds proposals back and a follower drops appends, which its leader sends again. So writes go no faster than the disk.
+//! These entries wait for the WAL, for apply, or for a backend commit. While they exceed the limit,
+//! a leader defers proposals and a follower drops appends, which its leader resends. This
+//! backpressure keeps writes from outrunning the disk.
 
 use std::collections::VecDeque;
 
 use raft::Entry;
 
-/// The backlog is full beyond this many times [`Options::log_bytes`](crate::Options::log_bytes). Apply takes a snapshot
-/// after one time that much, so a backlog that is committed and written is never full.
+/// The backlog is full beyond this many times [`Options::log_bytes`](crate::Options::log_bytes).
+/// Apply takes a snapshot after one time that much, so a backlog that is committed and written is
+/// never full.
 const FULL: usize = 2;
-/// The proposals that are held back may have this many times as much. That is all that three members take from their clients.
+/// The limit for deferred proposals, in the same unit. It covers everything that three members
+/// accept from their clients.
 const HELD: usize = 6;
-/// A follower that catches up fetches entries of at most `log_bytes` divided by this ahead of apply.
+/// A follower that catches up fetches entries of at most `log_bytes` divided by this ahead of
+/// apply.
 const PREFETCH_PARTS: usize = 4;
-/// That holds for this many ticks after the leader's commit index has risen. So if a peer falls silent, writes wait for this
-/// follower's apply at most so long, which is below their default timeout.
+/// That holds for this many ticks after the leader's commit index has risen. So if a peer falls
+/// silent, writes wait for this follower's apply at most so long, which is below their default
+/// timeout.
 const PREFETCH_TICKS: u32 = 50;
-/// The fewest ticks between two warnings.
+/// The minimum number of ticks between two warnings.
 const WARNING_TICKS: u32 = 600;
 
 /// The sizes of the entries after the last snapshot.
@@ -28,9 +33,9 @@ pub(crate) struct Backlog {
     base: u64,
     /// For `base` and each later index, a running total of the bytes of data. Invariant: not empty.
     totals: VecDeque<u64>,
-    /// The bytes that raft has been given, but has not handed out for the log yet.
+    /// The bytes submitted to Raft that it has not yet emitted for the WAL.
     admitted: usize,
-    /// The memory of the proposals that are held back.
+    /// The memory of the deferred proposals.
     held: usize,
     ticks_until_warning: u32,
     catch_up: Option<CatchUp>,
@@ -43,7 +48,8 @@ struct CatchUp {
     target: u64,
     /// When these are over without a further commit, writes may be waiting for this follower.
     ticks_left: u32,
-    /// Set when a peer stops or campaigns. A later commit index proves nothing then, since it may have been reached before.
+    /// Set when a peer stops or campaigns. A later commit index proves nothing then, since it may
+    /// have been reached before.
     may_be_needed: bool,
 }
 
@@ -86,17 +92,19 @@ impl Backlog {
         index.saturating_sub(self.base).min(self.totals.len() as u64 - 1) as usize
     }
 
-    /// Counts bytes that raft is about to get, unless the entries up to `index` fill the backlog. Returns whether it did.
+    /// Counts bytes that Raft is about to get, unless the entries up to `index` fill the backlog.
+    /// Returns whether it did.
     pub(crate) fn admit(&mut self, bytes: usize, index: u64) -> bool {
         let logged = self.totals[self.position(index)] - self.totals[0];
-        let has_room = logged + self.admitted as u64 <= self.log_bytes.saturating_mul(FULL) as u64;
-        if has_room {
+        let fits = logged + self.admitted as u64 <= self.log_bytes.saturating_mul(FULL) as u64;
+        if fits {
             self.admitted += bytes;
         }
-        has_room
+        fits
     }
 
-    /// Takes the commit index of an append that ends before it. Returns whether the leader can do without this follower.
+    /// Takes the commit index of an append that ends before it. Returns whether the leader can do
+    /// without this follower.
     pub(crate) fn note_commit(&mut self, commit: u64) -> bool {
         let unknown = CatchUp { target: 0, ticks_left: 0, may_be_needed: false };
         let catch_up = self.catch_up.get_or_insert(unknown);
@@ -107,20 +115,21 @@ impl Backlog {
         catch_up.ticks_left > 0 && !catch_up.may_be_needed
     }
 
-    /// Notes a request for a vote. The cluster may have had no quorum without this follower.
+    /// Records a request for a vote. The cluster may have had no quorum without this follower.
     pub(crate) fn note_candidate(&mut self, last_index: u64) {
         self.catch_up = Some(CatchUp { target: last_index, ticks_left: 0, may_be_needed: true });
     }
 
-    /// Notes that a peer has stopped, so the quorum may need this follower from now on.
+    /// Records that a peer has stopped, so the quorum may need this follower from now on.
     pub(crate) fn note_stopped_peer(&mut self) {
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.may_be_needed = true;
         }
     }
 
-    /// Whether the entries after `applied` are enough to keep apply busy until the leader sends more.
-    /// Those in the log count only while apply or the WAL works on them, because they may be waiting for further appends.
+    /// Whether the entries after `applied` are enough to keep apply busy until the leader sends
+    /// more. Those in the log count only while apply or the WAL works on them, because they may be
+    /// waiting for further appends.
     pub(crate) fn has_prefetched(&self, applied: u64, is_draining: bool) -> bool {
         let mut bytes = self.admitted as u64;
         if is_draining {
@@ -129,26 +138,26 @@ impl Backlog {
         bytes > (self.log_bytes / PREFETCH_PARTS) as u64
     }
 
-    /// Forgets the admitted bytes. Raft has handed them out by now, or has refused them.
+    /// Resets the admitted bytes. Raft has emitted or rejected them by now.
     pub(crate) fn end_turn(&mut self) {
         self.admitted = 0;
     }
 
-    /// Counts a proposal that is held back, unless too many are. Returns whether it did.
+    /// Accounts for a deferred proposal. Returns false if the limit is reached.
     pub(crate) fn hold(&mut self, bytes: usize) -> bool {
-        let has_room = self.held <= self.log_bytes.saturating_mul(HELD);
-        if has_room {
+        let fits = self.held <= self.log_bytes.saturating_mul(HELD);
+        if fits {
             self.held += size_of::<Entry>() + bytes;
         }
-        has_room
+        fits
     }
 
-    /// Forgets a proposal that was held back.
+    /// Releases a deferred proposal.
     pub(crate) fn release(&mut self, bytes: usize) {
         self.held -= size_of::<Entry>() + bytes;
     }
 
-    /// Whether any memory counts as held back.
+    /// Whether any proposals are deferred.
     pub(crate) fn is_holding(&self) -> bool {
         self.held > 0
     }

@@ -1,11 +1,15 @@
-//! The start of a member, from its directory to the parts with which it runs. The server and the simulator both take these steps:
+//! Member startup, from the data directory to the running components. The server and the simulator
+//! both take these steps:
 //!
-//! 1. [`prepare`] makes the folders, and [`Opened::open`] opens and locks the database.
-//! 2. [`Opened::inspect`] checks that the WAL fits the database, and [`Opened::open_log`] tells whether the member has run before.
-//! 3. If it has, [`Opened::resume`] continues from its [`State`]. Otherwise the caller finds a [`Beginning`] for [`Opened::begin`].
-//! 4. The caller restores apply and raft from what is [`Loaded`], and then writes what is [`Forced`].
+//! 1. [`prepare`] makes the directories, and [`Opened::open`] opens and locks the database.
+//! 2. [`Opened::inspect`] checks that the WAL fits the database, and [`Opened::open_log`] tells
+//!    whether the member has run before.
+//! 3. If it has, [`Opened::resume`] continues from its [`State`]. Otherwise the caller finds a
+//!    [`Beginning`] for [`Opened::begin`].
+//! 4. The caller restores apply and Raft from what is [`Loaded`], and then writes what is
+//!    [`Forced`].
 //!
-//! Between the steps the server logs, checks versions and asks other members.
+//! Between the steps the server logs, checks versions and queries other members.
 
 mod files;
 mod first_start;
@@ -39,12 +43,12 @@ use crate::{Boot, DIR_MODE, FILE_MODE};
 /// The size of a database without a commit, on a system with the largest pages.
 const UNUSED_BYTES_MAX: u64 = 4 << 16;
 
-/// The settings on which a start depends.
+/// The startup settings.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Those of the database.
+    /// The backend options.
     pub backend: backend::Options,
-    /// Those of the log.
+    /// The WAL options.
     pub log: wal::Options,
     /// `--max-learners`.
     pub max_learners: usize,
@@ -57,13 +61,13 @@ pub struct Opened<D: Disk> {
     pub backend: Backend,
     /// Writes the database file.
     pub committer: Committer<D>,
-    /// The folder of the snapshots.
+    /// The directory of the snapshots.
     pub snapshotter: Snapshotter<D>,
     /// What was wrong with the database of an interrupted first start, if it was created anew.
     pub discarded: Option<bolt::Error>,
-    /// The ids in the log, once one has been read.
+    /// The IDs in the WAL, once one has been read.
     pub logged_ids: Option<Metadata>,
-    /// Whether an incomplete record at the end of the log was cut off.
+    /// Whether a torn record at the end of the WAL was truncated.
     pub is_repaired: bool,
     log: Option<Wal<D>>,
     files: Files<D>,
@@ -77,11 +81,11 @@ pub struct Storage<D: Disk> {
     pub backend: Backend,
     /// Writes the database file.
     pub committer: Committer<D>,
-    /// The log, opened for appending after its last entry.
+    /// The WAL, opened for appending after its last entry.
     pub log: Wal<D>,
-    /// The folder of the snapshots.
+    /// The directory of the snapshots.
     pub snapshotter: Snapshotter<D>,
-    /// The folder of the log.
+    /// The directory of the WAL.
     pub wal_dir: PathBuf,
     /// The path of the database.
     pub db: PathBuf,
@@ -90,7 +94,7 @@ pub struct Storage<D: Disk> {
 /// The parts of a member that come from its data directory.
 #[derive(Debug)]
 pub struct Loaded<D: Disk> {
-    /// Its id.
+    /// Its ID.
     pub member_id: u64,
     /// The members at the last applied entry.
     pub cluster: Cluster,
@@ -98,11 +102,13 @@ pub struct Loaded<D: Disk> {
     pub storage: Storage<D>,
     /// The argument for [`crate::Replica::new`].
     pub boot: Boot,
-    /// Raft's configuration at the last applied entry. It is taken from the stored members, as in etcd since 3.7.
+    /// Raft's configuration at the last applied entry. It is taken from the stored members, as in
+    /// etcd since 3.7.
     pub conf_state: ConfState,
-    /// The index of the newest snapshot that is recorded in the log.
+    /// The index of the newest snapshot that is recorded in the WAL.
     pub snapshot_index: u64,
-    /// The changes of `--force-new-cluster`, which are written to the log once nothing else can refuse the start.
+    /// The changes of `--force-new-cluster`, which are written to the WAL once all other startup
+    /// checks have passed.
     pub forced: Option<Forced>,
     /// The other members that the flags or the running cluster name, with their peer URLs.
     pub peers: Vec<(u64, Vec<String>)>,
@@ -111,12 +117,12 @@ pub struct Loaded<D: Disk> {
 /// Why a member cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A folder cannot be created or written to.
+    /// A directory cannot be created or written to.
     #[error("{operation} {}: {source}", path.display())]
     Folder {
         /// What was attempted.
         operation: &'static str,
-        /// The folder, or a file in it.
+        /// The directory, or a file in it.
         path: PathBuf,
         /// The error of the disk.
         source: io::Error,
@@ -124,7 +130,7 @@ pub enum Error {
     /// The database of an interrupted first start cannot be removed.
     #[error("cannot remove the unused database: {0}")]
     Discard(io::Error),
-    /// The log or a snapshot file cannot be read.
+    /// The WAL or a snapshot file cannot be read.
     #[error(transparent)]
     Log(#[from] wal::Error),
     /// The database cannot be read.
@@ -136,7 +142,8 @@ pub enum Error {
     /// Apply cannot load the database for a replay.
     #[error(transparent)]
     Replay(#[from] apply::RestoreError),
-    /// The database is older than the snapshot, the database of the snapshot is missing, and the WAL cannot be replayed.
+    /// The database is older than the snapshot, the database of the snapshot is missing, and the
+    /// WAL cannot be replayed.
     #[error(
         "failed to find database snapshot file ({}): the database has applied index {applied}, the newest snapshot has index {snapshot}, and {reason}",
         wal::Error::NoDbSnapshot
@@ -152,7 +159,7 @@ pub enum Error {
     /// The database is newer than the WAL.
     #[error("{}", crate::BootError::LogBehindBackend { applied: *applied, last: *last })]
     DatabaseAhead {
-        /// The folder of the WAL.
+        /// The directory of the WAL.
         wal_dir: PathBuf,
         /// The last entry that the database has applied.
         applied: u64,
@@ -162,30 +169,30 @@ pub enum Error {
     /// The database contradicts the WAL.
     #[error("the database and the WAL are from different clusters: {0}")]
     Foreign(Mismatch),
-    /// The member has no log, although its database shows that it has run.
+    /// The member has no WAL, although its database shows that it has run.
     #[error("no log in {}, but the database {} has applied index {applied}", wal_dir.display(), db.display())]
     LostLog {
-        /// The folder of the log.
+        /// The directory of the WAL.
         wal_dir: PathBuf,
         /// The database.
         db: PathBuf,
         /// The last entry that the database has applied.
         applied: u64,
     },
-    /// An interrupted first start has left a log with other ids.
+    /// An interrupted first start has left a WAL with other IDs.
     #[error(
         "the first start with the log in {} was interrupted, and was that of member {:x} of cluster {:x}, not of {:x} of {:x}, as the flags say",
         wal_dir.display(), logged.node_id, logged.cluster_id, wanted.node_id, wanted.cluster_id
     )]
     OtherLog {
-        /// The folder of the log.
+        /// The directory of the WAL.
         wal_dir: PathBuf,
-        /// The ids in the log.
+        /// The IDs in the WAL.
         logged: Metadata,
-        /// The ids of this start.
+        /// The IDs of this start.
         wanted: Metadata,
     },
-    /// Self-healing has admitted the member under the first id, but the flags give the second.
+    /// Self-healing has admitted the member under the first ID, but the flags give the second.
     #[error(
         "self-heal: the cluster knows this member as {0:x}, not as {1:x}. Check --initial-cluster-token, and use --initial-cluster-state=existing for a member that was added"
     )]
@@ -193,12 +200,13 @@ pub enum Error {
     /// The cluster has more learners than `--max-learners` permits.
     #[error("{}", cluster::ConfChangeError::TooManyLearners)]
     TooManyLearners,
-    /// `--force-new-cluster` is refused.
+    /// `--force-new-cluster` is rejected.
     #[error(transparent)]
     Force(#[from] ForceError),
 }
 
-/// Creates the folders that are missing, and checks that all can be written to. A forced start that could not serve is refused first.
+/// Creates the directories that are missing, and checks that all can be written to. A forced start
+/// that could not serve is rejected first.
 ///
 /// # Errors
 /// See [`Error`].
@@ -225,11 +233,11 @@ fn make_dir<D: Disk>(disk: &D, dir: &Path) -> Result<(), Error> {
 }
 
 impl<D: Disk> Opened<D> {
-    /// Opens the database through `disk`, which may be another handle than that of the log. One that an interrupted first start has left
-    /// damaged is created anew.
+    /// Opens the database through `disk`, which may be another handle than that of the WAL. One
+    /// that an interrupted first start has left corrupted is created anew.
     ///
     /// # Errors
-    /// See [`Error`]. If another process has locked the database, the call may be repeated.
+    /// See [`Error`]. If another process has locked the database, the call may be retried.
     pub fn open(files: &Files<D>, disk: &D, options: &Options) -> Result<Self, Error> {
         let db = files.database_path();
         let open = || Backend::open(disk.clone(), &db, options.backend.clone());
@@ -253,7 +261,7 @@ impl<D: Disk> Opened<D> {
         })
     }
 
-    /// Creates the log with these ids, unless one has been read.
+    /// Creates the WAL with these IDs, unless one has been read.
     fn into_storage(self, ids: &Metadata) -> Result<Storage<D>, Error> {
         let Self { backend, committer, snapshotter, log, files, options, .. } = self;
         let db = files.database_path();
@@ -265,7 +273,8 @@ impl<D: Disk> Opened<D> {
     }
 }
 
-/// If the database is damaged and tiny, and there is no log, the first start was interrupted before the database was ever used.
+/// If the database is corrupted and tiny, and there is no WAL, the first start was interrupted
+/// before the database was ever used.
 fn is_unused_database<D: Disk>(files: &Files<D>, error: &bolt::Error) -> Result<bool, wal::Error> {
     if !matches!(error, bolt::Error::Damaged(_)) || wal::exists(&files.disk, &files.wal_dir)? {
         return Ok(false);
@@ -279,10 +288,11 @@ pub fn accepts_learners(cluster: &Cluster, max_learners: usize) -> bool {
     cluster.members().filter(|member| member.is_learner).count() <= max_learners
 }
 
-/// Checks all pages of the sealed database, for a member with `--self-heal`. One that gets no other data is not checked.
+/// Verifies all page checksums of the database, for a member with `--self-heal`. The check is
+/// skipped if the member cannot get other data.
 ///
 /// # Errors
-/// The first damage that was found.
+/// The first corruption that was found.
 pub fn check_pages(start: &Start, database: &backend::Reader) -> Result<(), String> {
     match start {
         Start::Damaged(_) | Start::Forced => Ok(()),
@@ -293,7 +303,7 @@ pub fn check_pages(start: &Start, database: &backend::Reader) -> Result<(), Stri
 /// Checks the structure of a database.
 ///
 /// # Errors
-/// The first damage that was found.
+/// The first corruption that was found.
 pub fn check_all_pages(backend: &backend::Reader) -> Result<(), String> {
     let found = bolt::check(&backend.snapshot());
     found.first().map_or(Ok(()), |damage| Err(damage.to_string()))

@@ -1,23 +1,27 @@
-//! Follows the proposals that depend on another leader: those that a follower has passed on, and a former leader's own.
+//! Tracks the proposals that depend on another leader: those that a follower has forwarded, and a
+//! former leader's own.
 //!
-//! **Lost.** The message with the proposals carries the leader's term. Raft ignores a message of an earlier term, also in etcd, so the
-//! proposals enter the log in that term or not at all. Terms never decrease along the log. So when an entry of a later term
-//! is committed, each of the proposals is among the committed entries before it, or is lost for good.
+//! **Lost.** The message with the proposals carries the leader's term. Raft ignores a message of an
+//! earlier term, also in etcd, so the proposals enter the log in that term or not at all. Terms
+//! never decrease along the log. So when an entry of a later term is committed, each of the
+//! proposals is among the committed entries before it, or is lost permanently.
 //!
-//! **In doubt.** Under the same leader nothing proves a loss, and neither a broken connection nor a leader that drops a proposal
-//! need tell. So when a proposal is overdue, the follower sends a request for a read index after it, a *probe*. On a slow link the
-//! probe is slow, too. If it is answered, and the follower has all that was committed then, a proposal that is not in its log
-//! is most likely gone.
+//! **In doubt.** Under the same leader nothing proves a loss, and both a broken connection and a
+//! leader can drop a proposal silently. So when a proposal is overdue, the follower sends a
+//! `ReadIndex` request behind it as a *probe*. On a slow link the probe is slow, too. Once the
+//! follower has caught up to the returned index, a proposal that is not in its log is most likely
+//! lost.
 
 use std::collections::BTreeMap;
 
 use api::internal::InternalRequestRef;
 use raft::Entry;
 
-/// A proposal is overdue from this tick after it was sent, so it has had one whole heartbeat interval.
+/// A proposal is overdue from this tick after it was sent, so it has had one whole heartbeat
+/// interval.
 const OVERDUE_TICKS: u64 = 2;
 
-/// A request for a read index that follows overdue proposals. The leader returns its context with the answer.
+/// A `ReadIndex` request sent behind overdue proposals. The leader echoes its context.
 #[derive(Clone, Copy, Debug)]
 struct Probe {
     /// The sender, which makes the context unique at the leader.
@@ -45,20 +49,21 @@ impl Probe {
 /// Proposals that a leader has been given, and that have not been seen among the committed entries.
 #[derive(Debug)]
 pub(crate) struct Forwarded {
-    /// By request id.
+    /// By request ID.
     sent: BTreeMap<u64, Sent>,
     /// No proposal in `sent` has a lower term.
     term_min: u64,
-    /// Ticks since the start.
+    /// Ticks since startup.
     ticks: u64,
     /// The number of ticks after which clients give up.
     timeout_ticks: u64,
-    /// Overdue proposals are still being committed, so the leader is only slow. Until this tick, only an overtaken proposal
-    /// causes a probe.
+    /// Overdue proposals are still being committed, so the leader is only slow. Until this tick,
+    /// only an overtaken proposal causes a probe.
     patient_until: u64,
-    /// The latest tick in which a proposal was sent that is committed. Those of earlier ticks have been overtaken.
+    /// The latest tick in which a proposal was sent that is committed. Those of earlier ticks have
+    /// been overtaken.
     committed_tick: u64,
-    /// The oldest answer to a probe that has not been looked into.
+    /// The oldest probe response that is not processed yet.
     answer: Option<Answer>,
 }
 
@@ -101,7 +106,8 @@ impl Forwarded {
         self.sent.is_empty()
     }
 
-    /// Records a proposal for the leader of `term`, unless its entry could not be recognized by `id`. Returns whether it did.
+    /// Records a proposal for the leader of `term`, unless its entry could not be recognized by
+    /// `id`. Returns whether it did.
     pub(crate) fn add(&mut self, id: u64, data: &[u8], term: u64) -> bool {
         let is_recognized = request_id(data) == Some(id);
         if is_recognized {
@@ -110,8 +116,8 @@ impl Forwarded {
         is_recognized
     }
 
-    /// Records the requests of `member` among the entries that it has appended as the leader of `term`. A request's id begins
-    /// with the low 16 bits of its member's.
+    /// Records the requests of `member` among the entries that it has appended as the leader of
+    /// `term`. A request's ID begins with the low 16 bits of its member's.
     pub(crate) fn add_own(&mut self, member: u64, term: u64, entries: &[Entry]) {
         let ids = entries.iter().filter(|it| it.term == term).filter_map(|it| request_id(&it.data));
         for id in ids.filter(|id| id >> 48 == member & 0xffff) {
@@ -124,9 +130,9 @@ impl Forwarded {
         self.term_min = self.term_min.min(term);
     }
 
-    /// Takes the next committed entries, and returns the ids of the proposals that they prove lost.
+    /// Takes the next committed entries, and returns the IDs of the proposals that they prove lost.
     pub(crate) fn settle(&mut self, entries: &[Entry]) -> Vec<u64> {
-        // If another member's request has the same id, ours is never reported. That is safe.
+        // If another member's request has the same ID, ours is never reported. That is safe.
         for id in entries.iter().filter_map(|entry| request_id(&entry.data)) {
             let Some(sent) = self.sent.remove(&id) else { continue };
             self.committed_tick = self.committed_tick.max(sent.tick);
@@ -148,12 +154,14 @@ impl Forwarded {
         lost
     }
 
-    /// Forgets all proposals, because a snapshot hides the entries that would show their fate. Returns their ids.
+    /// Forgets all proposals, because a snapshot hides the entries that would show their fate.
+    /// Returns their IDs.
     pub(crate) fn clear(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.sent).into_keys().collect()
     }
 
-    /// Forgets proposals whose clients have given up, such as those of a message that was lost under a healthy leader.
+    /// Forgets proposals whose clients have given up, such as those of a message that was lost
+    /// under a healthy leader.
     pub(crate) fn tick(&mut self) {
         self.ticks += 1;
         if self.ticks.is_multiple_of(self.timeout_ticks) {
@@ -170,12 +178,13 @@ impl Forwarded {
         is_due.then(|| Probe { member, tick: self.ticks }.encode())
     }
 
-    /// Takes the leader's answer to a request for a read index. Returns whether that was a probe.
+    /// Handles a `ReadIndex` response. Returns whether it was for a probe.
     #[inline]
     pub(crate) fn handle_answer(&mut self, context: &[u8], index: u64) -> bool {
         let Some(probe) = Probe::decode(context) else { return false };
-        // An answer counts only when this member has reached its index. If each later answer replaced it, a member that stays
-        // behind would never get there. Proposals that only a later answer covers are still overdue, and cause a new probe.
+        // A response counts only when this member has reached its index. If each later response
+        // replaced it, a member that stays behind would never get there. Proposals that only a
+        // later response covers are still overdue, and cause a new probe.
         if self.answer.is_none() {
             self.answer = Some(Answer { tick: probe.tick, index });
         }
@@ -188,7 +197,8 @@ impl Forwarded {
         self.answer.is_some_and(|answer| answer.index <= index())
     }
 
-    /// Returns the ids of the proposals that the answered probe puts in doubt. `unsettled` is the rest of the log.
+    /// Returns the IDs of the proposals that the answered probe puts in doubt. `unsettled` is the
+    /// rest of the log.
     pub(crate) fn doubt(&mut self, unsettled: &[Entry]) -> Vec<u64> {
         let Some(answer) = self.answer.take() else { return Vec::new() };
         for id in unsettled.iter().filter_map(|entry| request_id(&entry.data)) {

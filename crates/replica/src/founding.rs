@@ -1,4 +1,4 @@
-//! Founds a new cluster on an existing database, for a restore or a takeover.
+//! Bootstraps a new cluster on an existing database, for a restore or a failover.
 //!
 //! The new log has one entry for each member, and a snapshot after them.
 
@@ -16,10 +16,10 @@ use wal::{SnapshotRecord, Wal};
 /// The term of all entries in the new log.
 pub(crate) const TERM: u64 = 1;
 
-/// Gives the database the members of `cluster`, and its place in the new log.
+/// Writes the members of `cluster` to the database, and its consistent index in the new Raft log.
 ///
 /// # Errors
-/// If the database is damaged.
+/// If the database is corrupted.
 pub fn prepare_database(cluster: &Cluster, backend: &mut Backend) -> Result<(), RestoreError> {
     cluster.replace_members(backend)?;
     backend.set_consistent_index(last_index(cluster), TERM);
@@ -31,10 +31,10 @@ fn last_index(cluster: &Cluster) -> u64 {
     cluster.members().len() as u64
 }
 
-/// Writes the log and its snapshot for the local member of `cluster`.
+/// Writes the WAL and its snapshot for the local member of `cluster`.
 ///
 /// # Errors
-/// If there is a log already, or the disk fails.
+/// If there is a WAL already, or the disk fails.
 pub fn write_log<D: Disk>(
     disk: &D,
     cluster: &Cluster,

@@ -1,14 +1,16 @@
 //! The decisions of `--self-heal`, which the server and the simulator both carry out.
 //!
-//! A member's vote and its acknowledged entries are in its log, so a member whose log is intact is *repaired* under its id. It mends
-//! damaged leaves with rows from any member ([`backend::Mender`]), and otherwise takes a copy of a database that a majority
-//! confirms.
+//! A member's vote and its acknowledged entries are in its WAL, so a member whose WAL is intact is
+//! *repaired* and keeps its ID. It rebuilds corrupted leaf pages with records from any member
+//! ([`backend::Mender`]), or else fetches a copy of a database whose hash a majority confirms.
 //!
-//! A member that has lost its log, or that no other gives data, is *replaced*: it is removed, and a *successor* with a new id
-//! joins as a learner. To raft the old member has crashed for good, so no quorum can count a vote or an entry that it has forgotten.
+//! A member that has lost its WAL, or that cannot get data from any peer, is *replaced*: it is
+//! removed, and a *successor* with a new ID joins as a learner. To Raft the old member has crashed
+//! permanently, so no quorum can count a vote or an entry that it has lost.
 //!
-//! Two conditions guard a copy and a replacement. The other voters must have a quorum without the member, and their [`History`] must
-//! contain all that the member holds. Otherwise the member keeps its data, runs if it can, and raises an alarm.
+//! Two conditions guard a copy and a replacement. The other voters must have a quorum without the
+//! member, and their [`History`] must contain all that the member holds. Otherwise the member keeps
+//! its data, runs if it can, and raises an alarm.
 //!
 //! ```text
 //! Sound --damage--> Damaged, Lost, Removed --both conditions hold--> Replacing --removed, added--> Verifying --> Sound
@@ -17,10 +19,12 @@
 //!      they do not
 //! ```
 //!
-//! Raft cannot tell two histories apart, so its messages pass only between members that [`History::admits`].
+//! Raft cannot tell two histories apart, so its messages pass only between members that
+//! [`History::admits`].
 //!
-//! [`Precheck`] and [`Clearance`] decide before the member starts, and [`Monitor`] while it runs. They record the stage in a journal
-//! ([`Files`]) before they act on it, so each step can be repeated after a crash.
+//! [`Precheck`] and [`Clearance`] (startup recovery) decide before the member starts, and
+//! [`Monitor`] while it runs. They record each stage in a journal ([`Files`]) before they act on
+//! it, so each step can be retried after a crash.
 //!
 //! | term | meaning |
 //! |---|---|
@@ -61,7 +65,8 @@ pub use status::{LastAudit, Repairs, Replacement, Status};
 pub use successor::is_replaced;
 pub use witness::{PeerHash, Testimony, Witness};
 
-// Healing shares these with other features, and they are not released. Of this module, `server` exposes only `Status`, `LastAudit`,
-// `Replacement`, `Verdict` and `Repairs`, whose paths must stay.
+// Healing shares these with other features, and they are not released. Of this module, `server`
+// exposes only `Status`, `LastAudit`, `Replacement`, `Verdict` and `Repairs`, whose paths must
+// stay.
 pub use crate::boot::{Files, Start, check_all_pages as check_pages};
 pub use crate::to_hash;

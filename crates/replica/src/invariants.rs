@@ -1,7 +1,7 @@
-//! Checks what etcd assumes of the rows of a database, and of the files of a data directory.
+//! Checks what etcd assumes of the records of a database, and of the files of a data directory.
 //!
-//! etcd stops where such an assumption does not hold. `docs/internals/etcd-assumptions.md` lists them. The shape of the
-//! pages is checked by `bolt`. Nothing here changes a file.
+//! etcd stops where such an assumption does not hold. `docs/internals/etcd-assumptions.md` lists
+//! them. The page structure is checked by `bolt`. Nothing here changes a file.
 
 mod directory;
 mod entries;
@@ -15,58 +15,59 @@ pub use directory::{Directory, check_directory};
 pub use entries::EntryFault;
 pub use rows::{ROW_FINDINGS_MAX, RowFault, check_row, check_rows, check_rows_from};
 
-/// An assumption of etcd that does not hold. The text names the row or the file, and what etcd does.
+/// An assumption of etcd that does not hold. The message names the record or the file, and what
+/// etcd does.
 #[derive(Debug, thiserror::Error)]
 pub enum Finding {
-    /// A row cannot be loaded.
+    /// A record cannot be loaded.
     #[error("the row \"{}\" of bucket {}: {fault}", key.escape_ascii(), bucket.name().escape_ascii())]
     Row {
-        /// The row's bucket.
+        /// The record's bucket.
         bucket: Bucket,
-        /// The row's key.
+        /// The record's key.
         key: Vec<u8>,
         /// What is wrong with it.
         fault: RowFault,
     },
-    /// The number of wrong rows beyond [`ROW_FINDINGS_MAX`].
+    /// The number of wrong records beyond [`ROW_FINDINGS_MAX`].
     #[error("{0} more rows cannot be loaded")]
     MoreRows(u64),
-    /// The list of buckets has a plain row with this key.
+    /// The list of buckets has a plain record with this key.
     #[error("\"{}\" in the list of buckets is not a bucket, so etcd can neither write to it nor defragment the file", .0.escape_ascii())]
     NotABucket(Vec<u8>),
     /// All stored members are learners.
     #[error("bucket members has only learners, so etcd panics when it starts")]
     NoVoter,
-    /// The pages of a database cannot be read, so not all of its rows were checked.
+    /// The pages of a database cannot be read, so not all of its records were checked.
     #[error("the database cannot be read: {0}")]
     Unreadable(#[from] bolt::Error),
-    /// The log cannot be read from its newest snapshot on.
+    /// The WAL cannot be read from its newest snapshot on.
     #[error("the log cannot be read, so etcd does not start: {0}")]
     Log(#[from] wal::Error),
-    /// The log's metadata names no member.
+    /// The WAL's metadata names no member.
     #[error("the log belongs to the member 0, so etcd panics when it starts")]
     NoMemberId,
-    /// The hard state has committed more than the log has.
+    /// The hard state has committed more than the WAL has.
     #[error(
         "the log ends at entry {last}, but has committed entry {commit}, so etcd panics when it starts"
     )]
     CommitBeyondLog {
         /// The commit index.
         commit: u64,
-        /// The last index of the log.
+        /// The last index of the WAL.
         last: u64,
     },
-    /// The database has applied more than the log has.
+    /// The database has applied more than the WAL has.
     #[error(
         "the database has applied entry {applied}, but the log ends at entry {last}, so etcd skips the next entries that it gets"
     )]
     AppliedBeyondLog {
         /// The consistent index.
         applied: u64,
-        /// The last index of the log.
+        /// The last index of the WAL.
         last: u64,
     },
-    /// The database has applied an entry of a term that the log has not reached.
+    /// The database has applied an entry of a term that the WAL has not reached.
     #[error(
         "the database is at term {applied}, but the log only at term {logged}, so etcd's verification of the directory fails"
     )]
@@ -84,7 +85,8 @@ pub enum Finding {
         /// The index of the snapshot.
         snapshot: u64,
     },
-    /// The database is older than the newest snapshot, but a start replays this many entries from the WAL.
+    /// The database is older than the newest snapshot, but a start replays this many entries from
+    /// the WAL.
     #[error("the database lacks {0} entries before the newest snapshot, so etcd does not start")]
     NeedsReplay(usize),
     /// The database contradicts the WAL.
@@ -108,7 +110,8 @@ pub enum Finding {
         /// What is wrong with it.
         fault: EntryFault,
     },
-    /// The `.snap` file of this name is missing or damaged, and the log does not reach back to an older one.
+    /// The `.snap` file of this name is missing or corrupted, and the WAL does not reach back to an
+    /// older one.
     #[error(
         "{0} is missing or damaged, and the log cannot be read from an older snapshot on, so etcd 3.5 and 3.6 do not start"
     )]

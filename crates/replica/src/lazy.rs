@@ -1,7 +1,9 @@
-//! News that can wait wakes no thread, because waking one costs more than applying a put.
+//! Defers non-urgent notifications between threads, because waking a thread costs more than
+//! applying a put.
 //!
-//! A new commit index reaches the disk with the next append, and a new applied index reaches consensus with its next event,
-//! unless [`Replica::awaits_applied`](crate::Replica::awaits_applied).
+//! A new commit index reaches the disk with the next append, and a new applied index reaches
+//! consensus with its next event, unless
+//! [`Replica::awaits_applied`](crate::Replica::awaits_applied).
 
 use std::collections::VecDeque;
 
@@ -9,12 +11,14 @@ use raft::ConfChangeV2;
 
 use crate::{Event, Persist, Proposal};
 
-/// A new commit index, for which the disk is not woken: the log would keep it in memory until the next sync, too.
+/// A deferred commit index. It does not wake the disk thread, because the WAL would buffer it until
+/// the next fsync anyway.
 #[derive(Debug, Default)]
 pub struct Unwritten(Persist);
 
 impl Unwritten {
-    /// Takes the next [`Effect::Persist`](crate::Effect::Persist), and passes what must go to the disk now to `write`, in order.
+    /// Takes the next [`Effect::Persist`](crate::Effect::Persist), and passes what must go to the
+    /// disk now to `write`, in order.
     #[inline]
     pub fn add(&mut self, persist: Persist, mut write: impl FnMut(Persist)) {
         let is_urgent = persist.must_sync || !persist.responses.is_empty();
@@ -27,7 +31,8 @@ impl Unwritten {
         }
     }
 
-    /// Passes what has waited to `write`. That is due before a snapshot is recorded in the log, and when the member stops.
+    /// Passes the deferred state to `write`. Call it before a snapshot is recorded in the WAL, and
+    /// at shutdown.
     #[inline]
     pub fn flush(&mut self, write: impl FnOnce(Persist)) {
         if !self.0.is_empty() {
@@ -36,13 +41,13 @@ impl Unwritten {
     }
 }
 
-/// What apply has to tell consensus. It is merged while the queue of consensus is full, because apply must not wait for
-/// consensus while consensus waits for apply.
+/// Pending notifications from apply to consensus. They are coalesced while the consensus queue is
+/// full, because blocking there would deadlock if consensus is waiting for apply.
 #[derive(Debug, Default)]
 pub struct Untold {
-    /// The id of the member's own proposals, for which no call waits.
+    /// The ID of the member's own proposals, for which no RPC waits.
     proposal_id: u64,
-    /// The applied index that consensus was last told.
+    /// The applied index last reported to consensus.
     told: u64,
     index: Option<u64>,
     conf_changes: Vec<(u64, ConfChangeV2)>,
@@ -52,26 +57,27 @@ pub struct Untold {
 }
 
 impl Untold {
-    /// Begins with nothing to tell. The member's own proposals get `proposal_id`.
+    /// Starts with no pending notifications. The member's own proposals get `proposal_id`.
     #[must_use]
     pub fn new(proposal_id: u64) -> Self {
         Self { proposal_id, ..Self::default() }
     }
 
-    /// Whether consensus has been told everything.
+    /// Whether no notifications are pending.
     #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.index.is_none() && self.requests.is_empty()
     }
 
-    /// The applied index that consensus was last told.
+    /// The applied index last reported to consensus.
     #[must_use]
     pub fn told(&self) -> u64 {
         self.told
     }
 
-    /// Takes from apply's output what is for consensus. `applied` is the applied index.
+    /// Extracts the notifications for consensus from apply's output. `applied` is the applied
+    /// index.
     #[inline]
     pub fn add(&mut self, out: &mut apply::Output, applied: u64) {
         if applied != self.told || out.snapshot.is_some() || !out.conf_changes.is_empty() {
@@ -96,8 +102,9 @@ impl Untold {
         }
     }
 
-    /// Passes events to `send` until it returns one because the queue is full. An index without other news goes to `publish`
-    /// first, and becomes an event only if that returns true because consensus waits for it.
+    /// Passes events to `send` until it returns one because the queue is full. An index without
+    /// other updates goes to `publish` first, and becomes an event only if that returns true
+    /// because consensus waits for it.
     #[inline]
     pub fn tell(
         &mut self,
@@ -128,8 +135,9 @@ impl Untold {
 
 /// Adds an applied index that has come without an event to a batch of events, as early as possible.
 ///
-/// It must follow apply's own events, which carry the changes of members. So it must have been read before the batch was
-/// taken, and the batch must have emptied the queue. It is left out if one of these events is as new.
+/// It must follow apply's own events, which carry the membership changes. So it must have been read
+/// before the batch was taken, and the batch must have emptied the queue. It is left out if one of
+/// these events is as new.
 #[inline]
 pub fn add_applied(batch: &mut VecDeque<Event>, index: u64) {
     let last = batch.iter().rposition(|event| reported(event).is_some());

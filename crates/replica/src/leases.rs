@@ -1,10 +1,12 @@
-//! The leader's care of leases: it renews them, says how long they have left, and ends those that expire.
+//! Lease management on the leader: keep-alives, TTL queries and expiry.
 //!
-//! A renewal counts from its arrival. It is acknowledged at once if a quorum has confirmed the leader recently, and otherwise when
-//! the next confirmation has come. It waits for apply only if the log has an entry about that very lease. The same holds for a
-//! time to live. That a lease does not exist, or has expired, is said only after a new confirmation.
+//! A keep-alive counts from its arrival. It is acknowledged at once if a quorum has confirmed the
+//! leader recently, and otherwise after the next confirmation. It waits for apply only if the Raft
+//! log has an entry for that same lease. The same holds for a TTL query. A lease is reported as
+//! missing or expired only after a fresh confirmation.
 //!
-//! Revocations and checkpoints go in rounds, one at a time. So they are as fast as the log and apply, and never pile up there.
+//! Revocations and checkpoints are proposed in rounds, one at a time. So they are paced by the Raft
+//! log and apply, and never pile up there.
 
 mod confirmations;
 mod unapplied;
@@ -24,7 +26,7 @@ use self::unapplied::Unapplied;
 use crate::Options;
 use crate::message::{LeaseAnswer, LeaseQuestion};
 
-/// What a question wants to know.
+/// The type of a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Renewal,
@@ -32,7 +34,7 @@ enum Kind {
     BeforeKeys,
 }
 
-/// A question about one lease that has no answer yet.
+/// A pending request for one lease.
 #[derive(Clone, Copy, Debug)]
 struct Question {
     token: u64,
@@ -63,7 +65,7 @@ pub(crate) struct Leases {
     unapplied: Unapplied,
     /// The applied index up to which the primary has followed the log.
     followed: u64,
-    /// Questions that have arrived since the last [`Leases::advance`], which has the time.
+    /// Requests that have arrived since the last [`Leases::advance`], which has the time.
     arrived: Vec<Question>,
     /// Those that wait for a confirmation, with its number.
     unconfirmed: VecDeque<(u64, Question)>,
@@ -79,27 +81,31 @@ pub(crate) struct Leases {
     /// The time after which clients give up.
     timeout: Duration,
     round: Round,
-    /// The leases that the current round checkpoints, or has proposed to revoke. Their renewals wait for its end.
+    /// The leases that the current round checkpoints, or has proposed to revoke. Their keep-alives
+    /// wait for its end.
     in_round: BTreeSet<i64>,
-    /// The leases whose renewal needs their checkpoint cleared in the next round.
+    /// The leases whose keep-alive needs their checkpoint cleared in the next round.
     to_clear: BTreeSet<i64>,
     /// The last index of the log at the election.
     inherited_index: u64,
-    /// The count of the leases that are granted up to that index begins at this time at the earliest.
+    /// The earliest start of the TTL countdown for the leases granted up to that index.
     extended_until: Duration,
     /// Whether the first extension is not over yet.
     is_new: bool,
     tick: Duration,
-    /// The ticks that the first extension still lasts at least, whatever the clock says. A former leader relies on them.
+    /// The ticks that the first extension still lasts at least, whatever the clock says. A former
+    /// leader relies on them.
     extension_ticks: u32,
     /// Whether one of these ticks has passed since the last [`Leases::advance`].
     has_ticked: bool,
-    /// See [`Leases::next_due`]. It is kept, because consensus asks for it at every turn.
+    /// See [`Leases::next_due`]. It is cached, because consensus reads it in every event loop
+    /// iteration.
     due: Option<Duration>,
 }
 
 impl Leases {
-    /// Begins to count. `unapplied` are the entries after the index `applied`. `gets_ticks` says whether ticks come without a pause.
+    /// Starts tracking lease expiry. `unapplied` are the entries after the index `applied`.
+    /// `gets_ticks` says whether ticks come without a pause.
     pub(crate) fn new(
         options: &Options,
         term: u64,
@@ -109,7 +115,8 @@ impl Leases {
         now: Duration,
     ) -> Self {
         let election_timeout = options.tick * options.election_ticks;
-        // Clients could not renew their leases while there was no leader, and the former one may still acknowledge renewals.
+        // Clients could not renew their leases while there was no leader, and the former one may
+        // still acknowledge keep-alives.
         let extended_until = now + election_timeout;
         let mut primary = Primary::new(&options.leases.table(), options.lease_checkpoint, now);
         primary.extend(extended_until);
@@ -142,7 +149,7 @@ impl Leases {
         leases
     }
 
-    /// Notes entries that this leader has appended to its log.
+    /// Records entries that this leader has appended to its log.
     #[inline]
     pub(crate) fn handle_appended(&mut self, entries: &[Entry]) {
         self.unapplied.append(entries);
@@ -176,9 +183,10 @@ impl Leases {
         self.due
     }
 
-    /// Works out [`Leases::next_due`], as the last of the steps that begin with [`Leases::advance`].
+    /// Works out [`Leases::next_due`], as the last of the steps that begin with
+    /// [`Leases::advance`].
     pub(crate) fn schedule(&mut self) {
-        let round = self.primary.next_due().filter(|_| matches!(self.round, Round::Over));
+        let round = if matches!(self.round, Round::Over) { self.primary.next_due() } else { None };
         self.due = round.into_iter().chain(self.is_new.then_some(self.extended_until)).min();
     }
 
@@ -194,7 +202,7 @@ impl Leases {
             || self.due.is_some_and(|due| due <= now)
     }
 
-    /// Takes a question. Returns the answer if that needs no confirmation.
+    /// Takes a request. Returns the response if that needs no confirmation.
     pub(crate) fn ask(&mut self, token: u64, question: LeaseQuestion) -> Option<LeaseAnswer> {
         let (id, kind) = match question {
             LeaseQuestion::Renew(id) => (id, Kind::Renewal),
@@ -210,9 +218,9 @@ impl Leases {
         None
     }
 
-    /// Follows the entries that are applied now, and counts the renewals that have arrived. `is_handing_over` says that a
-    /// successor may be elected at any moment.
-    // DIFF(etcd): there a lease cannot be renewed once its time is over.
+    /// Follows the entries that are applied now, and counts the keep-alives that have arrived.
+    /// `is_handing_over` says that a successor may be elected at any moment.
+    // DIFF(etcd): etcd cannot renew a lease once it has expired.
     pub(crate) fn advance(&mut self, applied: u64, is_handing_over: bool, now: Duration) {
         if std::mem::take(&mut self.has_ticked) {
             let end = now + self.tick * self.extension_ticks;
@@ -229,12 +237,18 @@ impl Leases {
         if matches!(self.round, Round::Proposed(index) if index <= applied) {
             self.end_round();
         }
-        // DIFF(etcd): a leader of etcd answers without a confirmation.
-        let is_confirmed =
-            self.confirmations.is_recent(now) && !is_handing_over && !known_bug!("few-renewals");
+        // DIFF(etcd): an etcd leader responds without a confirmation.
+        let mut is_confirmed = self.confirmations.is_recent(now) && !is_handing_over;
+        if known_bug!("keep-alives-capped") {
+            is_confirmed = false;
+        }
         for question in self.arrived.drain(..) {
             let Question { id, kind, .. } = question;
-            if kind == Kind::Renewal && !known_bug!("renewal-behind-apply") {
+            let mut renews = kind == Kind::Renewal;
+            if known_bug!("keep-alive-waits-for-apply") {
+                renews = false;
+            }
+            if renews {
                 self.primary.renew(id, now);
             }
             let question = Question { arrived_at: now, ..question };
@@ -267,24 +281,26 @@ impl Leases {
         self.extended_until <= now && std::mem::take(&mut self.is_new)
     }
 
-    /// Lets all leases last as if they were renewed at `from`.
+    /// Extends all leases as if they were renewed at `from`.
     pub(crate) fn extend(&mut self, from: Duration) {
         self.extended_until = from;
         self.primary.extend(from);
     }
 
-    /// Whether questions wait for a confirmation that was not asked for yet, or the last one is getting old. The refresh needs no
-    /// timer, because a leader with followers has a turn at each tick.
+    /// Whether requests wait for a confirmation that was not asked for yet, or the last one is
+    /// getting old. The refresh needs no timer, because a leader with followers wakes up at each
+    /// tick.
     #[inline]
     fn needs_confirmation(&self, now: Duration) -> bool {
         let confirmations = &self.confirmations;
         let is_awaited =
             self.unconfirmed.back().is_some_and(|it| it.0 == confirmations.next_number());
         let is_old = !self.primary.is_empty() && confirmations.needs_refresh(now);
-        (is_awaited || is_old) && confirmations.has_room()
+        (is_awaited || is_old) && confirmations.has_capacity()
     }
 
-    /// The context of the next read index, if one is needed. All questions of a turn share it.
+    /// The context of the next read index, if one is needed. All requests of an event loop
+    /// iteration share it.
     pub(crate) fn next_confirmation(&mut self, now: Duration) -> Option<Bytes> {
         self.needs_confirmation(now).then(|| self.confirmations.ask(now))
     }
@@ -295,7 +311,7 @@ impl Leases {
         self.confirmations.handle(context);
     }
 
-    /// The answers that can be given now. `committed` is the commit index.
+    /// The responses that can be given now. `committed` is the commit index.
     pub(crate) fn take_answers(
         &mut self,
         committed: u64,
@@ -308,7 +324,10 @@ impl Leases {
         for question in self.confirmed.drain(..) {
             let exists = self.primary.get(question.id).is_some();
             let mut awaited_index = self.unapplied.awaited_index(question.id, exists);
-            if question.kind == Kind::BeforeKeys || known_bug!("renewal-behind-apply") {
+            if known_bug!("keep-alive-waits-for-apply") {
+                awaited_index = awaited_index.max(committed);
+            }
+            if question.kind == Kind::BeforeKeys {
                 awaited_index = awaited_index.max(committed);
             }
             self.awaited_index = self.awaited_index.max(awaited_index);
@@ -330,8 +349,10 @@ impl Leases {
             return None;
         }
         let Some(lease) = self.primary.get(id) else {
-            let revived = LeaseAnswer::Alive { remaining: 1, granted: 1 };
-            return Some(if known_bug!("20615") { revived } else { LeaseAnswer::NotFound });
+            if known_bug!("revoked-lease-kept-alive") {
+                return Some(LeaseAnswer::Alive { remaining: 1, granted: 1 });
+            }
+            return Some(LeaseAnswer::NotFound);
         };
         if kind != Kind::Renewal {
             let remaining = self.primary.remaining(id, now)?;
@@ -345,7 +366,7 @@ impl Leases {
             self.to_clear.insert(id);
             return None;
         }
-        // A client may count the TTL from the answer.
+        // A client may count the TTL from the response.
         self.primary.renew(id, now);
         Some(LeaseAnswer::Alive { remaining: lease.ttl, granted: lease.ttl })
     }
@@ -357,7 +378,8 @@ impl Leases {
         }
         let expired = self.primary.take_expired(&self.table.table(), now);
         let mut checkpoints = self.primary.take_checkpoints(now);
-        // The primary may not have seen yet that the former leader has cleared a checkpoint for a renewal.
+        // The primary may not have seen yet that the former leader has cleared a checkpoint for a
+        // keep-alive.
         if self.followed < self.inherited_index {
             checkpoints.clear();
         }
@@ -379,8 +401,8 @@ impl Leases {
         }
     }
 
-    /// The entries of the round, to be appended after `last_index`. Revocations are left out if their lease has been renewed or
-    /// replaced while apply had them.
+    /// The entries of the round, to be appended after `last_index`. Revocations are left out if
+    /// their lease has been renewed or replaced while apply had them.
     pub(crate) fn take_entries(&mut self, last_index: u64, now: Duration) -> Option<Vec<Entry>> {
         let Round::Encoded(requests) = &mut self.round else { return None };
         let LeaseRequests { mut revocations, checkpoints, .. } = std::mem::take(requests);
@@ -404,7 +426,7 @@ impl Leases {
         self.has_progress = true;
     }
 
-    /// The tokens of all questions without an answer.
+    /// The tokens of all requests without a response.
     pub(crate) fn into_tokens(self) -> impl Iterator<Item = u64> {
         let unconfirmed = self.unconfirmed.into_iter().map(|(_, question)| question);
         let all = self.waiting.into_iter().chain(unconfirmed).chain(self.arrived);

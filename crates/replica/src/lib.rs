@@ -1,13 +1,15 @@
-//! One member of a cluster without sockets or threads, on top of raft: [`Event`]s go in, [`Effect`]s come out.
+//! A cluster member as a sans-I/O state machine on top of Raft: [`Event`]s go in, [`Effect`]s come
+//! out.
 //!
-//! In the server the consensus task owns the [`Replica`]; the simulator calls it directly. The replica reads no
-//! clock, touches no disk and applies no entries: its owner carries out the effects.
+//! In the server the consensus task owns the [`Replica`]; the simulator calls it directly. The
+//! replica reads no clock, touches no disk and applies no entries: its owner carries out the
+//! effects.
 //!
 //! ```text
 //! Event --handle--> RawNode (async storage writes) --flush--> Effect, Effect, ...
 //! ```
 //!
-//! Effects must be carried out in order: one may begin once those before it were handed over.
+//! Effects must be carried out in order: one may begin once those before it were submitted.
 //! Messages that must wait for a write are among the `responses` of its [`Persist`].
 
 pub mod admission;
@@ -50,6 +52,6 @@ pub use reserve::{Recourse, Reserve};
 pub use role::has_added_itself;
 pub use time_limits::TimeLimits;
 
-/// The permissions of the folders and files that etcd makes.
+/// The permissions of the directories and files that etcd makes.
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;

@@ -1,7 +1,8 @@
-//! Raft's view of the log. Only its end is in memory, up to a number of bytes.
+//! The Raft log storage. Only the tail of the log is cached in memory, up to a byte limit.
 //!
-//! Of older entries the cache keeps the terms, which change only at elections. When a follower needs such entries, they are read
-//! from the log's files in excerpts, one at a time for each follower.
+//! For older entries the cache keeps only the terms, which change only at elections. When a
+//! follower needs such entries, they are read from the WAL in chunks ([`Excerpt`]), one at a time
+//! for each follower.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,20 +14,22 @@ use wal::{Excerpt, Lookup};
 
 use crate::Opening;
 
-/// Entries leave the memory in about this many groups for each time the limit.
+/// Entries are evicted in groups of about the byte limit divided by this.
 const GROUPS: usize = 8;
-/// The fewest and the most bytes that are read for a follower at once. Each excerpt costs it a round trip.
+/// The minimum and maximum number of bytes that are read for a follower at once. Each chunk costs
+/// it a round trip.
 const EXCERPT_BYTES_MIN: usize = 1000;
 const EXCERPT_BYTES_MAX: usize = 2 << 20;
 
-/// The entries that raft knows, and its hard state.
+/// The entries that Raft knows, and its hard state.
 #[derive(Debug)]
 pub(crate) struct LogCache {
     hard_state: HardState,
     snapshot: Snapshot,
     /// The entries that are in memory.
     recent: MemoryStorage,
-    /// The entry before the first, and then the first committed entry of each later term. Invariant: not empty.
+    /// The entry before the first, and then the first committed entry of each later term.
+    /// Invariant: not empty.
     terms: VecDeque<EntryId>,
     /// The committed entries in memory, oldest first.
     groups: VecDeque<Group>,
@@ -36,7 +39,7 @@ pub(crate) struct LogCache {
     /// The memory of all entries that have been committed since the start.
     committed_bytes: u64,
     opening: Opening,
-    /// What has been read for each follower; `None` while a lookup is under way.
+    /// What has been read for each follower; `None` while a lookup is in flight.
     excerpts: BTreeMap<u64, Option<Excerpt>>,
 }
 
@@ -47,7 +50,8 @@ struct Group {
 }
 
 impl LogCache {
-    /// An empty log that keeps committed entries of at most `bytes_max` in memory once they are applied.
+    /// An empty log that keeps committed entries of at most `bytes_max` in memory once they are
+    /// applied.
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self {
             hard_state: HardState::default(),
@@ -107,7 +111,7 @@ impl LogCache {
         is_newer
     }
 
-    /// Counts the next committed entries. They are in the files already.
+    /// Counts the next committed entries. They are in the WAL already.
     pub(crate) fn commit(&mut self, entries: &[Entry]) {
         for entry in entries {
             if self.terms.back().is_some_and(|last| last.term != entry.term) {
@@ -125,7 +129,7 @@ impl LogCache {
         }
     }
 
-    /// Drops entries up to index `applied` from the memory, as far as the limit requires.
+    /// Evicts entries up to index `applied`, as far as the limit requires.
     pub(crate) fn evict(&mut self, applied: u64) {
         while self.bytes > self.bytes_max
             && let Some(&group) = self.groups.front().filter(|group| group.last_index <= applied)
@@ -137,26 +141,27 @@ impl LogCache {
         }
     }
 
-    /// Forgets the entries up to `index`, which must be applied. A follower that needs them gets a snapshot.
+    /// Forgets the entries up to `index`, which must be applied. A follower that needs them gets a
+    /// snapshot.
     pub(crate) fn compact(&mut self, index: u64) {
         let Ok(term) = self.term(index) else { return };
         self.terms.retain(|first| first.index > index);
         self.terms.push_front(EntryId { term, index });
-        // This fails if they have left the memory already.
+        // This fails if they were already evicted.
         let _ = self.recent.compact(index);
     }
 
-    /// Whether some entries are only in the files.
+    /// Whether some entries are only in the WAL.
     pub(crate) fn has_evicted(&self) -> bool {
         self.first_index() < self.recent.first_index()
     }
 
-    /// Whether this entry is only in the files, or in an excerpt of them.
+    /// Whether this entry is only in the WAL, or in a chunk read from it.
     pub(crate) fn is_evicted(&self, index: u64) -> bool {
         (self.first_index()..self.recent.first_index()).contains(&index)
     }
 
-    /// Begins to read from `index` on for a follower, unless that is not needed or under way.
+    /// Begins to read from `index` on for a follower, unless that is not needed or in flight.
     pub(crate) fn look_up(&mut self, follower: u64, index: u64) -> Option<Lookup> {
         if self.is_loaded(index) || matches!(self.excerpts.get(&follower), Some(None)) {
             return None;
@@ -175,7 +180,7 @@ impl LogCache {
         self.excerpts.insert(follower, Some(excerpt));
     }
 
-    /// Drops the excerpts of the followers that have no more use for them.
+    /// Drops the chunks that their followers no longer need.
     pub(crate) fn unload(&mut self, is_behind: impl Fn(u64) -> bool) {
         self.excerpts.retain(|follower, excerpt| excerpt.is_none() || is_behind(*follower));
     }
@@ -224,7 +229,8 @@ impl Storage for LogCache {
     }
 
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
-        // If a file could not be read, the log may begin after the snapshot. A later state is sent in any case.
+        // If a file could not be read, the log may begin after the snapshot. A later state is sent
+        // in any case.
         let EntryId { term, index } = self.terms[0];
         let mut snapshot = self.snapshot.clone();
         if snapshot.metadata.index < index {

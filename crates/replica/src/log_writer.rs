@@ -1,4 +1,4 @@
-//! Writes the log and the snapshot files, in the order that a restart relies on.
+//! Writes the WAL and the snapshot files, in the order that a restart relies on.
 
 use platform::Disk;
 use raft::{Message, Snapshot};
@@ -7,10 +7,10 @@ use wal::{SnapshotRecord, Wal};
 
 use crate::{LogStep, Persist};
 
-/// The log and the snapshot files of a member.
+/// The WAL and the snapshot files of a member.
 #[derive(Debug)]
 pub struct LogWriter<D: Disk> {
-    /// The log.
+    /// The WAL.
     pub log: Wal<D>,
     /// The directory of `.snap` files.
     pub snapshotter: Snapshotter<D>,
@@ -48,7 +48,8 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    /// Saves a snapshot that this member has made itself; see [`Effect::SaveSnapshot`](crate::Effect::SaveSnapshot).
+    /// Saves a snapshot that this member has made itself; see
+    /// [`Effect::SaveSnapshot`](crate::Effect::SaveSnapshot).
     ///
     /// # Errors
     /// As [`LogWriter::append`].

@@ -6,8 +6,8 @@ use known_bugs::known_bug;
 /// A request to commit.
 #[derive(Clone, Debug)]
 pub struct Proposal {
-    /// The request id in the entry's header; the answer has the same id. With any other id, the proposal is never reported
-    /// as [`Effect::Lost`].
+    /// The request ID in the entry's header; the response has the same ID. With any other ID, the
+    /// proposal is never reported as [`Effect::Lost`].
     pub id: u64,
     /// The encoded `InternalRaftRequest`.
     pub data: Bytes,
@@ -16,9 +16,9 @@ pub struct Proposal {
 /// A membership change to commit.
 #[derive(Clone, Debug)]
 pub struct ConfProposal {
-    /// The change. Its id is a request id, which connects the answer with the caller.
+    /// The change. Its ID is a request ID, which connects the response with the caller.
     pub change: raft::ConfChange,
-    /// Refuse the change unless this member leads and the learner has nearly all of the log. Set
+    /// Reject the change unless this member leads and the learner has nearly all of the log. Set
     /// for promotions.
     pub needs_ready_learner: bool,
 }
@@ -52,14 +52,15 @@ pub enum Event {
         /// The encoded `InternalRaftRequest`s.
         data: Vec<Bytes>,
     },
-    /// A question about the time of leases. [`Effect::LeaseAnswers`] has the answer, unless clients have given up by then.
+    /// A lease request. [`Effect::LeaseAnswers`] has the response, unless clients have given up by
+    /// then.
     Lease {
         /// Chosen by the caller; the high 16 bits are the number of the reactor.
         token: u64,
-        /// The question.
+        /// The request.
         question: LeaseQuestion,
     },
-    /// Apply's answer to [`Effect::LeasesDue`].
+    /// Apply's response to [`Effect::LeasesDue`].
     LeaseRequests(apply::LeaseRequests),
     /// A membership change.
     ProposeConfChange(ConfProposal),
@@ -94,8 +95,9 @@ pub enum Event {
     Peer(raft::Message),
     /// A message to this member could not be sent.
     Unreachable(u64),
-    /// The process of this member has ended, so nothing that it has begun continues. If it was the leader, the other members
-    /// elect a new one at once. They do so with pre-votes, which do no harm if the member is alive after all.
+    /// The process of this member has exited, so nothing that it has begun continues. If it was the
+    /// leader, the other members elect a new one at once. They do so with pre-votes, which do no
+    /// harm if the member is alive after all.
     Gone(u64),
     /// The snapshot of an [`Effect::SendSnapshot`] was sent, or sending it has failed.
     SnapshotSent {
@@ -106,20 +108,20 @@ pub enum Event {
     },
     /// Transfer the leadership to this member, if possible.
     TransferLeader(u64),
-    /// This member is short of disk space, and these voters have more. It hands the leadership to one of them, and does not ask for
-    /// it. Apply repeats this for as long as it holds.
+    /// This member is short of disk space, and these voters have more. It transfers leadership to
+    /// one of them, and does not ask for it. Apply repeats this for as long as it holds.
     ShortOfSpace(Vec<u64>),
-    /// Stop accepting proposals, and hand the leadership over if another member can take it. The
-    /// owner should keep the replica running while [`crate::Replica::is_handing_over`], up to a
-    /// time limit of its own.
+    /// Stop accepting proposals, and transfer leadership if another member can take it. The owner
+    /// should keep the replica running while [`crate::Replica::is_handing_over`], up to a timeout
+    /// of its own.
     Stop,
 }
 
 /// An action that the owner of a [`crate::Replica`] must carry out. Effects must be carried out in
-/// order: one may begin once those before it were handed over.
+/// order: one may begin once those before it were submitted.
 #[derive(Debug)]
 pub enum Effect {
-    /// Write to the log and sync. Afterwards return `responses` as [`Event::Persisted`].
+    /// Write to the WAL and fsync. Afterwards return `responses` as [`Event::Persisted`].
     Persist(Persist),
     /// Apply these committed entries.
     Apply(Vec<raft::Entry>),
@@ -131,7 +133,7 @@ pub enum Effect {
     /// and configuration. [`Event::SnapshotSent`] must follow.
     SendSnapshot(raft::Message),
     /// Replace the state by that of a snapshot. Its database was received before the message, and
-    /// the snapshot is recorded in the log. The entries after it follow.
+    /// the snapshot is recorded in the WAL. The entries after it follow.
     Install(raft::Snapshot),
     /// The member must stop, for this reason.
     Fatal(raft::Error),
@@ -143,29 +145,33 @@ pub enum Effect {
     LeasesDue(apply::LeasesDue),
     /// These proposals did not enter the log, for this reason.
     Refused(Vec<u64>, api::Error),
-    /// These proposals went to a leader that has been replaced, which may be this member. They are not committed and never will be, so they may be
-    /// proposed again. Do that only while their clients wait: a client that has given up may have written something newer.
+    /// These proposals went to a leader that has been replaced, which may be this member. They are
+    /// not committed and never will be, so they may be proposed again. Do that only while their
+    /// clients wait: a client that has given up may have written something newer.
     Lost(Vec<u64>),
-    /// These proposals will most likely get no result: they seem not to have entered the leader's log, or a snapshot may contain
-    /// them. They must not be proposed again, unless [`Effect::Lost`] follows.
+    /// These proposals will most likely get no result: they seem not to have entered the leader's
+    /// log, or a snapshot may contain them. They must not be proposed again, unless
+    /// [`Effect::Lost`] follows.
     InDoubt(Vec<u64>),
     /// The leader or the term has changed.
     LeaderChanged {
         /// The current term.
         term: u64,
-        /// The leader's member id; 0 while the cluster has no leader.
+        /// The leader's member ID; 0 while the cluster has no leader.
         leader: u64,
         /// Whether this member is the leader.
         is_leader: bool,
     },
-    /// Save a snapshot as a `.snap` file, then record it in the log, then release older segments.
+    /// Save a snapshot as a `.snap` file, then record it in the WAL, then release older segments.
     SaveSnapshot {
         /// The snapshot.
         snapshot: raft::Snapshot,
-        /// The segments with the entries from this index on must stay. It is at most that of the snapshot.
+        /// The segments with the entries from this index on must stay. It is at most that of the
+        /// snapshot.
         keep_from: u64,
     },
-    /// Read entries from the log's files, without holding up writes. [`Event::LogRead`] must follow.
+    /// Read entries from the WAL segments, without holding up writes. [`Event::LogRead`] must
+    /// follow.
     ReadLog {
         /// The follower that needs them.
         follower: u64,
@@ -174,24 +180,25 @@ pub enum Effect {
     },
     /// Linearizable reads are waiting for the leader; to be logged and counted in the metrics.
     ReadDelayed(ReadDelay),
-    /// Raft's own messages for the log.
+    /// Log messages from Raft.
     Log(Vec<raft::LogLine>),
 }
 
-/// What the leader knows of leases, because it counts their time.
+/// A lease request for the leader, which tracks lease expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseQuestion {
     /// Renews a lease. Answered by [`LeaseAnswer::Alive`], with its whole TTL remaining.
     Renew(i64),
     /// Asks how long a lease has left. Answered by [`LeaseAnswer::Alive`].
     TimeToLive(i64),
-    /// The same, but answered only when everything that was committed is applied, so that the lease's keys can be read then.
+    /// The same, but answered only when everything that was committed is applied, so that the
+    /// lease's keys can be read then.
     TimeToLiveBeforeKeys(i64),
-    /// Sorts leases. Any member answers at once, with [`LeaseAnswer::Sorted`].
+    /// Sorts leases. Any member responds at once, with [`LeaseAnswer::Sorted`].
     Sort(Vec<i64>),
 }
 
-/// The answer to a [`LeaseQuestion`].
+/// The response to a [`LeaseQuestion`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseAnswer {
     /// The lease exists.
@@ -203,23 +210,26 @@ pub enum LeaseAnswer {
     },
     /// The lease does not exist.
     NotFound,
-    /// This member does not count the time of leases. Ask the leader.
+    /// This member is not the primary lessor. Send the request to the leader.
     NotPrimary,
-    /// The leases, the next to expire first. A member that does not lead leaves their order as it was.
+    /// The leases, the next to expire first. A member that does not lead leaves their order as it
+    /// was.
     Sorted(Vec<i64>),
 }
 
 /// Why linearizable reads take longer than they should.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadDelay {
-    /// The leader has not answered in time, so it is asked again.
+    /// The leader has not responded in time, so the request is retried.
     Retried {
-        /// The number of the last read index request, which has no answer yet; 0 before the first.
+        /// The number of the last read index request, which has no response yet; 0 before the
+        /// first.
         request: u64,
         /// The time that the leader had to answer: half an election timeout.
         ticks: u32,
     },
-    /// The leader has not answered for as long as clients wait. Reported once, until there is an answer or another read.
+    /// The leader has not responded for as long as clients wait. Reported once, until there is a
+    /// response or another read.
     TimedOut {
         /// The time that clients wait.
         ticks: u32,
@@ -238,7 +248,7 @@ pub struct Persist {
     pub hard_state: Option<raft::HardState>,
     /// The entries to append.
     pub entries: Vec<raft::Entry>,
-    /// Whether the write must be synced before `responses` go out.
+    /// Whether the write must be fsynced before `responses` go out.
     pub must_sync: bool,
     /// The messages to return when the work is done.
     pub responses: Vec<raft::Message>,
@@ -247,15 +257,15 @@ pub struct Persist {
 /// A step in which a [`Persist`] is carried out.
 #[derive(Clone, Copy, Debug)]
 pub enum LogStep<'a> {
-    /// Save the leader's snapshot as a `.snap` file, then record it in the log.
+    /// Save the leader's snapshot as a `.snap` file, then record it in the WAL.
     RecordSnapshot(&'a raft::Snapshot),
-    /// Append to the log, and sync if required.
+    /// Append to the WAL, and fsync if required.
     Save {
         /// The current hard state; empty if it has not changed.
         hard_state: raft::HardState,
         /// The entries to append.
         entries: &'a [raft::Entry],
-        /// Whether to sync.
+        /// Whether to fsync.
         must_sync: bool,
     },
     /// Release files that a restart from the snapshot at this index does not need.
@@ -264,7 +274,7 @@ pub enum LogStep<'a> {
 
 impl Persist {
     /// The steps, which must be carried out in this order: after a crash between two of them, the
-    /// log must still allow a restart.
+    /// WAL must still allow a restart.
     pub fn steps(&self) -> impl Iterator<Item = LogStep<'_>> {
         let snapshot = self.snapshot.as_ref();
         let is_written = self.hard_state.is_some() || !self.entries.is_empty();
@@ -276,13 +286,15 @@ impl Persist {
         let record = snapshot.map(LogStep::RecordSnapshot);
         let release = snapshot.map(|snapshot| LogStep::Release(snapshot.metadata.index));
         let save = is_written.then_some(save);
-        let (first, second) = if known_bug!("10219") { (save, record) } else { (record, save) };
-        first.into_iter().chain(second).chain(release)
+        if known_bug!("hard-state-before-snapshot") {
+            return save.into_iter().chain(record).chain(release);
+        }
+        record.into_iter().chain(save).chain(release)
     }
 
-    /// Adds the work of `other`, which comes next, so that one sync serves both. Returns `other` if
-    /// it must be written separately. This is so before and after a snapshot, because a crash in
-    /// between must leave a log without a gap.
+    /// Adds the work of `other`, which comes next, so that one fsync serves both (group commit).
+    /// Returns `other` if it must be written separately. This is so before and after a snapshot,
+    /// because a crash in between must leave a WAL without a gap.
     pub fn merge(&mut self, mut other: Self) -> Option<Self> {
         if self.snapshot.is_some() || other.snapshot.is_some() {
             return Some(other);

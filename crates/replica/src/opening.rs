@@ -1,7 +1,8 @@
-//! How the last term of a log begins.
+//! Identifies the start of the last term in a Raft log.
 //!
-//! A term has one leader, so it begins in the same way in all logs of one history. Members that were rolled back can elect a
-//! second leader for it. This shows that before either side has applied anything.
+//! A term has one leader, so it begins in the same way in all logs of one history. Members that
+//! were rolled back can elect a second leader for it. This shows that before either side has
+//! applied anything.
 
 use raft::Entry;
 
@@ -37,7 +38,7 @@ impl Opening {
     }
 }
 
-/// The checksum of the first request among entries. Requests have ids that are never repeated.
+/// The checksum of the first request among entries. Requests have IDs that are never repeated.
 pub(crate) fn stamp(entries: &[Entry]) -> Option<u32> {
     entries.iter().find(|entry| !entry.data.is_empty()).map(|entry| crc32c::crc32c(&entry.data))
 }

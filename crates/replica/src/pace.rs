@@ -1,8 +1,10 @@
 //! Measures whether a leader is much slower than its followers.
 //!
-//! A write waits for the leader twice: until its process runs, and until its disk has stored the entry. The first shows in
-//! checks that come late. For the second, the leader takes some entries as probes, and times when each voter has stored them.
-//! A follower's time includes the network, and the leader's own pauses. So a cluster that is slow as a whole keeps its leader.
+//! A write waits for the leader twice: until its process is scheduled, and until its disk has
+//! persisted the entry. Scheduling delay is measured by how late the checks run. For disk latency,
+//! the leader samples some entries as probes, and times when each voter has persisted them. A
+//! follower's time includes the network and the leader's own pauses, so a cluster that is slow as a
+//! whole keeps its leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +18,7 @@ const SLOWER: u32 = 4;
 /// A round with fewer probes proves nothing.
 const PROBES_MIN: usize = 3;
 /// The number of election timeouts for which a leader must be slow in every round.
-const PATIENCE: u32 = 5;
+const SLOW_TIMEOUTS_MIN: u32 = 5;
 
 /// The measurements of one leader in one term.
 #[derive(Debug)]
@@ -37,7 +39,7 @@ struct LastCheck {
     last_index: u64,
 }
 
-/// The finding that a leader has been slow for long enough to hand over.
+/// The finding that a leader has been slow for long enough to transfer leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slowness {
     /// How long a write waits for the leader.
@@ -48,7 +50,8 @@ pub(crate) struct Slowness {
     pub(crate) theirs: Duration,
 }
 
-/// The measurements of about one election timeout. A round begins with a write, so an idle leader needs no checks.
+/// The measurements of about one election timeout. A round begins with a write, so an idle leader
+/// needs no checks.
 #[derive(Debug)]
 struct Round {
     begun: Duration,
@@ -63,7 +66,7 @@ struct Round {
     delays: BTreeMap<u64, Vec<Duration>>,
 }
 
-/// An entry whose way is timed.
+/// An entry whose replication is timed.
 #[derive(Debug)]
 struct Probe {
     index: u64,
@@ -82,13 +85,12 @@ impl Pace {
         self.round.as_ref().map(|round| round.due)
     }
 
-    /// Takes the state before a flush. `last_index` is the end of the log, and `voters` gives each voter's id and the last index
-    /// that it has stored.
+    /// Samples the state before a flush. `last_index` is the end of the Raft log.
     pub(crate) fn check(
         &mut self,
         now: Duration,
         last_index: u64,
-        voters: impl FnOnce() -> Vec<(u64, u64)>,
+        voters: impl FnOnce() -> Vec<Voter>,
     ) -> Option<Slowness> {
         let interval = self.tick / CHECKS_PER_TICK;
         let previous = self.last_check;
@@ -127,8 +129,15 @@ impl Pace {
             Some(_) => self.slow_for + span.min(2 * self.election_timeout),
             None => Duration::ZERO,
         };
-        slowness.filter(|_| self.slow_for >= PATIENCE * self.election_timeout)
+        if self.slow_for >= SLOW_TIMEOUTS_MIN * self.election_timeout { slowness } else { None }
     }
+}
+
+/// A voter's replication progress, as the leader sees it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Voter {
+    pub(crate) id: u64,
+    pub(crate) match_index: u64,
 }
 
 impl Round {
@@ -140,20 +149,21 @@ impl Round {
         self.delays.values().map(Vec::len).max().unwrap_or(0)
     }
 
-    /// Notes who has stored the probe's entry. Once the leader has, it waits for followers only until `limit`.
-    fn follow_probe(&mut self, now: Duration, voters: &[(u64, u64)], leader: u64, limit: Duration) {
+    /// Records who has stored the probe's entry. Once the leader has, it waits for followers only
+    /// until `limit`.
+    fn follow_probe(&mut self, now: Duration, voters: &[Voter], leader: u64, limit: Duration) {
         let Some(probe) = &mut self.probe else { return };
         let delay = now - self.probed;
         let is_over = delay >= limit && probe.stored.contains(&leader);
-        for &(id, stored) in voters {
-            if (stored >= probe.index || is_over) && !probe.stored.contains(&id) {
+        for &Voter { id, match_index } in voters {
+            if (match_index >= probe.index || is_over) && !probe.stored.contains(&id) {
                 probe.stored.push(id);
-                // A follower that has not answered must never look faster than the leader.
-                let delay = if stored >= probe.index { delay } else { Duration::MAX };
+                // A follower that has not responded must never look faster than the leader.
+                let delay = if match_index >= probe.index { delay } else { Duration::MAX };
                 self.delays.entry(id).or_default().push(delay);
             }
         }
-        if voters.iter().all(|(id, _)| probe.stored.contains(id)) {
+        if voters.iter().all(|voter| probe.stored.contains(&voter.id)) {
             self.probe = None;
         }
     }

@@ -1,8 +1,10 @@
 //! Decides whether a database and a WAL belong together. Nothing here changes a file.
 //!
-//! A database stores no cluster id, and clusters with the same flags have the same ids anyway. So the evidence is the members, the
-//! term at the consistent index, and the id of the last applied request. If the file lacks that id, its rows are compared instead.
-//! An ordinary start needs only the absence of a contradiction. A database that is older than the newest snapshot needs proof.
+//! A database stores no cluster ID, and clusters with the same flags have the same IDs anyway. So
+//! the evidence is the members, the term at the consistent index, and the ID of the last applied
+//! request. If the file lacks that ID, its records are compared instead. An ordinary start needs
+//! only the absence of a contradiction. A database that is older than the newest snapshot needs
+//! proof.
 
 mod writes;
 
@@ -20,10 +22,11 @@ use self::writes::Overlap;
 pub use self::writes::has_last_write;
 use crate::founding;
 
-/// How many entries before the consistent index are searched for the last write, if the WAL has no older snapshot record.
+/// How many entries before the consistent index are searched for the last write, if the WAL has no
+/// older snapshot record.
 pub const SEARCHED_ENTRIES: u64 = 1000;
 
-/// What shows that a database is from another cluster than the WAL.
+/// Evidence that a database and a WAL are from different clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
     /// They disagree about who has been a member.
@@ -67,7 +70,8 @@ pub(crate) struct Database {
     known: BTreeSet<u64>,
     /// Releases before etcd 3.7 may have left wrong members.
     has_exact_members: bool,
-    /// etcd 3.4 updates the index without the term. It cannot have run on a database with a storage version.
+    /// etcd 3.4 updates the index without the term. It cannot have run on a database with a storage
+    /// version.
     has_exact_term: bool,
 }
 
@@ -88,7 +92,8 @@ impl Database {
         })
     }
 
-    /// Judges a database that has reached the last of `records`, which are the WAL's valid snapshots. `log` begins there.
+    /// Checks a database that has reached the last of `records`, which are the WAL's valid
+    /// snapshots. `log` begins there.
     pub(crate) fn mismatch<D: Disk>(
         &self,
         disk: &D,
@@ -110,7 +115,8 @@ impl Database {
         if self.has_exact_term && last.term != self.applied.term && !is_just_restored {
             return Some(Mismatch::Term { applied: self.applied, logged: last.term });
         }
-        // A start does not need the entries before the snapshot, so it is no error if they cannot be read.
+        // A start does not need the entries before the snapshot, so it is no error if they cannot
+        // be read.
         let read_after = |index| entries_after(disk, wal_dir, records, index).ok().flatten();
         if let Some(request) = self.last_request {
             let is_logged = if request.index > snapshot.index {
@@ -147,13 +153,15 @@ impl Database {
         if !self.has_exact_members || self.applied.index < snapshot.index {
             return false;
         }
-        // Clusters with the same token share the ids of founders that have the same peer URLs.
+        // Clusters with the same token share the IDs of initial members that have the same peer
+        // URLs.
         let earlier = up_to(&log.entries, self.applied.index);
         let certain = if has_all_additions { founders(earlier) } else { in_snapshot };
         if !certain.is_subset(&self.known) {
             return true;
         }
-        // An old release may have left a stray member, but that enters the stored configuration only with a later change.
+        // An old release may have left a stray member, but that enters the stored configuration
+        // only with a later change.
         let is_change = |it: &Entry| it.entry_type != EntryType::Normal && it.term > founding::TERM;
         let is_within_log = snapshot.index + earlier.len() as u64 == self.applied.index;
         if !is_within_log || earlier.iter().any(is_change) {
@@ -163,7 +171,8 @@ impl Database {
         stored.voters.iter().any(|id| self.members.contains(id) && !logged.contains(id))
     }
 
-    /// Judges a database that is older than the last of `records`, which are the WAL's valid snapshots. `log` begins there.
+    /// Checks a database that is older than the last of `records`, which are the WAL's valid
+    /// snapshots. `log` begins there.
     pub(crate) fn judge_older<D: Disk>(
         &self,
         disk: &D,
@@ -242,8 +251,8 @@ impl Database {
     }
 }
 
-/// Whether the entry with the request's index and term is that request. Within one cluster, raft guarantees it. `None` if the
-/// entry is missing or cannot be decoded.
+/// Whether the entry with the request's index and term is that request. Within one cluster, Raft
+/// guarantees it. `None` if the entry is missing or cannot be decoded.
 fn has_request(entries: &[Entry], request: LastRequest) -> Option<bool> {
     let LastRequest { index, term, id } = request;
     let entry =
@@ -254,7 +263,8 @@ fn has_request(entries: &[Entry], request: LastRequest) -> Option<bool> {
     Some(InternalRequestRef::decode(&entry.data).ok()?.id == id)
 }
 
-/// Reads committed entries without a gap, from as far before `index` as possible up to the last of `records`.
+/// Reads committed entries without a gap, from as far before `index` as possible up to the last of
+/// `records`.
 fn entries_around<D: Disk>(
     disk: &D,
     wal_dir: &Path,
@@ -275,7 +285,8 @@ fn entries_around<D: Disk>(
     Ok(None)
 }
 
-/// Reads all entries after an index. `None` if some are missing, or if they do not lead to the snapshots.
+/// Reads all entries after an index. `None` if some are missing, or if they do not lead to the
+/// snapshots.
 fn entries_after<D: Disk>(
     disk: &D,
     wal_dir: &Path,
@@ -289,7 +300,8 @@ fn entries_after<D: Disk>(
         }
         Ok(_) | Err(_) => return Ok(None),
     };
-    // A leader's snapshot can replace entries that were never committed, without leaving a gap in the indexes.
+    // A leader's snapshot can replace entries that were never committed, without leaving a gap in
+    // the indexes.
     let is_reached = |record: &SnapshotRecord| {
         up_to(&entries, record.index).last().map(Entry::id) == Some(id_of(record))
     };

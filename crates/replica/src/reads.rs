@@ -1,18 +1,17 @@
-//! Linearizable reads. The leader confirms a read at an index, and the read is ready once this
-//! index is applied.
+//! Linearizable reads with `ReadIndex`. The leader confirms a read at an index, and the read is
+//! ready once this index is applied.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 
-use known_bugs::known_bug;
-
 use crate::message::ReadDelay;
 
-/// How many client timeouts a read is kept. The front door does not wait longer: a read that arrives while others are waiting
-/// gets the time of two rounds, and the front door's clock may be slightly behind this one.
+/// How many client timeouts a read is kept. The RPC layer does not wait longer: a read that arrives
+/// while others are waiting gets the time of two rounds, and the RPC layer's clock may be slightly
+/// behind this one.
 const TIMEOUTS_KEPT: u32 = 3;
 
-/// A read that the front door is waiting for.
+/// A read that the RPC layer is waiting for.
 #[derive(Clone, Copy, Debug)]
 struct Read {
     id: u64,
@@ -26,32 +25,32 @@ struct Read {
 pub(crate) struct Reads {
     /// Reads for which no request was made yet.
     asked: Vec<Read>,
-    /// Reads for which a request was made, by the number of the request, oldest first. A request without reads repeats the
-    /// earlier ones.
+    /// Reads for which a request was made, by the number of the request, oldest first. A request
+    /// without reads retries the earlier ones.
     issued: VecDeque<(u64, Vec<Read>)>,
     /// Reads that the leader has confirmed, with their index.
     confirmed: Vec<(u64, Vec<Read>)>,
-    /// Ticks since the start.
+    /// Ticks since startup.
     ticks: u64,
-    /// The member's id, and the number at which the contexts of this start begin. They make
-    /// contexts unique in the cluster, so that an answer for another member or for an earlier start
-    /// never confirms a read here.
+    /// The member's ID, and the number at which the contexts of this start begin. They make
+    /// contexts unique in the cluster, so that a response for another member or for an earlier
+    /// start never confirms a read here.
     owner: u64,
     first: u64,
     /// The number of requests made.
     count: u64,
-    /// Ticks without an answer since the last request.
+    /// Ticks without a response since the last request.
     waited: u32,
-    /// Ticks since the oldest request without an answer.
+    /// Ticks since the oldest request without a response.
     unanswered: u32,
     retry_ticks: u32,
     timeout_ticks: u32,
-    /// Whether to repeat the request even if no new read has arrived.
+    /// Whether to retry the request even if no new read has arrived.
     repeats: bool,
 }
 
 impl Reads {
-    /// `retry_ticks` is the number of ticks without an answer after which the leader is asked
+    /// `retry_ticks` is the number of ticks without a response after which the leader is asked
     /// again. `timeout_ticks` is the number of ticks after which clients give up. For `first`, see
     /// [`crate::Options::seed`].
     pub(crate) fn new(owner: u64, first: u64, retry_ticks: u32, timeout_ticks: u32) -> Self {
@@ -80,8 +79,9 @@ impl Reads {
         self.asked.push(Read { id, since: self.ticks });
     }
 
-    /// Repeats the request if an answer is late, because the request or the answer may be lost. An answer to an earlier
-    /// request still counts. So a network that is slower than the retries delays reads, but does not stop them.
+    /// Retries the request if a response is late, because the request or the response may be lost.
+    /// A response to an earlier request still counts. So a network that is slower than the retries
+    /// delays reads, but does not stop them.
     pub(crate) fn tick(&mut self) -> Option<ReadDelay> {
         self.ticks += 1;
         if self.ticks.is_multiple_of(self.timeout_ticks.into()) {
@@ -108,7 +108,8 @@ impl Reads {
         }
     }
 
-    /// Drops reads whose clients have given up, so that they do not pile up on a member without a leader.
+    /// Drops reads whose clients have given up, so that they do not pile up on a member without a
+    /// leader.
     fn forget_old(&mut self) {
         let kept = u64::from(self.timeout_ticks) * u64::from(TIMEOUTS_KEPT);
         let oldest = self.ticks.saturating_sub(kept);
@@ -157,17 +158,13 @@ impl Reads {
 
     fn context(&self, number: u64) -> [u8; 16] {
         let mut context = [0; 16];
-        if known_bug!("21399") {
-            context[8..].copy_from_slice(&number.to_be_bytes());
-            return context;
-        }
         context[..8].copy_from_slice(&self.owner.to_be_bytes());
         context[8..].copy_from_slice(&self.first.wrapping_add(number).to_be_bytes());
         context
     }
 
-    /// Handles the leader's answer. It also confirms all earlier requests, because its index is not
-    /// older than theirs would be.
+    /// Handles the leader's response. It also confirms all earlier requests, because its index is
+    /// not older than theirs would be.
     pub(crate) fn handle_confirmation(&mut self, context: &[u8], index: u64) {
         let known = self.issued.iter().find(|&&(number, _)| self.context(number) == context);
         let Some(&(confirmed, _)) = known else { return };

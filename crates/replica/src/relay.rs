@@ -1,12 +1,14 @@
-//! Relays clients' questions about leases to the leader: decides which are sent when, and repeats those without an answer.
+//! Forwards clients' lease requests to the leader, with batching and retries.
 //!
-//! Questions travel in batches if the leader takes those. The next batch leaves when the one before has its first answers, so
-//! batches grow with the load. A follower also waits briefly until it has as many questions as were open then. Clients that wait
-//! for each answer are not delayed, because they are all back by that time. Over a long link, a batch leaves after a small part of
-//! a round trip, so no question waits for the answers to others.
+//! Requests are batched if the leader supports that. The next batch is sent when the previous one
+//! has its first responses, so batches grow with the load. A follower also lingers briefly until it
+//! has as many requests as were pending then. Closed-loop clients are not delayed, because they
+//! have all sent again by that time. Over a high-latency link, a batch is sent after a fraction of
+//! the RTT, so no request waits for the responses to others.
 //!
-//! Each attempt needs a connection, and a leader of etcd takes one question in each. So the number of attempts follows the delay
-//! of the answers, within the descriptors that the member can spare. If questions must wait, their clients take turns.
+//! Each attempt needs a connection, and an etcd leader accepts one request per attempt. So
+//! concurrency scales with the response latency, within the file descriptors that the member can
+//! spare. Queued requests are served round robin by client.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,23 +17,26 @@ use known_bugs::known_bug;
 
 use crate::TimeLimits;
 
-/// The attempts that may be under way however few descriptors are left.
+/// The attempts that may be in flight however few descriptors are left.
 pub const RESERVED_ATTEMPTS: usize = 32;
-/// The pause before the leader is asked again after a failure.
+/// The delay before a retry after a failure.
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// While questions are open, the leader and their deadlines are checked at this interval.
+/// While requests are open, the leader and their deadlines are checked at this interval.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// The longest time between two batches for which a follower gathers questions. A request to the leader costs far more than a lease in it.
+/// The maximum linger time between two batches. A request to the leader costs far more than one
+/// more lease in it.
 const GATHER_TIME: Duration = Duration::from_millis(3);
-/// The most batches that leave during a long round trip, unless they are full.
+/// The maximum number of batches per RTT on a high-latency link, unless they are full.
 const BATCHES_PER_DELAY: u32 = 32;
-/// Each time of this length in the delay allows another attempt. That is 20,000 a second, which is about all that etcd can answer.
-/// More connections would only cost handshakes.
+/// One more concurrent attempt is allowed per this much latency. That is 20,000 a second, which is
+/// about all that etcd can answer. More connections would only cost handshakes.
 const DELAY_PER_ATTEMPT: Duration = Duration::from_micros(50);
-/// How long the fastest attempt stands for the delay if slower ones follow. Without any, it does so for twice this time.
+/// How long the minimum latency sample stays valid if slower ones follow. Without further samples,
+/// it lasts twice as long.
 const SAMPLE_TIME: Duration = Duration::from_millis(500);
-/// A leader begins no attempt while so many of its own questions of that kind have no answer. Each of those takes
-/// several times the memory of a question that waits here. Only answers about missing leases take a round trip.
+/// A leader begins no attempt while so many of its own requests of that kind have no response. Each
+/// of those takes several times the memory of a request that waits here. Only responses about
+/// missing leases take a round trip.
 const OWN_UNANSWERED_MAX: usize = 8192;
 
 /// What the leader is asked about a lease.
@@ -39,7 +44,7 @@ const OWN_UNANSWERED_MAX: usize = 8192;
 pub enum Request {
     /// Renew it.
     Renew(i64),
-    /// Return its remaining time to live.
+    /// Return its remaining TTL.
     TimeToLive {
         /// The lease.
         id: i64,
@@ -51,26 +56,27 @@ pub enum Request {
 /// The request of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct Question {
-    /// Identifies the question. The tokens of a client ascend.
+    /// Identifies the request. The tokens of a client ascend.
     pub token: u64,
     /// Identifies the client's connection.
     pub client: u64,
-    /// When its call times out.
+    /// When its RPC times out.
     pub deadline: Duration,
     /// What it asks.
     pub request: Request,
 }
 
-/// One request to the leader. The owner reports its answers and, within [`Attempt::timeout`], its end.
+/// One request to the leader. The owner reports its responses and, within [`Attempt::timeout`], its
+/// end.
 #[derive(Debug)]
 pub struct Attempt {
     /// Identifies it in these reports.
     pub id: u64,
     /// The member to ask, which may be this one.
     pub leader: u64,
-    /// Which of the leader's URLs to use. The count goes round.
+    /// Which of the leader's URLs to use. The index wraps around.
     pub url_index: usize,
-    /// Either renewals, or requests for times to live.
+    /// Either keep-alives or TTL queries.
     pub requests: Vec<Request>,
 }
 
@@ -89,19 +95,19 @@ impl Attempt {
 /// How an attempt has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The leader has looked at all of its requests.
+    /// The leader has processed all of its requests.
     Whole,
-    /// The leader takes one lease at a time, as etcd does, and has looked only at the last.
+    /// The leader takes one lease at a time, as etcd does, and has processed only the last.
     Single,
     /// It has failed, or has timed out.
     Failed,
 }
 
-/// The kinds of questions. Each has a queue and connections of its own, so that slow ones do not hold up the others.
+/// The request types. Each has its own queue and connections, to avoid head-of-line blocking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Renewal,
-    /// A renewal that the leader has refused, or has not answered in time.
+    /// A keep-alive that the leader has refused, or has not responded in time.
     RepeatedRenewal,
     TimeToLive,
 }
@@ -117,26 +123,27 @@ impl Kind {
         }
     }
 
-    /// The index of its page on the peer port. Earlier releases take batches only of renewals.
+    /// The index of its endpoint on the peer port. Earlier releases take batches only of
+    /// keep-alives.
     fn page(self) -> usize {
         usize::from(self == Self::TimeToLive)
     }
 }
 
-/// The questions of one kind that are not under way.
+/// The requests of one kind that are not in flight.
 #[derive(Debug, Default)]
 struct Queue {
     /// By client and token.
     waiting: BTreeMap<(u64, u64), Question>,
-    /// The client whose question was taken last.
+    /// The client whose request was taken last.
     last_client: u64,
-    /// How many attempts are under way.
+    /// How many attempts are in flight.
     attempts: usize,
     /// No attempt begins before this time.
     resume_at: Duration,
-    /// The batch whose first answers end the pause.
+    /// The batch whose first responses end the pause.
     awaited: Option<u64>,
-    /// The number of questions that ends the pause, if that only gathers them.
+    /// The number of requests that ends the pause, if its only purpose is to fill a batch.
     enough: Option<usize>,
 }
 
@@ -145,7 +152,7 @@ impl Queue {
         self.waiting.insert((question.client, question.token), question);
     }
 
-    /// Takes the oldest question of the client whose turn it is.
+    /// Takes the oldest request of the next client, round robin.
     fn take(&mut self) -> Option<Question> {
         let mut later = self.waiting.range((self.last_client.wrapping_add(1), 0)..);
         let key = *later.next().or_else(|| self.waiting.first_key_value())?.0;
@@ -164,15 +171,15 @@ impl Queue {
     }
 }
 
-/// The questions of an attempt.
+/// The requests of an attempt.
 #[derive(Debug)]
 struct Sent {
     kind: Kind,
     url_index: usize,
     began: Duration,
-    /// `None` for a question that is answered or has timed out.
+    /// `None` for a request that is answered or has timed out.
     questions: Vec<Option<Question>>,
-    /// How many of them the leader has not answered.
+    /// How many of them the leader has not responded.
     unanswered: usize,
 }
 
@@ -180,9 +187,9 @@ struct Sent {
 #[derive(Debug, Default)]
 pub struct Relay {
     own_id: u64,
-    /// The most questions in one request.
+    /// The maximum batch size.
     batch_max: usize,
-    /// The id of the member that gets the questions, or 0 while no leader is known.
+    /// The ID of the member that gets the requests, or 0 while no leader is known.
     leader: u64,
     /// Whether the leader has shown that it takes no batches, by [`Kind::page`].
     is_single: [bool; 2],
@@ -194,24 +201,26 @@ pub struct Relay {
     attempts: BTreeMap<u64, Sent>,
     last_attempt: u64,
     check_at: Duration,
-    /// No open question has an earlier deadline.
+    /// No open request has an earlier deadline.
     first_deadline: Duration,
 }
 
 impl Relay {
-    /// Creates the relay of a member that knows no leader yet. A request has at most `batch_max` questions.
+    /// Creates the relay of a member that knows no leader yet. A batch has at most `batch_max`
+    /// requests.
     #[must_use]
     pub fn new(own_id: u64, batch_max: usize) -> Self {
         Self { own_id, batch_max, ..Self::default() }
     }
 
-    /// Whether no question is open, and no attempt is under way.
+    /// Whether no request is open, and no attempt is in flight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.attempts.is_empty() && self.queues.iter().all(|queue| queue.waiting.is_empty())
     }
 
-    /// When the owner must next call [`Relay::follow`], [`Relay::expire`] and [`Relay::begin`], if nothing happens before.
+    /// When the owner must next call [`Relay::follow`], [`Relay::expire`] and [`Relay::begin`], if
+    /// nothing happens before.
     #[must_use]
     pub fn next_due(&self, now: Duration) -> Option<Duration> {
         let waiting = self.queues.iter().filter(|queue| !queue.waiting.is_empty());
@@ -220,7 +229,7 @@ impl Relay {
         pauses.filter(|time| *time > now).chain(check).min()
     }
 
-    /// Takes a client's question.
+    /// Takes a client's request.
     pub fn add(&mut self, question: Question) {
         let is_renewal = matches!(question.request, Request::Renew(_));
         let kind = if is_renewal { Kind::Renewal } else { Kind::TimeToLive };
@@ -228,8 +237,8 @@ impl Relay {
         self.queues[kind as usize].add(question);
     }
 
-    /// Notes who leads, or 0. Returns whether that has changed. All attempts are given up then, and their questions go to the
-    /// new leader first.
+    /// Sets the leader, or 0 for none. Returns whether it has changed. If so, all attempts are
+    /// abandoned, and their requests go to the new leader first.
     pub fn follow(&mut self, leader: u64) -> bool {
         if leader == self.leader {
             return false;
@@ -243,7 +252,8 @@ impl Relay {
         true
     }
 
-    /// How long the leader needs for an answer. Without a recent one, it is at least the age of the oldest attempt.
+    /// How long the leader needs for a response. Without a recent one, it is at least the age of
+    /// the oldest attempt.
     fn delay(&self, now: Duration) -> Duration {
         match (self.fastest, self.attempts.first_key_value()) {
             (Some((at, took)), _) if now < at + 2 * SAMPLE_TIME => took,
@@ -252,22 +262,23 @@ impl Relay {
         }
     }
 
-    /// The attempts of a kind that are under way beyond its reserved ones; `None` if it has one of those left.
+    /// The attempts of a kind that are in flight beyond its reserved ones; `None` if it has one of
+    /// those left.
     fn extra_attempts(&self, kind: Kind) -> Option<usize> {
         self.queues[kind as usize].attempts.checked_sub(kind.reserved_attempts())
     }
 
-    /// The questions of a kind that are under way without an answer.
+    /// The requests of a kind that are in flight without a response.
     fn unanswered(&self, kind: Kind) -> usize {
         self.attempts.values().filter(|it| it.kind == kind).map(|it| it.unanswered).sum()
     }
 
-    fn has_room(&self, kind: Kind, extra_max: usize, now: Duration) -> bool {
+    fn has_capacity(&self, kind: Kind, extra_max: usize, now: Duration) -> bool {
         if self.leader == self.own_id && self.unanswered(kind) >= OWN_UNANSWERED_MAX {
             return false;
         }
         let Some(extra) = self.extra_attempts(kind) else { return true };
-        if self.is_single[kind.page()] && known_bug!("few-requests-to-etcd") {
+        if known_bug!("requests-to-etcd-capped") && self.is_single[kind.page()] {
             return false;
         }
         let all: usize = Kind::ALL.into_iter().filter_map(|it| self.extra_attempts(it)).sum();
@@ -275,11 +286,12 @@ impl Relay {
         all < extra_max && (extra as u128) < useful
     }
 
-    /// Begins the next attempt that is due. The member has descriptors for `extra_max` attempts beyond [`RESERVED_ATTEMPTS`].
+    /// Begins the next attempt that is due. The member has descriptors for `extra_max` attempts
+    /// beyond [`RESERVED_ATTEMPTS`].
     pub fn begin(&mut self, extra_max: usize, now: Duration) -> Option<Attempt> {
         let kind = Kind::ALL.into_iter().find(|&kind| {
             let is_due = self.queues[kind as usize].is_due(now);
-            self.leader != 0 && is_due && self.has_room(kind, extra_max, now)
+            self.leader != 0 && is_due && self.has_capacity(kind, extra_max, now)
         })?;
         self.last_attempt += 1;
         let id = self.last_attempt;
@@ -300,7 +312,8 @@ impl Relay {
         Some(Attempt { id, leader: self.leader, url_index, requests })
     }
 
-    /// Notes that a request of an attempt is answered. Returns the token of its question, if that is still open.
+    /// Records a response within an attempt. Returns the token of its request, if that is still
+    /// pending.
     pub fn on_answer(&mut self, id: u64, position: usize) -> Option<u64> {
         let attempt = self.attempts.get_mut(&id)?;
         let queue = &mut self.queues[attempt.kind as usize];
@@ -317,7 +330,7 @@ impl Relay {
         Some(attempt.questions.get_mut(position)?.take()?.token)
     }
 
-    /// Ends an attempt. Its open questions are asked again.
+    /// Ends an attempt. Its pending requests are retried.
     pub fn on_end(&mut self, id: u64, end: End, now: Duration) {
         let Some(Sent { kind, url_index, began, questions, .. }) = self.attempts.remove(&id) else {
             return;
@@ -341,7 +354,8 @@ impl Relay {
         if questions.iter().all(Option::is_none) {
             return;
         }
-        // The pause counts from the beginning, so that many slow failures do not add up to a long one.
+        // The pause counts from the beginning, so that many slow failures do not add up to a long
+        // one.
         queue.pause_until(queue.resume_at.max(began + RETRY_INTERVAL));
         let next_kind = if kind == Kind::Renewal { Kind::RepeatedRenewal } else { kind };
         let next = &mut self.queues[next_kind as usize];
@@ -351,7 +365,7 @@ impl Relay {
         open.for_each(|question| next.add(question));
     }
 
-    /// Removes the questions whose deadline has passed, and returns their tokens.
+    /// Removes the requests whose deadline has passed, and returns their tokens.
     pub fn expire(&mut self, now: Duration) -> Vec<u64> {
         let mut tokens = Vec::new();
         if now < self.check_at {

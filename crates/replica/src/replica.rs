@@ -1,4 +1,4 @@
-//! The owner of raft: turns raft's requests into effects, and events into raft's inputs.
+//! Drives the Raft node: turns its output into effects, and events into its input.
 
 mod back_pressure;
 mod catch_up;
@@ -13,7 +13,6 @@ mod start;
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use known_bugs::known_bug;
 use raft::{
     Entry, LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, Message, MessageType, RawNode, Snapshot,
     Storage,
@@ -38,8 +37,8 @@ pub use promoter::Promoter;
 pub use proposals::HELD_PROPOSALS_MAX;
 pub use start::{Boot, BootError, INFLIGHT_MESSAGES_MAX, Options};
 
-/// While more committed entries than this wait for apply, a member takes no further writes, as in etcd. It does not ask for the
-/// leadership then.
+/// While more committed entries than this wait for apply, a member takes no further writes, as in
+/// etcd. It does not ask for the leadership then.
 pub const UNAPPLIED_MAX: u64 = 5000;
 
 /// One member of a cluster.
@@ -47,15 +46,16 @@ pub const UNAPPLIED_MAX: u64 = 5000;
 pub struct Replica {
     node: RawNode<LogCache>,
     options: Options,
-    /// Proposals that raft has not accepted yet, because there is no leader, too much is
+    /// Proposals that Raft has not accepted yet, because there is no leader, too much is
     /// uncommitted, or the backlog is full.
     held: VecDeque<Proposal>,
-    /// Membership changes that raft has not accepted yet, with the number of ticks that they may
+    /// Membership changes that Raft has not accepted yet, with the number of ticks that they may
     /// still wait.
     held_changes: VecDeque<(u32, raft::ConfChange)>,
     /// A follower's membership change that this leader is too new to accept.
     early_change: Option<Box<Message>>,
-    /// The ticks for which membership changes may still wait until the new leader's first entry is applied.
+    /// The ticks for which membership changes may still wait until the new leader's first entry is
+    /// applied.
     settling_ticks: u32,
     forwarded: Forwarded,
     reads: Reads,
@@ -70,19 +70,20 @@ pub struct Replica {
     /// The last acknowledgement of entries for a leader.
     leader_ack: LeaderAck,
     applied: u64,
-    /// Index of the last configuration change that was committed before the start. Until it is applied, raft refuses an
-    /// election and logs a warning.
+    /// Index of the last configuration change that was committed before the start. Until it is
+    /// applied, Raft rejects an election and logs a warning.
     last_change: u64,
     /// Index of the last snapshot that apply was asked to install.
     installed: u64,
-    /// The number of snapshots being sent to other members. The log is not compacted meanwhile, so that the receivers find
-    /// the entries that follow their snapshot.
+    /// The number of snapshots being sent to other members. The log is not compacted meanwhile, so
+    /// that the receivers find the entries that follow their snapshot.
     snapshots_in_flight: usize,
     /// The last index of the log when the first of them was begun.
     snapshots_begun_at: u64,
     /// [`LogCache::committed_bytes`] at that time.
     snapshots_begun_bytes: u64,
-    /// The log is not compacted by snapshots before this index, because a receiver is still catching up.
+    /// The log is not compacted by snapshots before this index, because a receiver is still
+    /// catching up.
     keep_log_until: u64,
     leadership: Leadership,
     placement: Placement,
@@ -90,7 +91,7 @@ pub struct Replica {
     /// The members that have gone since a leader was last heard from.
     gone: BTreeSet<u64>,
     candidacy: Option<Candidacy>,
-    /// The ticks for which the leader that is gone may still acknowledge renewals of leases.
+    /// The ticks for which the leader that is gone may still acknowledge lease keep-alives.
     former_leader_ticks: u32,
     is_stopping: bool,
 }
@@ -102,13 +103,15 @@ impl Replica {
         self.committed
     }
 
-    /// The commit index that raft has now. Unlike [`Replica::committed`], it includes that of the stored log from the start.
+    /// The commit index that Raft has now. Unlike [`Replica::committed`], it includes that of the
+    /// stored log from the start.
     #[must_use]
     pub fn logged_commit(&self) -> u64 {
         self.node.basic_status().hard_state.commit
     }
 
-    /// How the last term of the log begins. With self-healing, the history must have it before the effects of a flush are performed.
+    /// How the last term of the log begins. With self-healing, the history must have it before the
+    /// effects of a flush are performed.
     #[must_use]
     pub fn opening(&self) -> crate::Opening {
         self.node.storage().opening()
@@ -120,8 +123,8 @@ impl Replica {
         self.applied
     }
 
-    /// Whether something waits for the next [`Event::Applied`]. If not, a report that has only an index may wait for the
-    /// next other event.
+    /// Whether something waits for the next [`Event::Applied`]. If not, a report that has only an
+    /// index may wait for the next other event.
     #[must_use]
     pub fn awaits_applied(&self) -> bool {
         self.reads.are_confirmed()
@@ -134,8 +137,8 @@ impl Replica {
             || self.is_stopping
     }
 
-    /// Whether [`Event::Tick`] matters. It does not while the only member of a cluster leads and has nothing under way, so the
-    /// ticks may pause until the next other event.
+    /// Whether [`Event::Tick`] matters. It does not while the only member of a cluster leads and
+    /// has nothing in flight, so the ticks may pause until the next other event.
     #[must_use]
     pub fn needs_ticks(&self) -> bool {
         let mut members = 0;
@@ -155,7 +158,7 @@ impl Replica {
         self.applying.last_index().unwrap_or(self.applied)
     }
 
-    /// The ids of voters and learners in raft's current configuration, each in ascending order.
+    /// The IDs of voters and learners in Raft's current configuration, each in ascending order.
     #[must_use]
     pub fn configuration(&self) -> (Vec<u64>, Vec<u64>) {
         let mut voters = Vec::new();
@@ -193,8 +196,8 @@ impl Replica {
     }
 
     /// Handles one event. Some effects are returned at once. The others, such as writes, are
-    /// returned by [`Replica::flush`], so that all events of one wake-up share an append and a
-    /// sync.
+    /// returned by [`Replica::flush`], so that all events of one wake-up share an append and an
+    /// fsync.
     pub fn handle(&mut self, event: Event, out: &mut Vec<Effect>) {
         match event {
             Event::Tick => {
@@ -237,7 +240,7 @@ impl Replica {
                     self.early_change = Some(Box::new(message));
                     return;
                 }
-                // Raft refuses other invalid messages, without any effect.
+                // Raft rejects other invalid messages, without any effect.
                 if let Err(err @ raft::Error::LogLost { .. }) = self.node.step(message) {
                     out.push(Effect::Fatal(err));
                 }
@@ -354,7 +357,8 @@ impl Replica {
         if [raft::NONE, status.id].contains(&status.soft_state.lead) {
             return self.node.read_index(data);
         }
-        // With the term, the request counts as this member's confirmation of the leader. Among three voters that is a quorum.
+        // With the term, the request counts as this member's confirmation of the leader. Among
+        // three voters that is a quorum.
         out.push(Effect::Send(Message {
             msg_type: MessageType::ReadIndex,
             from: status.id,
@@ -406,7 +410,7 @@ impl Replica {
         out: &mut Vec<Effect>,
     ) {
         for (at, change) in conf_changes {
-            if *at <= self.installed && !known_bug!("overtaken-change") {
+            if *at <= self.installed {
                 // The configuration of the installed snapshot already includes this change.
                 continue;
             }

@@ -1,10 +1,12 @@
-//! Measures a member's disks for `--auto-free-retention`, and gives up the files that it can do without when they run short.
+//! Measures free disk space for `--auto-free-retention`, and deletes expendable files when it runs
+//! low.
 //!
-//! The *reserve* is an empty file of the size of a segment. It takes the place of the log's prepared segment ([`wal::Wal::defer_next`]),
-//! because any thread may remove it. Released segments go first, and the reserve last.
+//! The *ballast file* is an empty file with the size of a WAL segment. It replaces the WAL's
+//! preallocated segment ([`wal::Wal::defer_next`]), because any thread may remove it. Released
+//! segments are deleted first, and the ballast file last.
 //!
-//! Some limits, such as the quota of a volume, show only when the disk refuses space. The member's files can then have as many
-//! bytes as they had at that moment, until a larger reservation succeeds.
+//! Some limits, such as a volume quota, are hidden until an allocation fails. The size of the
+//! member's files at that moment is then taken as the limit, until a larger allocation succeeds.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,31 +19,33 @@ use platform::{Call, Disk, File, Open};
 use crate::FILE_MODE;
 use crate::boot::Files;
 
-/// etcd ignores this name in the log's folder.
+/// etcd ignores this name in the WAL's directory.
 const NAME: &str = "reserve.tmp";
-/// The time in which removed files give their space back. Further refusals say nothing about the limit meanwhile.
+/// How long deleted files may take to free their space. Failed allocations say nothing about the
+/// limit meanwhile.
 const RELEASE_TIME: Duration = Duration::from_secs(1);
-/// The time from a refusal to the next reservation.
+/// The delay between a failed allocation and the next attempt.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 /// A hidden limit is found in steps of this part of a segment.
 const STEPS: u64 = 8;
-/// A write that has waited for this long counts as blocked. A defragmentation that has filled the disk gives up sooner.
+/// A write that has waited for this long counts as blocked. A defragmentation that has filled the
+/// disk gives up sooner.
 const WAIT_TIME: Duration = Duration::from_millis(250);
 /// How long the disk counts as blocked after such a write has failed.
 const BLOCKED_TIME: Duration = Duration::from_secs(1);
 
-/// What becomes of a call for which the disk has had no room.
+/// How to handle a file operation that failed because the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recourse {
-    /// Files were given up, so it is made again at once.
+    /// Files were deleted, so retry at once.
     Repeat,
-    /// It is made again after a pause, as on a disk that has stalled.
+    /// Retry after a pause, as if the disk had stalled.
     Wait,
     /// Its caller gets the error.
     Fail,
 }
 
-/// The files of a member, as far as they can give way. A failure to measure or remove one changes no data, and is ignored.
+/// A member's expendable files. A failure to measure or remove one changes no data, and is ignored.
 #[derive(Debug)]
 pub struct Reserve<D> {
     files: Files<D>,
@@ -50,7 +54,8 @@ pub struct Reserve<D> {
     ceiling: Option<u64>,
     refused_at: Option<Duration>,
     blocked_until: Duration,
-    /// How long a write waits if the cluster can do without this member. Its clients go elsewhere only when it has ended.
+    /// How long a write waits if the cluster can do without this member. Its clients switch
+    /// endpoints only when it has exited.
     request_timeout: Duration,
     is_dispensable: bool,
     /// When a write has last waited while the cluster needed this member.
@@ -59,7 +64,7 @@ pub struct Reserve<D> {
 }
 
 impl<D: Disk> Reserve<D> {
-    /// Takes over the files of a member that starts, and removes a reserve that a crash has left.
+    /// Starts managing a member's files, and removes a ballast file left by a crash.
     pub fn new(files: Files<D>, segment_bytes: u64, request_timeout: Duration) -> Self {
         let reserve = Self {
             files,
@@ -81,22 +86,23 @@ impl<D: Disk> Reserve<D> {
         self.is_dispensable = is_dispensable;
     }
 
-    /// Removes the reserve for good. From now on no write waits, or the member could not stop.
+    /// Removes the ballast file permanently. From now on no write waits, or the member could not
+    /// stop.
     pub fn stop(&mut self) {
         self.is_stopping = true;
         self.release();
     }
 
-    /// Gives up or takes back what the free space calls for, and then measures the disks. `wanted` is
+    /// Releases or reserves space as needed, and then measures the disks. `wanted` is
     /// [`apply::Applier::wanted_disk_bytes`], and `recorded` is [`wal::Wal::snapshot_index`].
     pub fn measure(&mut self, now: Duration, wanted: u64, recorded: u64) -> DiskSpace {
         let mut space = self.look();
         let plenty = wanted + space.log_needed();
-        // The log's prepared segment stays until the first write after the setting is turned on.
+        // The WAL's prepared segment stays until the first write after the setting is turned on.
         if !self.is_stopping
             && !wal::PREPARED_NAMES.into_iter().chain([NAME]).any(|name| self.has_file(name))
             && self.is_refusal_older(now, RETRY_TIME)
-            && self.shown_free(&self.files.wal_dir) >= plenty
+            && self.reported_free(&self.files.wal_dir) >= plenty
         {
             self.take(now, space.log_free);
             space = self.look();
@@ -110,7 +116,7 @@ impl<D: Disk> Reserve<D> {
         DiskSpace { is_blocked: now < self.blocked_until, ..space }
     }
 
-    /// Handles that the disk has had no room for a call, which has `waited` so far.
+    /// Handles a file operation that failed on a full disk, and has `waited` so far.
     pub fn handle_full(
         &mut self,
         now: Duration,
@@ -119,17 +125,22 @@ impl<D: Disk> Reserve<D> {
         waited: Duration,
         recorded: u64,
     ) -> Recourse {
-        let is_hidden = self.shown_free(path.parent().unwrap_or(path)) >= 2 * self.segment_bytes
-            && !known_bug!("space-hidden-limit");
+        let mut is_hidden =
+            self.reported_free(path.parent().unwrap_or(path)) >= 2 * self.segment_bytes;
+        if known_bug!("volume-limit-unnoticed") {
+            is_hidden = false;
+        }
         if is_hidden && self.is_refusal_older(now, RELEASE_TIME) {
             self.refused_at = Some(now);
             self.ceiling = Some(self.own_bytes());
         }
-        // The copy would use up the reserve, too. A commit that then waits for room holds up the thread that could remove the copy.
+        // The copy would use up the ballast file, too. A commit that then waits for space blocks
+        // the thread that could remove the copy.
         if self.is_copy(path, call) {
             return Recourse::Fail;
         }
-        // A new segment would take the whole reserve, and the log can do without a reservation.
+        // A new segment would take the whole ballast file, and the WAL can do without
+        // preallocation.
         let is_reservation = matches!(call, Call::Preallocate(_));
         let mut has_freed = !is_reservation && self.release();
         while self.purge(recorded) {
@@ -141,7 +152,8 @@ impl<D: Disk> Reserve<D> {
         if !self.is_dispensable {
             self.needed_at = Some(now);
         }
-        // When all disks were full, space does not return to all at the same instant. The last one gets the whole timeout, too.
+        // When all disks were full, space does not return to all at the same instant. The last one
+        // gets the whole timeout, too.
         let is_in_vain = waited >= self.request_timeout
             && self.needed_at.is_none_or(|at| now >= at + self.request_timeout);
         if self.is_stopping || is_in_vain || is_reservation {
@@ -153,18 +165,20 @@ impl<D: Disk> Reserve<D> {
         Recourse::Wait
     }
 
-    /// Whether a call is for the new file of a defragmentation. One that has become the database is still known by its former name.
+    /// Whether a call is for the new file of a defragmentation. One that has become the database is
+    /// still known by its former name.
     fn is_copy(&self, path: &Path, call: Call<'_>) -> bool {
         path.file_name().unwrap_or_default().as_encoded_bytes().starts_with(b"db.tmp.")
             && (matches!(call, Call::Open(_)) || self.files.disk.exists(path).unwrap_or(false))
     }
 
-    /// Removes the reserve. Returns whether there was one.
+    /// Removes the ballast file. Returns whether there was one.
     pub fn release(&self) -> bool {
         self.files.disk.remove(&self.path()).is_ok()
     }
 
-    /// Takes the reserve. Under a hidden limit, as much again must be free; that also ends the limit, until the next refusal.
+    /// Allocates the ballast file. Under a hidden limit, twice its size must be free; that also
+    /// clears the limit, until the next failed allocation.
     fn take(&mut self, now: Duration, free: u64) {
         let segment = self.segment_bytes;
         let tried = if self.ceiling.is_some() { 2 * segment } else { segment };
@@ -178,28 +192,35 @@ impl<D: Disk> Reserve<D> {
         };
         self.release();
         self.refused_at = Some(now);
-        // The search fills the volume for a moment, so it waits until the estimate would stop writes.
+        // The search fills the volume for a moment, so it waits until the estimate would stop
+        // writes.
         if platform::is_disk_full(&error) && (self.ceiling.is_none() || free < segment) {
             if let Ok(file) = self.create() {
                 let sizes = (1..2 * STEPS).map(|step| step * segment / STEPS);
                 let found = sizes.take_while(|size| file.preallocate(*size).is_ok()).last();
-                // A reservation that fails may keep a part.
+                // A failed preallocation may keep some of the space.
                 let _ = file.set_len(found.unwrap_or(0));
             }
-            self.ceiling = Some(self.own_bytes()).filter(|_| !known_bug!("space-hidden-limit"));
+            self.ceiling = Some(self.own_bytes());
+            if known_bug!("volume-limit-unnoticed") {
+                self.ceiling = None;
+            }
             self.release();
         }
     }
 
     fn look(&mut self) -> DiskSpace {
-        let shown = self.shown_free(&self.files.wal_dir);
-        // The system's own figure is good enough when it is low, and only it shows when another program frees space.
-        self.ceiling = self.ceiling.filter(|_| shown >= 2 * self.segment_bytes);
+        let reported = self.reported_free(&self.files.wal_dir);
+        // The system's own figure is good enough when it is low, and only it shows when another
+        // process frees space.
+        if reported < 2 * self.segment_bytes {
+            self.ceiling = None;
+        }
         let hidden = self.ceiling.map_or(u64::MAX, |all| all.saturating_sub(self.own_bytes()));
         let names = self.files.disk.list(&self.files.wal_dir).unwrap_or_default();
         DiskSpace {
-            free: self.shown_free(&self.files.snap_dir()).min(hidden),
-            log_free: shown.min(hidden),
+            free: self.reported_free(&self.files.snap_dir()).min(hidden),
+            log_free: reported.min(hidden),
             log_bytes: self.bytes_in(&self.files.wal_dir),
             segments: names.iter().filter(|name| name.ends_with(".wal")).count(),
             segment_bytes: self.segment_bytes,
@@ -210,8 +231,10 @@ impl<D: Disk> Reserve<D> {
 
     /// Removes the oldest segment if it is not needed, whatever `--max-wals` says.
     fn purge(&self, recorded: u64) -> bool {
-        !known_bug!("space-own-log")
-            && wal::purge_oldest(&self.files.disk, &self.files.wal_dir, recorded).unwrap_or(false)
+        if known_bug!("released-wal-not-purged") {
+            return false;
+        }
+        wal::purge_oldest(&self.files.disk, &self.files.wal_dir, recorded).unwrap_or(false)
     }
 
     fn has_file(&self, name: &str) -> bool {
@@ -222,22 +245,23 @@ impl<D: Disk> Reserve<D> {
         self.refused_at.is_none_or(|at| now >= at + age)
     }
 
-    fn shown_free(&self, folder: &Path) -> u64 {
-        self.files.disk.free_bytes(folder).unwrap_or(u64::MAX)
+    fn reported_free(&self, dir: &Path) -> u64 {
+        self.files.disk.free_bytes(dir).unwrap_or(u64::MAX)
     }
 
     fn own_bytes(&self) -> u64 {
         self.bytes_in(&self.files.wal_dir) + self.bytes_in(&self.files.snap_dir())
     }
 
-    /// The bytes of the segments, the databases and their temporary files in a folder. Other files are small, or not the member's.
-    fn bytes_in(&self, folder: &Path) -> u64 {
+    /// The bytes of the segments, the databases and their temporary files in a directory. Other
+    /// files are small, or not the member's.
+    fn bytes_in(&self, dir: &Path) -> u64 {
         let disk = &self.files.disk;
-        let names = disk.list(folder).unwrap_or_default();
+        let names = disk.list(dir).unwrap_or_default();
         let is_own = |name: &&String| {
             name.starts_with("tmp") || name.split('.').any(|it| matches!(it, "wal" | "db" | "tmp"))
         };
-        let len = |name: &String| disk.open(&folder.join(name), Open::Read).ok()?.len().ok();
+        let len = |name: &String| disk.open(&dir.join(name), Open::Read).ok()?.len().ok();
         names.iter().filter(is_own).filter_map(len).sum()
     }
 

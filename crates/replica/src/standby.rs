@@ -1,7 +1,8 @@
-//! What a [takeover](cluster::standby::takeover) does to the files of a standby.
+//! What a [failover](cluster::standby::takeover) does to the files of a standby.
 //!
-//! The running member only records the plan. Its next start moves the old files aside, and makes those of the new cluster. The record
-//! says how far that has come, and each stage can be repeated after a crash.
+//! The running member only records the plan. At its next startup it quarantines the old files, and
+//! creates those of the new cluster. The record tracks the progress, and each stage can be retried
+//! after a crash.
 
 mod limits;
 mod notes;
@@ -19,25 +20,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::boot::Files;
 
-/// The file with the last time at which the member was known to be current, in seconds since 1970.
+/// The file with the last time at which the member was known to be current, in seconds since the
+/// Unix epoch.
 const CURRENT_AT: &str = "standby-current-at";
 
-/// Why a takeover cannot be recorded or carried out.
+/// Why a failover cannot be recorded or carried out.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The disk has failed.
     #[error(transparent)]
     Disk(#[from] io::Error),
-    /// The new log cannot be written.
+    /// The new WAL cannot be written.
     #[error(transparent)]
     Log(#[from] wal::Error),
     /// The database cannot be read or written.
     #[error(transparent)]
     Backend(#[from] backend::Error),
-    /// The members in the database are damaged.
+    /// The members in the database are corrupted.
     #[error(transparent)]
     Members(#[from] cluster::RestoreError),
-    /// The keys in the database are damaged.
+    /// The keys in the database are corrupted.
     #[error(transparent)]
     Store(#[from] mvcc::Error),
     /// The database has this revision, which is not the one of the plan.
@@ -46,13 +48,14 @@ pub enum Error {
     /// The record cannot be decoded.
     #[error("{} is damaged. If the takeover was complete, remove that file", .0.display())]
     Record(PathBuf),
-    /// The disk of this folder lacks this many free bytes.
+    /// The disk of this directory lacks this many free bytes.
     #[error("{} needs {} free bytes, since the old files are kept", .0.display(), .1)]
     NoRoom(PathBuf, u64),
-    /// This file or folder cannot be written to.
+    /// This file or directory cannot be written to.
     #[error("cannot write to {}: {}", .0.display(), .1)]
     Unwritable(PathBuf, io::Error),
-    /// The files in this folder cannot be moved aside, because it is a mount point or a link to another disk.
+    /// The files in this directory cannot be quarantined, because it is a mount point or a link to
+    /// another disk.
     #[error(
         "{} is on another disk than the folder member, which is to keep its old files. Mount a disk for the log outside of that folder, and name it in --wal-dir",
         .0.display()
@@ -71,7 +74,7 @@ pub enum Error {
 enum Stage {
     /// The files that are in place belong to the old cluster.
     Accepted,
-    /// The old files are aside, and those in place are incomplete.
+    /// The old files are quarantined, and those in place are incomplete.
     SetAside,
     /// The member may run in the new cluster.
     Complete,
@@ -89,16 +92,17 @@ struct Record {
 pub struct StandbyFiles<D>(pub Files<D>);
 
 impl<D: Disk> StandbyFiles<D> {
-    /// Records a plan that the member has accepted. The database's file must have its kept revision if this is the source.
+    /// Records a plan that the member has accepted. The database's file must have its kept revision
+    /// if this is the source.
     ///
     /// # Errors
-    /// If the disk fails. The plan may be recorded all the same, so the member must restart in any case.
+    /// If the disk fails. The plan may be recorded anyway, so the member must restart in any case.
     pub fn accept(&self, member_id: u64, plan: &Plan) -> Result<(), Error> {
         self.save(&Record { stage: Stage::Accepted, member_id, plan: plan.clone() })
     }
 
-    /// Carries out what is left of the recorded takeover, and returns its plan. Every start begins with this. `progress` gets the
-    /// bytes of the database that are copied.
+    /// Carries out what is left of the recorded failover, and returns its plan. Every start begins
+    /// with this. `progress` gets the bytes of the database that are copied.
     ///
     /// # Errors
     /// See [`Error`]. The member must not start then.
@@ -118,7 +122,7 @@ impl<D: Disk> StandbyFiles<D> {
         if record.stage == Stage::Accepted {
             self.0.set_all_aside(&aside)?;
             record.stage = Stage::SetAside;
-            if !known_bug!("standby-aside") {
+            if !known_bug!("failover-overwrites-old-files") {
                 self.save(&record)?;
             }
         }
@@ -134,12 +138,12 @@ impl<D: Disk> StandbyFiles<D> {
         Ok(Some(record.plan))
     }
 
-    /// The folder in which a takeover keeps the old files.
+    /// The directory in which a failover keeps the old files.
     pub fn aside(&self, plan: &Plan) -> PathBuf {
         self.0.member_dir.join(aside_name(plan))
     }
 
-    /// Notes that the member has all writes from before this time since 1970.
+    /// Records that the member has all writes from before this time since the Unix epoch.
     ///
     /// # Errors
     /// If the disk fails.
@@ -147,7 +151,7 @@ impl<D: Disk> StandbyFiles<D> {
         self.0.replace(&self.0.member_dir.join(CURRENT_AT), time.as_secs().to_string().as_bytes())
     }
 
-    /// The last time that was [noted](Self::note_current), if it can be read.
+    /// The last time that was [recorded](Self::note_current), if it can be read.
     pub fn current_at(&self) -> Option<Duration> {
         let bytes = self.0.read(&self.0.member_dir.join(CURRENT_AT)).ok()??;
         str::from_utf8(&bytes).ok()?.parse().ok().map(Duration::from_secs)

@@ -5,11 +5,17 @@ use std::collections::VecDeque;
 /// Writes that the disk has not acknowledged yet.
 #[derive(Debug, Default)]
 pub(crate) struct Writes {
-    /// Ticks since the start.
+    /// Ticks since startup.
     now: u64,
-    /// The tick in which writes were begun, and the number of responses still expected for them. Invariant: ascending, with
-    /// no more than one item for each tick.
-    owed: VecDeque<(u64, usize)>,
+    /// The tick in which writes were begun, and the number of responses still expected for them.
+    /// Invariant: ascending, with no more than one item for each tick.
+    owed: VecDeque<Pending>,
+}
+
+#[derive(Debug)]
+struct Pending {
+    tick: u64,
+    responses: usize,
 }
 
 impl Writes {
@@ -21,14 +27,14 @@ impl Writes {
     pub(crate) fn begin(&mut self, responses: usize) {
         match self.owed.back_mut() {
             _ if responses == 0 => {}
-            Some((at, owed)) if *at == self.now => *owed += responses,
-            _ => self.owed.push_back((self.now, responses)),
+            Some(last) if last.tick == self.now => last.responses += responses,
+            _ => self.owed.push_back(Pending { tick: self.now, responses }),
         }
     }
 
     /// Records responses. They belong to the oldest writes, because the disk keeps the order.
     pub(crate) fn end(&mut self, mut responses: usize) {
-        while let Some((_, owed)) = self.owed.front_mut() {
+        while let Some(Pending { responses: owed, .. }) = self.owed.front_mut() {
             let paid = responses.min(*owed);
             *owed -= paid;
             responses -= paid;
@@ -46,7 +52,7 @@ impl Writes {
 
     /// The age of the oldest unacknowledged write in ticks; 0 if all writes are acknowledged.
     pub(crate) fn oldest(&self) -> u64 {
-        self.owed.front().map_or(0, |(at, _)| self.now - at)
+        self.owed.front().map_or(0, |oldest| self.now - oldest.tick)
     }
 }
 

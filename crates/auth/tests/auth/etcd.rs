@@ -1,5 +1,5 @@
-//! Runs the same steps on etcd's store of users and roles and on this one: every answer and every stored byte must be the
-//! same.
+//! Runs the same steps on etcd's store of users and roles and on this one: every response and every
+//! stored byte must be the same.
 //!
 //! `testdata/story.txt` is the output of `conformance/go/cmd/authstory`.
 
@@ -22,7 +22,7 @@ struct Teller {
     backend: Backend,
     store: Store,
     index: u64,
-    /// Words of the story, each with the bytes that the store gets in its place.
+    /// Words of the scenario, each with the bytes that the store gets in its place.
     spellings: &'static [[&'static [u8]; 2]],
 }
 
@@ -156,7 +156,7 @@ impl Teller {
         }
     }
 
-    /// A hash of all rows. Also restores the store from these rows.
+    /// A hash of all records. Also restores the store from these records.
     fn rows(&mut self) -> String {
         let mut hash = Sha256::new();
         for bucket in [Bucket::Auth, Bucket::AuthUsers, Bucket::AuthRoles] {

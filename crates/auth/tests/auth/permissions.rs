@@ -39,7 +39,7 @@ impl Member {
         member
     }
 
-    /// Applies a request while a reader holds the state before it, as the front door does.
+    /// Applies a request while a reader holds the state before it, as the RPC layer does.
     fn apply(&mut self, op: OpRef<'_>) -> Result<Answer, api::Error> {
         let _reader = self.store.reader().clone();
         let tokens = &mut Vec::new();
@@ -156,7 +156,7 @@ fn a_role_keeps_none_of_its_earlier_rows() {
     let measure = |permissions: usize| {
         let mut member = with_tenants(0, 0);
         let (_, kept) = bytes_of(|| {
-            // Each revocation leaves an interval that is made from the row.
+            // Each revocation leaves an interval that is made from the record.
             for number in 0..permissions {
                 let key = Permission { range_end: Bytes::new(), ..numbered(number) };
                 member.grant("large", numbered(number)).expect("a valid range");
@@ -205,7 +205,8 @@ fn a_new_user_allocates_no_copy_of_the_others() {
     assert!(large < 2 * small, "{small} {large}");
 }
 
-/// All keys at which the answer for the permissions of [`random_permission`] can change, in their order.
+/// All keys at which the result for the permissions of [`random_permission`] can change, in their
+/// order.
 fn all_keys() -> Vec<Bytes> {
     let after = |letter| [vec![letter], vec![letter, 0], vec![letter, 0, 0]];
     [vec![]]

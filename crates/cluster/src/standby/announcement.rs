@@ -1,22 +1,25 @@
-//! What a move tells the standbys before it promotes the first of them.
+//! The notification that a planned switchover sends to the standbys before it promotes the first of
+//! them.
 //!
-//! The log shows neither to which site a voter belongs nor why a learner was promoted. Without the announcement, a promoted standby
-//! could not be told from a voter of the first site, which goes on serving after a takeover.
+//! The log shows neither to which site a voter belongs nor why a learner was promoted. Without the
+//! announcement, a promoted standby could not be told from a voter of the primary site, which goes
+//! on serving after a failover.
 
 use serde::{Deserialize, Serialize};
 
 use super::Seat;
 use crate::{Cluster, hex_id};
 
-/// The two sites of a move, as each member that stays stores them. The default stands for no move.
+/// The two sites of a switchover, as each member that stays stores them. The default stands for no
+/// move.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
-    /// The id of the cluster. The record means nothing in any other.
+    /// The ID of the cluster. The record means nothing in any other.
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
-    /// The voters in the end.
+    /// The voters after the switchover.
     pub staying: Vec<Seat>,
-    /// The voters that are removed. The move is unfinished while one of them is a member.
+    /// The voters that are removed. The switchover is unfinished while one of them is a member.
     pub leaving: Vec<Seat>,
 }
 

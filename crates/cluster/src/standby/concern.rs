@@ -1,8 +1,8 @@
-//! What an operator must know about the standbys, besides their lag.
+//! Problems of the standbys that need an operator's attention, besides replication lag.
 
 use super::{Contact, Listing, Refusal, Report, Seat, Shortage, Survey};
 
-/// A state that needs an operator. The texts in the variants are the names of members.
+/// A state that needs an operator. The strings in the variants are the names of members.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Concern {
     /// Some members of a plan are still in the old cluster.
@@ -15,7 +15,7 @@ pub enum Concern {
         "{0} was left behind by a takeover, and has old data. To bring it back, move its data directory away, and add it to the new cluster with `etcdctl member add`"
     )]
     LeftBehind(String),
-    /// Two members have different cluster ids, and no plan explains that.
+    /// Two members have different cluster IDs, and no plan explains that.
     #[error(
         "{0} and {1} are in different clusters, as after a takeover or a restore. After a takeover, give all standbys in --endpoints to see which has old data. A restored cluster has no standbys: move their data directories away, and add them again"
     )]
@@ -25,7 +25,7 @@ pub enum Concern {
         "{0} is not current with a quorum. Check the voters and the link to them, and that it does not run on an old data directory, such as one from before a restore"
     )]
     NotCurrent(String),
-    /// A given member votes, and so does this one, which is not given.
+    /// A member in `--endpoints` is a voter, and so is this one, which is not in `--endpoints`.
     #[error(
         "{0} votes, and is not among --endpoints, as in a move that is unfinished. If it is in the other site, run `etcdctl standby move` again, with all standbys. If it is in this site, add it to --endpoints, or remove it if it is lost"
     )]
@@ -33,13 +33,14 @@ pub enum Concern {
     /// A standby could not take writes as a voter.
     #[error("{0} has no space: {1}. {advice}", advice = .1.advice())]
     NoSpace(String, Shortage),
-    /// A move would be refused for this reason.
+    /// A switchover would be rejected for this reason.
     #[error(transparent)]
     Obstacle(Refusal),
 }
 
 impl Concern {
-    /// Whether a change of the members causes this for a moment, so that only a second survey proves it.
+    /// Whether a membership change can cause this transiently, so that a second survey must confirm
+    /// it.
     #[must_use]
     pub fn may_pass(&self) -> bool {
         matches!(self, Self::Obstacle(Refusal::ListsDiffer(..)))
@@ -47,7 +48,7 @@ impl Concern {
 }
 
 impl Survey {
-    /// The gravest concern about each member, without repetitions.
+    /// The most severe problem of each member, without duplicates.
     #[must_use]
     pub fn concerns(&self) -> Vec<Concern> {
         let mut concerns = Vec::new();
@@ -58,7 +59,7 @@ impl Survey {
         concerns
     }
 
-    /// Checks that the given members have space, as each step of a move requires.
+    /// Checks that the given members have space, as each step of a switchover requires.
     ///
     /// # Errors
     /// If one of them has a [`Shortage`].
@@ -108,7 +109,8 @@ impl Survey {
         self.about_space(own).or_else(|| self.about_lists(own)).or_else(|| self.about_move(own))
     }
 
-    /// Compares the list of a member with those of the voters, and of the given members that are current.
+    /// Compares the list of a member with those of the voters, and of the given members that are
+    /// current.
     fn about_lists(&self, own: &Report) -> Option<Concern> {
         let is_current = |it: &&Report| it.has_quorum && it.cluster_id == own.cluster_id;
         let given = self.reports.iter().filter(is_current).map(Report::to_listing);
@@ -124,13 +126,18 @@ impl Survey {
         Some(Concern::Obstacle(Refusal::ListsDiffer(first, second)))
     }
 
-    /// From the first promotion of a move to its last step, the given members share the votes with others. A move of an earlier release
-    /// is not announced, so any voter that is not given counts, unless it may be at an endpoint that has not answered.
+    /// From the first promotion of a switchover to its last step, the given members share the votes
+    /// with others. A switchover of an earlier release is not announced, so any voter that is not
+    /// given counts, unless it may be at an endpoint that has not responded.
     fn about_move(&self, own: &Report) -> Option<Concern> {
         let mut others = own.members.iter().filter(|seat| self.is_other_voter(seat));
         let is_leaving =
             |seat: &&Seat| own.unfinished_move().is_some_and(|it| it.is_leaving(seat.id));
-        let other = others.clone().find(is_leaving).or(others.next().filter(|_| self.gaps == 0))?;
+        let other = match others.clone().find(is_leaving) {
+            Some(leaving) => leaving,
+            None if self.gaps == 0 => others.next()?,
+            None => return None,
+        };
         let votes = own.seat(own.id).is_some_and(|seat| !seat.is_learner);
         votes.then(|| Concern::UnfinishedMove(other.to_string()))
     }

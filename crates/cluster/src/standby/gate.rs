@@ -1,7 +1,8 @@
-//! Which calls a member serves, if it has `--standby` or has learned of a takeover.
+//! Which RPCs a member serves, if it has `--standby` or has learned of a failover.
 //!
-//! A standby opens its ports before it has heard from a leader, and keeps them open when it is cut off. Its users and roles are then
-//! as old as its keys, so every call passes this gate before its caller's permissions are looked at.
+//! A standby opens its ports before it has heard from a leader, and keeps them open when it is
+//! partitioned. Its RBAC state is then as stale as its keys, so every RPC passes this gate before
+//! its caller's permissions are checked.
 
 use std::time::Duration;
 
@@ -10,35 +11,36 @@ use known_bugs::known_bug;
 
 use super::Lag;
 
-/// What a call needs of the member.
+/// What an RPC needs of the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// Nothing. Operators make the call to find out what is wrong.
+    /// Nothing. Operators make the RPC to find out what is wrong.
     Nothing,
     /// A member that serves clients, however old its data is.
     Service,
-    /// A quorum gives the answer, but the member's own users and roles may decide who gets it.
+    /// The response comes from a quorum, but the member's local RBAC state may authorise the
+    /// caller.
     Quorum,
-    /// The member's own data gives the answer.
+    /// The response comes from the member's local data.
     LocalData,
 }
 
 impl Need {
-    /// What a method needs. `is_serializable` says that a range or a transaction asks for no quorum. A method that is not listed here
-    /// needs [`Need::LocalData`], which is the most.
+    /// What a method needs. `is_serializable` says that a range or a transaction asks for no
+    /// quorum. A method that is not listed here needs [`Need::LocalData`], which is the strictest.
     #[must_use]
     pub fn of(rpc: Rpc, is_serializable: bool) -> Self {
         match rpc {
             Rpc::MaintenanceStatus | Rpc::ServerReflectionInfo => Self::Nothing,
             Rpc::KvRange | Rpc::KvRangeStream | Rpc::KvTxn if is_serializable => Self::LocalData,
-            _ if known_bug!("standby-no-login") => Self::Service,
-            // The page `/standby` shows the members to the same callers.
+            _ if known_bug!("standby-uses-stale-auth") => Self::Service,
+            // The endpoint `/standby` shows the members to the same callers.
             Rpc::ClusterMemberList | Rpc::HealthCheck | Rpc::HealthList | Rpc::HealthWatch => {
                 Self::Service
             }
             // These always begin with a linearizable read.
             Rpc::Authenticate | Rpc::AuthRoleGrantPermission => Self::Service,
-            // These consist of other calls, each of which passes the gate.
+            // These consist of other RPCs, each of which passes the gate.
             Rpc::Lock
             | Rpc::LockUnlock
             | Rpc::ElectionCampaign
@@ -62,14 +64,14 @@ impl Need {
             | Rpc::ClusterMemberPromote
             | Rpc::MaintenanceAlarm
             | Rpc::MaintenanceDowngrade => Self::Quorum,
-            // Questions about users and roles go through the log, too.
+            // RBAC queries go through the Raft log, too.
             _ if rpc.method().service == "etcdserverpb.Auth" => Self::Quorum,
             _ => Self::LocalData,
         }
     }
 }
 
-/// What becomes of a call.
+/// How an RPC is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Passage {
     /// It is handled now.
@@ -80,15 +82,15 @@ pub enum Passage {
     Denied(Denial),
 }
 
-/// Why a member does not serve a call.
+/// Why a member does not serve an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
-    /// It has not come far enough in this run.
+    /// It has not caught up since startup.
     #[error(
         "etcdserver: this member has not caught up with a quorum since its start; use another member"
     )]
     Starting,
-    /// It is a learner beyond its bound.
+    /// It is a learner that may exceed its staleness bound.
     #[error(
         "etcdserver: this standby may be further behind than --standby-max-staleness; use another member"
     )]
@@ -109,8 +111,8 @@ pub struct Gate {
     pub now: Duration,
     /// See [`Lookout::is_superseded`](super::Lookout::is_superseded).
     pub is_superseded: bool,
-    /// Whether it has applied the log that it found at its start, the cluster knows its name, self-healing lets it serve, and its
-    /// lookout [has looked](super::Lookout::has_looked).
+    /// Whether it has applied the log that it found at its start, the cluster knows its name,
+    /// self-healing lets it serve, and failover detection [has run](super::Lookout::has_looked).
     pub has_started: bool,
     /// Whether its own list has it as a learner.
     pub is_learner: bool,
@@ -119,7 +121,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Decides about a call.
+    /// Decides whether to serve an RPC.
     #[must_use]
     pub fn judge(&self, need: Need) -> Passage {
         if need == Need::Nothing {
@@ -147,10 +149,13 @@ impl Gate {
         }
     }
 
-    /// Whether a watcher that has no user ends when authentication is turned on. A learner cannot tell whether that had happened
-    /// before the watcher came.
+    /// Whether an unauthenticated watcher is cancelled when authentication is turned on. A learner
+    /// cannot tell whether that had happened before the watcher was created.
     #[must_use]
     pub fn ends_anonymous_watchers(&self) -> bool {
-        self.lag.is_some() && self.is_learner && !known_bug!("standby-no-login")
+        if known_bug!("standby-uses-stale-auth") {
+            return false;
+        }
+        self.lag.is_some() && self.is_learner
     }
 }

@@ -1,7 +1,8 @@
-//! How far a standby is behind.
+//! Measures a standby's replication lag.
 //!
-//! The standby makes linearizable reads. When one ends, it has everything that was committed when the read began. That needs
-//! nothing of the voters but raft, and only the standby's own clock.
+//! The standby makes linearizable reads. When one completes, it has everything that was committed
+//! when the read began. That needs nothing of the voters but Raft, and only the standby's own
+//! clock.
 
 use std::time::Duration;
 
@@ -10,12 +11,14 @@ use raft::{Message, MessageType};
 
 /// The longest pause between two reads.
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// What the leader has said counts for this many intervals.
+/// Information from the leader stays valid for this many intervals.
 const INTERVALS_KEPT: u32 = 4;
-/// Whatever the bound is, users and roles that may be older than this decide about no change.
+/// RBAC state that may be older than this never authorises a change, whatever the staleness bound
+/// is.
 const PERMISSIONS_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// What a standby knows about its lag. All times count from the start of the member, and include suspends.
+/// What a standby knows about its lag. All times count from the start of the member, and include
+/// suspends.
 #[derive(Clone, Copy, Debug)]
 pub struct Lag {
     bound: Duration,
@@ -25,17 +28,17 @@ pub struct Lag {
     first_age: Option<Duration>,
     /// When the last read began that has succeeded.
     confirmed_at: Option<Duration>,
-    /// The highest index that the leader has called committed.
+    /// The highest commit index that the leader has reported.
     committed: u64,
-    /// When the leader has last named its commit index.
+    /// When the leader last reported its commit index.
     heard_at: Duration,
     /// When it has last sent anything.
     seen_at: Duration,
 }
 
 impl Lag {
-    /// `bound` is the greatest age at which stale reads are served. `first_age` is the present one, if an earlier run has noted it.
-    /// A leader is forgotten after a silence of `silence_max`.
+    /// `bound` is the greatest age at which stale reads are served. `first_age` is the present one,
+    /// if an earlier run has recorded it. A leader is forgotten after a silence of `silence_max`.
     #[must_use]
     pub fn new(bound: Duration, silence_max: Duration, first_age: Option<Duration>) -> Self {
         Self {
@@ -61,20 +64,22 @@ impl Lag {
         (self.bound / INTERVALS_KEPT).min(INTERVAL_MAX)
     }
 
-    /// Notes the success of a linearizable read that began at this time.
+    /// Records the success of a linearizable read that began at this time.
     pub fn on_read(&mut self, begun: Duration) {
         self.confirmed_at = self.confirmed_at.max(Some(begun));
     }
 
-    /// Notes the age that the wall clock now gives to the data of the earlier run. A machine may start with a clock that is behind, and
-    /// correct it later.
+    /// Records the age that the wall clock now gives to the data of the earlier run. A machine may
+    /// start with a clock that is behind, and correct it later.
     pub fn on_wall_clock(&mut self, age: Duration, now: Duration) {
         self.first_age = self.first_age.map(|first| first.max(age.saturating_sub(now)));
     }
 
-    /// Notes a message of another member that goes to raft. A heartbeat says nothing about the lag, since its commit index ends at what the receiver has.
+    /// Records a message of another member that goes to Raft. A heartbeat says nothing about the
+    /// lag, since its commit index ends at what the receiver has.
     pub fn on_message(&mut self, message: &Message, now: Duration) {
-        if known_bug!("standby-heartbeat") && message.msg_type == MessageType::Heartbeat {
+        if known_bug!("standby-current-by-heartbeat") && message.msg_type == MessageType::Heartbeat
+        {
             self.on_read(now);
         }
         if matches!(message.msg_type, MessageType::App | MessageType::Heartbeat) {
@@ -89,7 +94,8 @@ impl Lag {
         self.heard_at = now;
     }
 
-    /// The standby has all writes that are older than this; `None` if it has never been known to be current.
+    /// The standby has all writes that are older than this; `None` if it has never been known to be
+    /// current.
     #[must_use]
     pub fn age(&self, now: Duration) -> Option<Duration> {
         match self.confirmed_at {
@@ -98,7 +104,8 @@ impl Lag {
         }
     }
 
-    /// Whether stale reads may be served. An earlier run does not count, because the wall clock may have been set.
+    /// Whether stale reads may be served. An earlier run does not count, because the wall clock may
+    /// have been set.
     #[must_use]
     pub fn is_within_bound(&self, now: Duration) -> bool {
         self.is_confirmed_within(self.bound, now)
@@ -110,20 +117,21 @@ impl Lag {
         self.confirmed_at.is_some()
     }
 
-    /// Whether the standby may pass a call to the leader without a linearizable read before it.
+    /// Whether the standby may forward an RPC to the leader without a linearizable read before it.
     pub(super) fn is_in_touch(&self, now: Duration) -> bool {
         self.is_confirmed_within(self.bound.min(PERMISSIONS_AGE_MAX), now) && !self.is_cut_off(now)
     }
 
-    /// The message that makes the standby `id` forget its leader, if it is cut off. Raft makes only voters do that, so watches that
-    /// require a leader would stay open and silent.
+    /// The message that makes the standby `id` forget its leader, if it is cut off. Raft makes only
+    /// voters do that, so watches that require a leader would stay open and silent.
     #[must_use]
     pub fn forget_leader(&self, id: u64, now: Duration) -> Option<Message> {
         let msg_type = MessageType::ForgetLeader;
         self.is_cut_off(now).then(|| Message { msg_type, to: id, ..Message::default() })
     }
 
-    /// The committed entries after `applied`, each of which makes at most one revision; `None` if that is not known.
+    /// The committed entries after `applied`, each of which makes at most one revision; `None` if
+    /// that is not known.
     #[must_use]
     pub fn revisions(&self, applied: u64, now: Duration) -> Option<u64> {
         let window = self.interval() * INTERVALS_KEPT;

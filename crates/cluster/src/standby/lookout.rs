@@ -1,11 +1,14 @@
-//! Finds out whether another cluster has taken over from this member's.
+//! Failover detection: finds out whether another cluster has replaced this member's, so that the
+//! member can be fenced.
 //!
-//! A member that is connected is in the same cluster, so the lookout asks only the others for their peer page `/members`, in *rounds*.
-//! A cluster whose members are all connected makes no request.
+//! A connected member is in the same cluster, so only the others are polled at their peer endpoint
+//! `/members`, in *rounds*. A fully connected cluster makes no requests.
 //!
-//! A learner with `--standby` also keeps the messages of each new or returning leader from raft, until a round has ended that began
-//! after the first of them. So it passes nothing to the first site before it has looked at the second, whichever returns first.
-//! A standby that an unfinished move has promoted does the same with all messages, but only after a silence.
+//! A learner with `--standby` also withholds the messages of each new or returning leader from
+//! Raft, until a round that began after the first of them has finished. So it forwards nothing to
+//! the primary site before it has checked the standby site, whichever recovers first. A standby
+//! promoted by an unfinished switchover does the same with all messages, but only after a period
+//! without contact.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,22 +22,24 @@ use crate::{Cluster, Member};
 
 /// The pause between two rounds with `--standby`.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause of other members. They wait half of it before their first round, so that they can connect first.
+/// The pause of other members. They wait half of it before their first round, so that they can
+/// connect first.
 const INTERVAL: Duration = Duration::from_secs(4);
-/// The most questions in a round. Their URLs come from the network.
+/// The maximum number of requests in a round. Their URLs come from the network.
 const QUESTIONS_MAX: usize = 256;
-/// A round that has taken this many times the limit of a question was interrupted by a suspend, so its silences prove nothing.
+/// A round that took this many request timeouts was interrupted by a suspend, so its missing
+/// responses prove nothing.
 const ROUND_LIMITS_MAX: u32 = 4;
 
-/// The time limits of a lookout.
+/// The timeouts of failover detection.
 #[derive(Clone, Copy, Debug)]
 pub struct LookoutLimits {
     /// A leader that has been silent for longer counts as lost.
     pub silence: Duration,
-    /// The limit for a question.
+    /// The request timeout.
     pub question: Duration,
-    /// The limit for a question to a voter while clients wait. A voter that a move has promoted is in the same site, and one of the
-    /// first site is often silent after an election.
+    /// The timeout for a request to a voter while clients wait. A voter that a switchover has
+    /// promoted is in the same site, and one of the primary site is often silent after an election.
     pub hurried_question: Duration,
 }
 
@@ -43,30 +48,32 @@ pub struct LookoutLimits {
 pub struct Question {
     /// The peer URL to ask.
     pub url: String,
-    /// How long to wait for the answer.
+    /// How long to wait for the response.
     pub limit: Duration,
     round: u64,
 }
 
-/// What the page `/members` of another member says.
+/// What the endpoint `/members` of another member says.
 #[derive(Clone, Debug)]
 pub struct Sighting {
-    /// The id and the members of its cluster.
+    /// The ID and the members of its cluster.
     pub cluster: Cluster,
     /// Its [`Lookout::successor_id`].
     pub successor: Option<u64>,
 }
 
-/// Whether a standby gives the messages of a leader to raft.
+/// Whether a standby passes a leader's messages to Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hold {
     /// It has heard no leader yet.
     Unheard,
-    /// It has heard one, and needs a round. After a silence its connections may be dead, so all members are asked.
+    /// It has heard one, and needs a round. After a silence its connections may be dead, so all
+    /// members are asked.
     RoundDue { asks_all: bool },
-    /// That round is under way.
+    /// That round is in progress.
     InRound,
-    /// It gives them to raft while they keep coming, in the term of the first. `at` is the time of the last, or the end of the round.
+    /// It gives them to Raft while they keep coming, in the term of the first. `at` is the time of
+    /// the last, or the end of the round.
     Lifted { term: Option<u64>, at: Duration },
 }
 
@@ -79,20 +86,22 @@ struct Round {
     is_hurried: bool,
     asked: BTreeSet<String>,
     unanswered: usize,
-    /// The URLs at which a member of this cluster has answered.
+    /// The URLs at which a member of this cluster has responded.
     own_cluster: BTreeSet<String>,
     successor: Option<Successor>,
     witness: Option<Witness>,
 }
 
-/// A voter of this cluster that knows of a successor. A standby believes it, since the members of the successor may all be down.
+/// A voter of this cluster that knows of a successor cluster. A standby trusts it, since the
+/// members of the successor may all be down.
 #[derive(Debug)]
 struct Witness {
     url: String,
     successor_id: u64,
 }
 
-/// See the module. All times must come from one clock that includes suspends, and `own` is the cluster as the member has applied it.
+/// See the module. All times must come from one clock that includes suspends, and `own` is the
+/// cluster as the member has applied it.
 #[derive(Debug)]
 pub struct Lookout {
     is_standby: bool,
@@ -100,7 +109,7 @@ pub struct Lookout {
     successor: Option<Successor>,
     witness: Option<Witness>,
     announcement: Announcement,
-    /// Whether the announced move was unfinished at the last poll.
+    /// Whether the announced switchover was unfinished at the last poll.
     is_moving: bool,
     /// The leader that was heard last.
     leader: u64,
@@ -113,7 +122,8 @@ pub struct Lookout {
 }
 
 impl Lookout {
-    /// The lookout of a member that starts. `successor` is what an earlier run in this cluster has stored.
+    /// Creates the detector at startup. `successor` is what an earlier run in this cluster has
+    /// stored.
     #[must_use]
     pub fn new(
         is_standby: bool,
@@ -137,7 +147,8 @@ impl Lookout {
         }
     }
 
-    /// Takes the announcement of a move, once the owner has stored it, and again at each start.
+    /// Takes the announcement of a switchover, once the owner has stored it, and again at each
+    /// start.
     pub fn on_announcement(&mut self, announcement: Announcement) {
         self.is_moving = !announcement.leaving.is_empty();
         self.announcement = announcement;
@@ -155,7 +166,7 @@ impl Lookout {
         self.successor.as_ref()
     }
 
-    /// The id of the cluster that has taken over, as this member has seen or a voter has told it.
+    /// The ID of the cluster that has taken over, as this member has seen or a voter has told it.
     #[must_use]
     pub fn successor_id(&self) -> Option<u64> {
         let told = self.witness.as_ref().map(|witness| witness.successor_id);
@@ -173,8 +184,8 @@ impl Lookout {
         Some(KnownSuccessor { cluster_id: self.successor_id()?, peer_urls })
     }
 
-    /// Whether the member must serve no client, because clients of a successor may have its address. Other voters only warn, since
-    /// the takeover may have been a drill.
+    /// Whether the member is fenced: it must serve no client, because clients of a successor may
+    /// have its address. Other voters only warn, since the failover may have been a drill.
     #[must_use]
     pub fn is_superseded(&self, own: &Cluster) -> bool {
         let is_of_own_site = |successor: &Successor| {
@@ -199,10 +210,12 @@ impl Lookout {
         matches!(self.hold, Hold::RoundDue { .. } | Hold::InRound)
     }
 
-    /// Whether a member with `--standby` gives a message of another member to raft. If not, it drops the message, and calls
-    /// [`Lookout::poll`]. A voter takes all, because its leader may need it for a quorum, unless a move is unfinished.
+    /// Whether a member with `--standby` gives a message of another member to Raft. If not, it
+    /// drops the message, and calls [`Lookout::poll`]. A voter takes all, because its leader may
+    /// need it for a quorum, unless a switchover is unfinished.
     ///
-    /// A snapshot always passes: it only follows messages that have passed, and is costly to repeat.
+    /// A snapshot always passes: it only follows messages that have passed, and is costly to
+    /// resend.
     pub fn admits(&mut self, message: &Message, is_learner: bool, now: Duration) -> bool {
         use MessageType::{App, Heartbeat, ReadIndexResp, Snap};
         let is_from_leader = matches!(message.msg_type, App | Heartbeat | ReadIndexResp);
@@ -230,8 +243,8 @@ impl Lookout {
         !self.is_holding()
     }
 
-    /// Begins a round if one is due, and returns its questions. Call it after each answer, at [`Lookout::due_at`], and when the members
-    /// or the connections to them have changed.
+    /// Begins a round if one is due, and returns its requests. Call it after each response, at
+    /// [`Lookout::due_at`], and when the members or the connections to them have changed.
     pub fn poll(
         &mut self,
         own: &Cluster,
@@ -259,8 +272,9 @@ impl Lookout {
             questions.extend(self.ask_member(own, member));
         }
         // The leader may reach those that this member does not.
-        if let Some(leader) =
-            own.member(self.leader).filter(|_| !is_hurried && !questions.is_empty())
+        if !is_hurried
+            && !questions.is_empty()
+            && let Some(leader) = own.member(self.leader)
         {
             questions.extend(self.ask_member(own, leader));
         }
@@ -276,8 +290,8 @@ impl Lookout {
         (self.round.is_none() && self.due_at > now).then_some(self.due_at)
     }
 
-    /// Takes the answer to a question, or `None` after an error or the time limit. Returns further questions, if another member of this
-    /// cluster lists members that this one does not know yet.
+    /// Takes the response to a request, or `None` after an error or the timeout. Returns further
+    /// requests, if another member of this cluster lists members that this one does not know yet.
     pub fn on_answer(
         &mut self,
         own: &Cluster,
@@ -286,16 +300,24 @@ impl Lookout {
         now: Duration,
     ) -> Vec<Question> {
         let is_believed = self.believes(own, &question.url);
-        let Some(round) = self.round.as_mut().filter(|_| question.round == self.rounds) else {
+        if question.round != self.rounds {
             return Vec::new();
-        };
+        }
+        let Some(round) = &mut self.round else { return Vec::new() };
         round.unanswered -= 1;
         let url = question.url;
         let mut questions = Vec::new();
-        match answer.filter(|_| !known_bug!("standby-left-out")) {
+        let mut answer = answer;
+        if known_bug!("left-out-standby-not-fenced") {
+            answer = None;
+        }
+        match answer {
             Some(Sighting { cluster, successor }) if cluster.id() == own.id() => {
                 let is_voter = cluster.voters().any(|voter| voter.peer_urls.contains(&url));
-                if let Some(successor_id) = successor.filter(|_| is_voter && is_believed) {
+                if is_voter
+                    && is_believed
+                    && let Some(successor_id) = successor
+                {
                     round.witness = Some(Witness { url: url.clone(), successor_id });
                 }
                 round.own_cluster.insert(url);
@@ -366,7 +388,8 @@ impl Lookout {
         let earlier = self.witness.take().filter(is_only_silent);
         self.witness = round.witness.or(earlier).filter(|it| self.believes(own, &it.url));
 
-        // For a member that only warns, it is enough that an operator has removed those that have left.
+        // For a member that only warns, it is enough that an operator has removed those that have
+        // left.
         let only_warns = !self.is_superseded(own);
         let is_over = |known: &Successor| {
             known.is_undone(own, &round.own_cluster) || (only_warns && !known.has_member_of(own))
@@ -381,12 +404,12 @@ impl Lookout {
         self.stands_by(own) || (self.is_in_move(own) && urls.any(|it| it == url))
     }
 
-    /// Whether this member has `--standby`, and stays in a move that is unfinished.
+    /// Whether this member has `--standby`, and stays in a switchover that is unfinished.
     fn is_in_move(&self, own: &Cluster) -> bool {
         self.is_standby && self.announcement.is_unfinished(own)
     }
 
-    /// Whether this member has `--standby`, and no vote.
+    /// Whether this member is a learner with `--standby`.
     fn stands_by(&self, own: &Cluster) -> bool {
         self.is_standby && own.member(own.local_id()).is_none_or(|member| member.is_learner)
     }

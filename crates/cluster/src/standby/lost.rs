@@ -1,20 +1,22 @@
-//! What the members of the old cluster can prove about the writes that a takeover has lost.
+//! What the members of the old cluster can prove about the writes that a failover has lost.
 //!
-//! A member has all acknowledged writes after a linearizable read, unless it was forced before they had reached it. Such a start
-//! removes all other members, and an id is never used again. So a list that still has the source of the takeover rules it out.
+//! A member has all acknowledged writes after a linearizable read, unless it was forced before they
+//! had reached it. Such a start removes all other members, and an ID is never used again. So a list
+//! that still has the source of the failover rules it out.
 
-/// A member of the old cluster that has answered.
+/// A member of the old cluster that has responded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Witness {
     /// What the operator calls it.
     pub name: String,
     /// The revision of its store.
     pub revision: i64,
-    /// The ids of the members that it lists after a linearizable read; `None` if it has completed none.
+    /// The IDs of the members that it lists after a linearizable read; `None` if it has completed
+    /// none.
     pub members: Option<Vec<u64>>,
 }
 
-/// Why writes may be missing from the list. The texts in the variants are the names of witnesses.
+/// Why writes may be missing from the list. The strings in the variants are the names of members.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Doubt {
     /// The member has no quorum.
@@ -42,16 +44,18 @@ pub enum Doubt {
 /// What the command lists, and what it may claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// The index of the witness whose writes are listed.
+    /// The index of the member whose writes are listed.
     pub witness: usize,
-    /// Whether it is proved that the old cluster has acknowledged no write after that witness's revision.
+    /// Whether it is proved that the old cluster has acknowledged no write after that member's
+    /// revision.
     pub is_proved: bool,
     /// What the operator must be told.
     pub doubts: Vec<Doubt>,
 }
 
 impl Verdict {
-    /// Judges the old members. `kept` and `source` are those of the takeover's plan. Returns `None` if there is no witness.
+    /// Checks the old members. `kept` and `source` are those of the failover's plan. Returns `None`
+    /// if none has responded.
     #[must_use]
     pub fn new(witnesses: &[Witness], kept: i64, source: Option<u64>) -> Option<Self> {
         let doubt = |witness: &Witness| witness.doubt(kept, source);

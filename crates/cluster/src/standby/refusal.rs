@@ -1,25 +1,27 @@
-//! Why a move or a takeover does not go on.
+//! Why a switchover or a failover cannot proceed.
 
 use serde::{Deserialize, Serialize};
 
-/// Why a move or a takeover does not go on. The texts in the variants are the names of members, unless they say otherwise.
+/// Why a switchover or a failover cannot proceed. The strings in the variants are the names of
+/// members, unless they say otherwise.
 ///
-/// Members send those of [`Plan::accept`](super::takeover::Plan::accept) to `etcdctl` of any release, so these keep their form.
+/// Members send those of [`Plan::accept`](super::takeover::Plan::accept) to `etcdctl` of any
+/// release, so these keep their form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// One of the given endpoints has not answered.
+    /// One of the given endpoints has not responded.
     #[error("not all endpoints answer; the lines above say what to do")]
     Unanswered,
-    /// Two of the given members have different cluster ids.
+    /// Two of the given members have different cluster IDs.
     #[error("{0} and {1} belong to different clusters. `etcdctl standby status` says why")]
     OtherCluster(String, String),
-    /// A listed member answers for the cluster with this id.
+    /// A listed member responds for the cluster with this ID.
     #[error(
         "{0} answers for another cluster, {1:x}, as after a takeover. Run `etcdctl standby status` at both to see which has old data, and stop only that one"
     )]
     Elsewhere(String, u64),
-    /// A given member knows that the cluster with this id has taken over.
+    /// A given member knows that the cluster with this ID has taken over.
     #[error(
         "{0} has old data, since the cluster {1:x} has taken over from its own. Start and use the members of that cluster. If they are lost for good, see 'If something goes wrong' in docs/tasks/standby.md"
     )]
@@ -47,13 +49,14 @@ pub enum Refusal {
         "--without names {0}, which is not a member or is among --endpoints. Correct one of the flags"
     )]
     Unknown(String),
-    /// A learner, a standby that an unfinished move has promoted, or a member of a takeover that has begun, is neither given nor left out.
+    /// A learner, a standby that an unfinished switchover has promoted, or a member of a failover
+    /// that has begun, is neither given nor left out.
     #[error("{0} is not among --endpoints. Add it there, or leave it out with --without={0}")]
     Forgotten(String),
-    /// A member of a takeover that has begun is left out, and is running.
+    /// A member of a failover that has begun is left out, and is running.
     #[error("{0} is named in --without, but answers. Give it in --endpoints instead, or stop it")]
     NotGone(String),
-    /// A member that a takeover would leave behind is running.
+    /// A member that a failover would leave behind is running.
     #[error(
         "{0} still answers, and may have newer data. If the first site works, use `etcdctl standby move`. If it is a standby, add it to --endpoints. Otherwise keep its data as in docs/tasks/lost-quorum.md, or stop it to give that up"
     )]
@@ -63,7 +66,7 @@ pub enum Refusal {
         "the cluster still has a quorum, so it needs no takeover. `etcdctl standby move` loses no write"
     )]
     HasQuorum,
-    /// The data that the cluster would depend on is damaged.
+    /// The data that the cluster would depend on is corrupted.
     #[error(
         "the data of {0} is damaged. Replace that member, or restore a backup with `etcdutl snapshot restore`"
     )]
@@ -71,7 +74,7 @@ pub enum Refusal {
     /// An alarm is raised, which would outlast the removal of its member.
     #[error("the cluster has an alarm. Follow the advice of `etcdctl doctor` first")]
     Alarm,
-    /// Another command has been faster.
+    /// A concurrent command has won the race.
     #[error("another takeover has reached {0} first. Run this command again to see its result")]
     Overtaken(String),
     /// The first member cannot reach the second.
@@ -87,7 +90,7 @@ pub enum Refusal {
         "{0} keeps its data until a member of the new cluster answers it. Check that the first of them runs"
     )]
     NotFounded(String),
-    /// The old cluster answers again, and the new one, with this source, has never served.
+    /// The old cluster responds again, and the new one, with this source, has never served.
     #[error(
         "the first site is back, and the cluster that {0} has founded has never served. To abandon it, stop {0}, move its data directory away, and remove and add it anew at the first site. Do the same for any standby that has followed it"
     )]
@@ -97,7 +100,8 @@ pub enum Refusal {
         "{0} answers again, and may have newer data. The cluster that {1} has founded has never served. To abandon it, stop {1}, move its data directory away, and remove and add it anew at the first site. Do the same for any standby that has followed it. To give up the newer data instead, stop {0}, and run this command again"
     )]
     Returned(String, String),
-    /// The first member has more revisions than the second, the source of a cluster that has never served.
+    /// The first member has more revisions than the second, the source of a cluster that has never
+    /// served.
     #[error(
         "{0} has newer data than the cluster that {1} has founded, which has never served. Stop {1}, drop it from --endpoints, and take over with --without={1}. Do the same for any standby that has followed it"
     )]
@@ -112,7 +116,8 @@ pub enum Refusal {
         "too few members of the new cluster are left for a majority, and {0} cannot make up for them. Start the others. If they are lost for good, stop {0}, and run this command with only the rest in --endpoints and all others in --without"
     )]
     NoMajority(String),
-    /// The source is back in the old cluster, or the new cluster has removed a member that is still there.
+    /// The source is back in the old cluster, or the new cluster has removed a member that is still
+    /// there.
     #[error(
         "{0} has its data from before the takeover, and can no longer follow it. Stop it, drop it from --endpoints, and name it in --without. Later add it anew with an empty data directory"
     )]
@@ -135,10 +140,10 @@ pub enum Refusal {
         "the leader and a majority of the voters must answer at their client URLs. Move when they do, or use `etcdctl standby takeover` if the first site is gone"
     )]
     NoQuorum,
-    /// A member has got a vote during a move.
+    /// A member became a voter during a switchover.
     #[error("{0} has become a voter since the move began. Run this command again")]
     NewVoter(String),
-    /// A move would leave this many voters.
+    /// A switchover would leave this many voters.
     #[error(
         "the move would leave only {0} of the voters, so any one failure would stop the cluster. Give all standbys in --endpoints, or add --allow-fewer"
     )]
@@ -146,13 +151,13 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Whether the operator is to give up a takeover that has begun.
+    /// Whether the operator should abandon a failover that has begun.
     #[must_use]
     pub fn abandons_takeover(&self) -> bool {
         matches!(self, Self::SiteIsBack(_) | Self::Returned(..) | Self::Newer(..))
     }
 
-    /// Whether a move waits and asks again, instead of ending.
+    /// Whether a switchover waits and retries, instead of failing.
     #[must_use]
     pub fn holds_move_up(&self) -> bool {
         matches!(self, Self::NoQuorum | Self::Behind(_))

@@ -1,6 +1,8 @@
-//! A move: the standbys get votes, one of them leads, and the other voters are removed.
+//! Planned switchover (`etcdctl standby move`): promotes the standbys, transfers leadership to one
+//! of them, and removes the other voters.
 //!
-//! Each step follows from the present state of the members alone, so a move goes on wherever it was interrupted.
+//! Each step is derived from the current state of the members alone, so an interrupted switchover
+//! resumes where it stopped.
 
 use known_bugs::known_bug;
 
@@ -13,7 +15,7 @@ const REDUNDANT: usize = 3;
 /// What the operator confirms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The voters in the end.
+    /// The voters after the switchover.
     pub staying: Vec<Seat>,
     /// The voters that are removed.
     pub leaving: Vec<Seat>,
@@ -27,9 +29,10 @@ pub struct Move {
 /// The cluster just before a step.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// What each of [`Move::participants`] lists after a linearizable read, if it has just completed one.
+    /// What each of [`Move::participants`] lists after a linearizable read, if it has just
+    /// completed one.
     pub current: Vec<Listing>,
-    /// The id of the one among them that leads, or 0.
+    /// The ID of the one among them that leads, or 0.
     pub leader: u64,
 }
 
@@ -39,21 +42,22 @@ impl View {
     }
 }
 
-/// What the command asks for next. The standbys get the announcement, and the leader gets the other requests.
+/// What the command asks for next. The standbys get the announcement, and the leader gets the other
+/// requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Give this announcement to the members with these ids.
+    /// Send this announcement to the members with these IDs.
     Announce(Announcement, Vec<u64>),
-    /// Give this standby a vote.
+    /// Promote this standby.
     Promote(Seat),
-    /// Hand the leadership to this member.
+    /// Transfer leadership to this member.
     Lead(Seat),
     /// Remove this voter.
     Remove(Seat),
 }
 
 impl Move {
-    /// Plans the move to the members of `survey`. The learners in `without` stay learners.
+    /// Plans the switchover to the members of `survey`. The learners in `without` stay learners.
     ///
     /// # Errors
     /// If the operator may have named the wrong members, or the cluster needs a repair first.
@@ -80,8 +84,9 @@ impl Move {
         seats
     }
 
-    /// The next step; `None` when the move is complete, and clients may use the members that stay. The current voters are a majority
-    /// before and after each step. `survey` and `view` must be new.
+    /// The next step; `None` when the switchover is complete, and clients may use the members that
+    /// stay. The current voters are a majority before and after each step. `survey` and `view` must
+    /// be new.
     ///
     /// # Errors
     /// If no step is safe now. See [`Refusal::holds_move_up`].
@@ -110,7 +115,8 @@ impl Move {
         Ok(leaving.min_by_key(|seat| is_current(seat)).cloned().map(Step::Remove))
     }
 
-    /// The step that tells the members which stay of this move, unless all of them know.
+    /// The step that announces the switchover to the remaining members, unless all of them know of
+    /// it.
     fn announce(&self, survey: &Survey) -> Option<Step> {
         let announcement = Announcement {
             cluster_id: self.cluster_id,
@@ -120,12 +126,17 @@ impl Move {
         let lacks =
             |it: &&Report| it.announcement.as_ref().is_some_and(|it| !it.covers(&announcement));
         let ids: Vec<u64> = survey.reports.iter().filter(lacks).map(|report| report.id).collect();
-        let is_due = !ids.is_empty() && !self.leaving.is_empty() && !known_bug!("standby-promoted");
-        is_due.then_some(Step::Announce(announcement, ids))
+        if known_bug!("promoted-standby-miscounted") {
+            return None;
+        }
+        if ids.is_empty() || self.leaving.is_empty() {
+            return None;
+        }
+        Some(Step::Announce(announcement, ids))
     }
 
-    /// Checks that all current members have the same cluster. A change of the members can come between two of their answers, so only the
-    /// same difference in the next view ends the move.
+    /// Checks that all current members have the same cluster. A membership change can come between
+    /// two of their responses, so only the same difference in the next view ends the switchover.
     fn compare_lists(&mut self, view: &View) -> Result<(), Refusal> {
         if let Some(other) = view.current.iter().find(|it| it.cluster_id != self.cluster_id) {
             return Err(Refusal::Elsewhere(other.name(), other.cluster_id));
@@ -151,7 +162,10 @@ impl Move {
             if !has(members, seat.id) {
                 return Err(Refusal::NotListed(seat.to_string()));
             }
-            if !is_fit(seat) && !known_bug!("standby-behind") {
+            if known_bug!("lagging-standby-promoted") {
+                continue;
+            }
+            if !is_fit(seat) {
                 return Err(Refusal::Behind(seat.to_string()));
             }
         }
@@ -167,7 +181,8 @@ impl Move {
     }
 }
 
-/// Checks that all members are in this cluster, that no other has taken over from it, and that it needs no repair.
+/// Checks that all members are in this cluster, that no other has taken over from it, and that it
+/// needs no repair.
 fn check_cluster(survey: &Survey, cluster_id: u64) -> Result<(), Refusal> {
     survey.check_cluster_of(&survey.members(&[]), &[cluster_id])?;
     for report in &survey.reports {

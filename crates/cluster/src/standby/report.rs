@@ -1,4 +1,4 @@
-//! What a standby says about itself.
+//! A standby's status report.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +11,8 @@ use super::takeover::Plan;
 use super::{Announcement, Refusal, Shortage};
 use crate::{Cluster, Contact, Member, hex, hex_id, is_majority};
 
-/// The page `/standby`. It has the fields that [`Report`] cannot gain, because that is part of the released API of `server`.
+/// The endpoint `/standby`. It has the fields that [`Report`] cannot gain, because that is part of
+/// the released API of `server`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportPage {
     /// The member's state.
@@ -22,13 +23,13 @@ pub struct ReportPage {
     pub shortage: Option<Shortage>,
 }
 
-/// The state of a member with `--standby`, as its page shows it.
+/// The state of a member with `--standby`, as `/standby` reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Its id.
+    /// Its ID.
     #[serde(with = "hex_id")]
     pub id: u64,
-    /// The id of its cluster.
+    /// The ID of its cluster.
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
     /// The index of the last entry that it has applied.
@@ -41,24 +42,25 @@ pub struct Report {
     pub revisions_behind: Option<u64>,
     /// Whether it has just completed a linearizable read.
     pub has_quorum: bool,
-    /// Whether its data is known to be damaged.
+    /// Whether its data is known to be corrupted.
     pub is_damaged: bool,
     /// Whether any member has an alarm.
     pub has_alarm: bool,
     /// The members, and how each has just answered it.
     pub members: Vec<Seat>,
-    /// The takeover that has made its cluster, if it took part.
+    /// The failover that has made its cluster, if it took part.
     pub takeover: Option<Plan>,
-    /// What the other members have just shown it on their peer page `/members`.
+    /// What the other members have just shown it on their peer endpoint `/members`.
     #[serde(default)]
     pub listings: Vec<Listing>,
     /// The cluster that has taken over from its own, if it has learned of one.
     #[serde(default)]
     pub successor: Option<KnownSuccessor>,
-    /// Why its disks would not permit a takeover. It looks only while it has no quorum.
+    /// Why its disks would not permit a failover. It looks only while it has no quorum.
     #[serde(default)]
     pub disk_fault: Option<String>,
-    /// The last move that was announced to it. Earlier releases take no announcements, and have `None`.
+    /// The last switchover that was announced to it. Earlier releases take no announcements, and
+    /// have `None`.
     #[serde(default)]
     pub announcement: Option<Announcement>,
 }
@@ -70,25 +72,26 @@ impl Report {
         self.members.iter().find(|seat| seat.id == id)
     }
 
-    /// The member's name, or else its id.
+    /// The member's name, or else its ID.
     #[must_use]
     pub fn name(&self) -> String {
         self.seat(self.id).map_or_else(|| hex(self.id), Seat::to_string)
     }
 
-    /// The takeover that has made its present cluster. The record of a takeover can outlast the data that came from it.
+    /// The failover that has made its present cluster. The record of a failover can outlast the
+    /// data that came from it.
     #[must_use]
     pub fn founding(&self) -> Option<&Plan> {
         self.takeover.as_ref().filter(|plan| plan.cluster_id == self.cluster_id)
     }
 
-    /// The announcement of a move that is unfinished according to its list.
+    /// The announcement of a switchover that is unfinished according to its list.
     pub(super) fn unfinished_move(&self) -> Option<&Announcement> {
         let announcement = self.announcement.as_ref()?;
         self.members.iter().any(|seat| announcement.is_leaving(seat.id)).then_some(announcement)
     }
 
-    /// The id of the cluster for which a member has answered this one, if the answer shows it.
+    /// The ID of the cluster for which a member has answered this one, if the response shows it.
     pub(super) fn cluster_of(&self, seat: &Seat) -> Option<u64> {
         match seat.contact {
             Contact::Standby(id) => Some(id),
@@ -105,13 +108,13 @@ impl Report {
     }
 }
 
-/// The cluster as one member has it.
+/// One member's view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
-    /// The id of that member.
+    /// The ID of that member.
     #[serde(with = "hex_id")]
     pub id: u64,
-    /// The id of its cluster.
+    /// The ID of its cluster.
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
     /// Its list.
@@ -126,9 +129,12 @@ impl Listing {
         Self { id, cluster_id: cluster.id(), members }
     }
 
-    /// Whether two lists differ in ids, peer URLs or votes.
+    /// Whether two lists differ in IDs, peer URLs or votes.
     pub(super) fn differs_from(&self, other: &Self) -> bool {
-        self.configuration() != other.configuration() && !known_bug!("standby-lists")
+        if known_bug!("member-list-mismatch-ignored") {
+            return false;
+        }
+        self.configuration() != other.configuration()
     }
 
     pub(super) fn name(&self) -> String {
@@ -145,16 +151,17 @@ impl Listing {
 /// What a member knows of a cluster that has taken over from its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownSuccessor {
-    /// The id of that cluster.
+    /// The ID of that cluster.
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
-    /// The peer URLs of its voters. If the member has only been told of it, they are those to which an unfinished move goes, or none.
+    /// The peer URLs of its voters. If the member has only been told of it, they are those to which
+    /// an unfinished switchover goes, or none.
     pub peer_urls: Vec<String>,
 }
 
 impl KnownSuccessor {
-    /// Whether it can have had a majority without those of `seats` that have `stayed_out` of it. If its voters are not known, all
-    /// standbys count as such.
+    /// Whether it can have had a majority without those of `seats` that have `stayed_out` of it. If
+    /// its voters are not known, all standbys count as such.
     pub(super) fn may_have_served(
         &self,
         seats: &[Seat],
@@ -173,10 +180,10 @@ impl KnownSuccessor {
     }
 }
 
-/// A member in a list. It is displayed as its name, or else its id.
+/// A member in a list. It is displayed as its name, or else its ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seat {
-    /// Its id.
+    /// Its ID.
     #[serde(with = "hex_id")]
     pub id: u64,
     /// Its name; empty if it has never started.
@@ -185,9 +192,9 @@ pub struct Seat {
     pub peer_urls: Vec<String>,
     /// Where clients reach it.
     pub client_urls: Vec<String>,
-    /// Whether it has no vote.
+    /// Whether it is a learner.
     pub is_learner: bool,
-    /// How its peer port has answered.
+    /// How its peer port has responded.
     pub contact: Contact,
 }
 
@@ -200,12 +207,14 @@ impl Seat {
         names.iter().any(|name| self.is_called(name))
     }
 
-    /// Whether two entries are about the same member, or about one that has taken the peer URL of the other.
+    /// Whether two entries are about the same member, or about one that has taken the peer URL of
+    /// the other.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         self.id == other.id || self.peer_urls.iter().any(|url| other.peer_urls.contains(url))
     }
 
-    /// Makes one list of several, of which the newest comes first. The result is sorted by name, and has no contacts.
+    /// Makes one list of several, of which the newest comes first. The result is sorted by name,
+    /// and has no contacts.
     pub(super) fn merge<'a>(seats: impl Iterator<Item = &'a Self>) -> Vec<Self> {
         let mut merged: Vec<Self> = Vec::new();
         for seat in seats {

@@ -9,7 +9,7 @@ pub enum Shortage {
     /// It cannot store what the leader sends.
     #[error("its disk is full, so it falls behind")]
     Disk,
-    /// It stays current, but has no room for writes as a voter.
+    /// It stays current, but has no space for writes as a voter.
     #[error(
         "its database has reached its quota, so it would raise NOSPACE after a move or a takeover"
     )]

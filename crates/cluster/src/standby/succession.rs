@@ -1,4 +1,4 @@
-//! The *successor* of a cluster, which a takeover has made from it.
+//! The *successor* of a cluster, which a failover has made from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,25 +10,28 @@ use crate::{Cluster, Member, hex_id, is_majority};
 /// A cluster that has taken over from a member's own, as that member stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successor {
-    /// The id of the member's own cluster. The record means nothing in any other.
+    /// The ID of the member's own cluster. The record means nothing in any other.
     #[serde(with = "hex_id")]
     pub old_cluster_id: u64,
-    /// The id of the successor.
+    /// The ID of the successor.
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
-    /// The peer URLs of its voters, by their ids. The id 0 stands for a member that has answered without a list.
+    /// The peer URLs of its voters, by their IDs. The ID 0 stands for a member that has responded
+    /// without a list.
     voters: BTreeMap<u64, Vec<String>>,
 }
 
 impl Successor {
-    /// Judges the other cluster that has answered at `url`. `known` is the successor that was found before.
+    /// Checks the other cluster that has responded at `url`. `known` is the successor that was
+    /// found before.
     pub(super) fn recognize(
         own: &Cluster,
         other: &Cluster,
         url: &str,
         known: Option<&Self>,
     ) -> Option<Self> {
-        // Earlier releases have chosen unrelated ids. Only a takeover carries the id of a learner into another cluster.
+        // Earlier releases have chosen unrelated IDs. Only a failover carries the ID of a learner
+        // into another cluster.
         let has_learner = || {
             other.voters().any(|voter| own.member(voter.id).is_some_and(|it| it.is_learner))
                 && !succeeds(own.id(), other.id())
@@ -41,7 +44,7 @@ impl Successor {
         let mut voters: BTreeMap<_, _> =
             other.voters().map(|voter| (voter.id, voter.peer_urls.clone())).collect();
         if voters.is_empty() {
-            // The member has followed the takeover, and has no data yet.
+            // The member has joined the failover, and has no data yet.
             let alone = || BTreeMap::from([(0, vec![url.to_owned()])]);
             voters = same.map_or_else(alone, |same| same.voters.clone());
         }
@@ -70,8 +73,8 @@ impl Successor {
         self.voters.keys().any(|id| own.member(*id).is_some())
     }
 
-    /// Whether members of `own` are in the places of a majority of its voters, so that it has no quorum. `present` has the URLs at which
-    /// they have just answered.
+    /// Whether members of `own` are in the places of a majority of its voters, so that it has no
+    /// quorum. `present` has the URLs at which they have just answered.
     pub(super) fn is_undone(&self, own: &Cluster, present: &BTreeSet<String>) -> bool {
         let is_taken = |url: &String| present.contains(url) || is_local(own, url);
         let taken = self.voters.values().filter(|urls| urls.iter().any(is_taken));

@@ -1,6 +1,8 @@
-//! What a command has found out about the standbys that the operator has given to it, and about the other members.
+//! The state that a command has collected from the standbys in `--endpoints` (the *given* members),
+//! and from the other members.
 //!
-//! The standbys may list different members, because one is behind or has skipped a learner. So a survey judges all lists together.
+//! The standbys may list different members, because one is behind or has skipped a learner. So a
+//! survey checks all lists together.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,36 +15,36 @@ use super::{Contact, Refusal, Report, Seat, Shortage, is_majority};
 /// What the command has found. It gathers a new one before each step.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
-    /// The answers of the given endpoints.
+    /// The responses of the given endpoints.
     pub reports: Vec<Report>,
-    /// How many of them have not answered.
+    /// How many of them have not responded.
     pub gaps: usize,
-    /// The answers at [`Survey::urls_to_ask`].
+    /// The responses at [`Survey::urls_to_ask`].
     pub heard: Vec<Heard>,
-    /// The space that the given members lack, by their ids.
+    /// The space that the given members lack, by their IDs.
     pub shortages: BTreeMap<u64, Shortage>,
 }
 
-/// An answer that the command itself has got at a client URL.
+/// A response that the command itself has got at a client URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heard {
     /// The URL.
     pub url: String,
-    /// The id of the member that has answered; `None` if it wants a login first.
+    /// The ID of the member that has answered; `None` if it requires authentication.
     pub member_id: Option<u64>,
-    /// The id of its cluster, likewise.
+    /// The ID of its cluster, likewise.
     pub cluster_id: Option<u64>,
 }
 
 impl Survey {
-    /// The answer of a member.
+    /// The response of a member.
     #[must_use]
     pub fn report(&self, id: u64) -> Option<&Report> {
         self.reports.iter().find(|report| report.id == id)
     }
 
-    /// The client URLs of the members that are not given. The command asks them itself, because they may be cut off from the standbys,
-    /// and still serve clients.
+    /// The client URLs of the members that are not given. The command asks them itself, because
+    /// they may be cut off from the standbys, and still serve clients.
     #[must_use]
     pub fn urls_to_ask(&self) -> Vec<String> {
         let listed = self.reports.iter().flat_map(|report| &report.members);
@@ -65,7 +67,7 @@ impl Survey {
         };
         let mut reports: Vec<&Report> = self.reports.iter().collect();
         reports.sort_by_key(|report| Reverse((has_left(report), report.applied, report.id)));
-        if known_bug!("standby-lists") {
+        if known_bug!("member-list-mismatch-ignored") {
             reports.truncate(1);
         }
         Seat::merge(reports.into_iter().flat_map(|report| &report.members).chain(earlier))
@@ -78,7 +80,8 @@ impl Survey {
         seats
     }
 
-    /// The answers that the standbys and the command have got from the place of a member, each with the cluster's id if it shows that.
+    /// The responses that the standbys and the command have got from the URLs of a member, each
+    /// with the cluster's ID if it shows that.
     pub(super) fn answers_of(&self, seat: &Seat) -> Vec<Option<u64>> {
         let mut answers = Vec::new();
         let mut urls: Vec<&String> = seat.client_urls.iter().collect();
@@ -99,8 +102,8 @@ impl Survey {
         !self.answers_of(seat).is_empty()
     }
 
-    /// Whether an answer may come from this member, or from one that has replaced it. Its client URL may also lead to a given standby,
-    /// or to an unrelated cluster on the operator's machine.
+    /// Whether a response may come from this member, or from one that has replaced it. Its client
+    /// URL may also lead to a given standby, or to an unrelated cluster on the operator's machine.
     fn is_from(&self, heard: &Heard, seat: &Seat) -> bool {
         let Some((member_id, id)) = heard.member_id.zip(heard.cluster_id) else { return true };
         let is_related = |report: &Report| {
@@ -111,7 +114,8 @@ impl Survey {
             || (self.report(member_id).is_none() && self.reports.iter().any(is_related))
     }
 
-    /// Whether each of the given members takes them for a majority of the voters. If only some do, they may never elect a leader.
+    /// Whether each of the given members takes them for a majority of the voters. If only some do,
+    /// they may never elect a leader.
     pub(super) fn is_quorum(&self) -> bool {
         self.reports.iter().all(|report| {
             let voters = report.members.iter().filter(|seat| !seat.is_learner);
@@ -120,11 +124,14 @@ impl Survey {
         })
     }
 
-    /// Checks that all given members answer, are in one cluster, and have not been replaced. Returns the report of the one that has
-    /// applied the most.
+    /// Checks that all given members answer, are in one cluster, and have not been replaced.
+    /// Returns the report of the one that has applied the most.
     pub(super) fn check(&self) -> Result<&Report, Refusal> {
+        if self.gaps > 0 {
+            return Err(Refusal::Unanswered);
+        }
         let newest = self.reports.iter().max_by_key(|report| report.applied);
-        let newest = newest.filter(|_| self.gaps == 0).ok_or(Refusal::Unanswered)?;
+        let newest = newest.ok_or(Refusal::Unanswered)?;
         if let Some(other) = self.reports.iter().find(|it| it.cluster_id != newest.cluster_id) {
             return Err(Refusal::OtherCluster(other.name(), newest.name()));
         }

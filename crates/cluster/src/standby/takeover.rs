@@ -1,10 +1,13 @@
-//! A takeover: the standbys become the voters of a new cluster, with the data of the most recent one, the *source*.
+//! Failover (`etcdctl standby takeover`): the standbys become the voters of a new cluster, with the
+//! data of the most up-to-date one, the *source*.
 //!
-//! The command, a [`Takeover`], makes a [`Plan`], and gives it first to the source, then to the *followers*. Each checks it again with
-//! [`Plan::accept`]. All of them vote from the start, and each leaves the old cluster only once, so two plans with the same members
-//! cannot both get a quorum.
+//! The command, a [`Takeover`], makes a [`Plan`], and sends it first to the source, then to the
+//! *followers*. Each checks it again with [`Plan::accept`]. All of them vote from the start, and
+//! each leaves the old cluster only once, so two plans with the same members cannot both get a
+//! quorum (split brain).
 //!
-//! A member answers as [`Contact::Busy`] before it asks the others. Of two sources, at least one therefore sees the other, and refuses.
+//! A member responds as [`Contact::Busy`] before it asks the others. Of two sources, at least one
+//! therefore sees the other, and refuses.
 
 mod loss;
 mod steps;
@@ -22,22 +25,22 @@ use super::survey::check_without;
 use super::{Contact, Refusal, Report, Seat, Survey, is_majority};
 use crate::{Cluster, Member, cluster_id, hex, hex_id, parse_urls};
 
-/// The least rise of the revision.
+/// The minimum revision bump.
 const RISE_MIN: i64 = 1_000_000_000;
-/// The further rise for each second in which the first site may have gone on alone.
+/// The additional bump for each second in which the primary site may have kept accepting writes.
 const RISE_PER_SECOND: i64 = 100_000;
-/// The age that counts for the rise if the true one is unknown or greater.
+/// The data age assumed for the bump if the true one is unknown or greater.
 const AGE_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-/// The highest new revision. Readers of JSON round greater numbers.
+/// The highest new revision. JSON parsers round greater numbers.
 pub const REVISION_MAX: i64 = 1 << 53;
 
-/// A takeover, as the operator confirms it and each member records it.
+/// A failover, as the operator confirms it and each member records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// The id of the cluster that is left.
+    /// The ID of the old cluster.
     #[serde(with = "hex_id")]
     pub old_cluster_id: u64,
-    /// The id of the new cluster.
+    /// The ID of the new cluster.
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
     /// The member whose data the new cluster gets.
@@ -47,7 +50,7 @@ pub struct Plan {
     pub kept_revision: i64,
     /// The first revision of the new cluster, which is also its compact revision.
     pub new_revision: i64,
-    /// The members of the new cluster. They keep their ids.
+    /// The members of the new cluster. They keep their IDs.
     pub members: Vec<Seat>,
     /// The other members on the lists of any of them. Earlier releases do not record these.
     #[serde(default)]
@@ -55,7 +58,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Plans a new takeover.
+    /// Plans a new failover.
     fn new(survey: &Survey, without: &[String], seed: u64) -> Result<Self, Refusal> {
         let newest = survey.check()?;
         let left_behind = Self::check_absent(survey, without, newest.cluster_id)?;
@@ -78,9 +81,11 @@ impl Plan {
         })
     }
 
-    /// Checks that no standby is forgotten, and that the members which are not given are gone. Returns those.
+    /// Checks that no standby is forgotten, and that the members which are not given are gone.
+    /// Returns those.
     fn check_absent(survey: &Survey, without: &[String], id: u64) -> Result<Vec<Seat>, Refusal> {
-        // Until a cluster has served, its voters are standbys, and the first site is still what it takes over from.
+        // Until a cluster has served, its voters are standbys, and the primary site is still what
+        // it takes over from.
         let earlier = Self::unfinished(survey);
         let absent = survey.absent(earlier.map(|plan| &plan.left_behind[..]).unwrap_or_default());
         let is_standby = |seat: &Seat| {
@@ -101,7 +106,8 @@ impl Plan {
         }
     }
 
-    /// Checks that no given member knows of a cluster, other than `own`, that has taken over and may have served.
+    /// Checks that no given member knows of a cluster, other than `own`, that has taken over and
+    /// may have served.
     fn check_successors(survey: &Survey, own: Option<u64>) -> Result<(), Refusal> {
         let members = survey.members(&[]);
         for report in &survey.reports {
@@ -115,40 +121,44 @@ impl Plan {
         Ok(())
     }
 
-    /// The most recent of the members whose data is sound.
+    /// The most recent of the members whose data is intact.
     fn choose_source(survey: &Survey) -> Result<Option<&Report>, Refusal> {
-        let mut sound = survey.reports.iter().filter(|report| !report.is_damaged);
-        if known_bug!("standby-source") {
-            return Ok(sound.max_by_key(|it| it.id));
+        let mut intact = survey.reports.iter().filter(|report| !report.is_damaged);
+        if known_bug!("failover-from-stale-standby") {
+            return Ok(intact.max_by_key(|it| it.id));
         }
-        let source = sound.clone().max_by_key(|it| (it.applied, it.revision, it.id));
+        let source = intact.clone().max_by_key(|it| (it.applied, it.revision, it.id));
         let Some(source) = source else { return Ok(None) };
-        match sound.find(|report| report.revision > source.revision) {
+        match intact.find(|report| report.revision > source.revision) {
             Some(other) => Err(Refusal::Diverged(other.name(), source.name())),
             None => Ok(Some(source)),
         }
     }
 
-    /// The takeover that has made the cluster of the given members, if none of them shows that this cluster has served.
+    /// The failover that has made the cluster of the given members, if none of them shows that this
+    /// cluster has served.
     fn unfinished(survey: &Survey) -> Option<&Self> {
         let plan = survey.reports.iter().find_map(Report::founding)?;
         (!plan.has_served(survey)).then_some(plan)
     }
 
-    /// Whether a given member shows that the new cluster has had a quorum. Its log begins with one entry for each member.
+    /// Whether a given member shows that the new cluster has had a quorum. Its log begins with one
+    /// entry for each member.
     fn has_served(&self, survey: &Survey) -> bool {
         let mut moved = survey.reports.iter().filter(|it| it.cluster_id == self.cluster_id);
         moved.any(|report| report.has_quorum || report.applied > self.members.len() as u64)
     }
 
-    /// The members that a member asks for [`Plan::accept`]: those of this plan, those that it knows, and those that the others know.
+    /// The members that a member asks for [`Plan::accept`]: those of this plan, those that it
+    /// knows, and those that the others know.
     #[must_use]
     pub fn members_to_ask(&self, known: &Cluster) -> Vec<Seat> {
         let known: Vec<Seat> = known.members().cloned().map(Seat::from).collect();
         Seat::merge(self.members.iter().chain(&known).chain(&self.left_behind))
     }
 
-    /// Decides whether a member leaves its cluster for this plan. It must have made `own` while it answered as [`Contact::Busy`].
+    /// Decides whether a member leaves its cluster for this plan. It must have made `own` while it
+    /// answered as [`Contact::Busy`].
     ///
     /// # Errors
     /// If it stays.
@@ -182,9 +192,11 @@ impl Plan {
         if own.revision != self.kept_revision || own.is_damaged {
             return Err(Refusal::Changed(own.name()));
         }
+        if known_bug!("concurrent-failovers") {
+            return Ok(());
+        }
         self.partners(own).try_for_each(|seat| match seat.contact {
             Contact::Standby(id) if id == self.old_cluster_id => Ok(()),
-            _ if known_bug!("standby-twice") => Ok(()),
             Contact::Standby(_) | Contact::Busy => Err(Refusal::Overtaken(seat.to_string())),
             Contact::Silent | Contact::Ordinary => {
                 Err(Refusal::Unreachable(own.name(), seat.to_string()))
@@ -196,13 +208,14 @@ impl Plan {
         let has_moved = |seat: &&Seat| seat.contact == Contact::Standby(self.cluster_id);
         match self.partners(own).filter(has_moved).count() {
             0 => Err(Refusal::NotFounded(own.name())),
-            // The new cluster serves already, so it no longer matters whether the first site is back.
+            // The new cluster serves already, so it no longer matters whether the primary site is
+            // back.
             moved if is_majority(moved, self.members.len()) => Ok(()),
             _ => self.check_not_outdated(own),
         }
     }
 
-    /// Checks that the first site has not come back since the source left it.
+    /// Checks that the primary site has not come back since the source left it.
     fn check_not_outdated(&self, own: &Report) -> Result<(), Refusal> {
         let refusal = if self.check_silence(own).is_err() {
             Refusal::SiteIsBack(self.source_name())
@@ -226,7 +239,10 @@ impl Plan {
 
     /// Whether a member would be a better source.
     fn is_older_than(&self, report: &Report) -> bool {
-        self.drops_data_of(report) && !report.is_damaged && !known_bug!("standby-newer")
+        if known_bug!("failover-drops-newer-data") {
+            return false;
+        }
+        self.drops_data_of(report) && !report.is_damaged
     }
 
     /// Checks that a member has heard from none of those that are left behind.
@@ -244,7 +260,7 @@ impl Plan {
     pub fn is_valid(&self) -> bool {
         let ids: BTreeSet<u64> = self.members.iter().map(|seat| seat.id).collect();
         let is_usable = |seat: &Seat| {
-            // Raft has its own uses for the lowest and the two highest ids.
+            // Raft has its own uses for the lowest and the two highest IDs.
             (1..u64::MAX - 1).contains(&seat.id)
                 && !seat.is_learner
                 && parse_urls(&seat.peer_urls).is_ok()

@@ -1,4 +1,4 @@
-//! The peer URLs of the voters that a move or a takeover has left behind.
+//! The peer URLs of the voters that a switchover or a failover has left behind.
 
 use backend::Backend;
 use cluster::{Cluster, Member, members_from_json, members_to_json, removal};
@@ -6,7 +6,7 @@ use raft::ConfChangeType;
 
 use crate::{add, backend, change, cluster_of, member};
 
-/// Those of the members 1 to 4 whose URLs are barred. The database and the page must say the same.
+/// Those of the members 1 to 4 whose URLs are barred. The database and `/members` must agree.
 fn barred(cluster: &Cluster, backend: &Backend) -> Vec<u64> {
     let ids = |cluster: &Cluster| -> Vec<u64> {
         (1..=4).filter(|id| cluster.is_barred(&member(*id, "").peer_urls)).collect()

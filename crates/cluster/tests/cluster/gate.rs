@@ -1,4 +1,4 @@
-//! Which calls a member with `--standby` serves.
+//! Which RPCs a member with `--standby` serves.
 
 use std::time::Duration;
 

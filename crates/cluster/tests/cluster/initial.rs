@@ -1,4 +1,4 @@
-//! Ids, and `--initial-cluster`.
+//! IDs, and `--initial-cluster`.
 
 use cluster::{Cluster, InitialCluster, Member, Names, cluster_id, member_id, parse_urls};
 
@@ -8,7 +8,7 @@ fn urls(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|&text| text.to_owned()).collect()
 }
 
-/// The ids are those that etcd 3.7 calculates.
+/// The IDs are those that etcd 3.7 calculates.
 #[test]
 fn known_ids() {
     let ids = |text: &str| {
@@ -22,7 +22,7 @@ fn known_ids() {
         ids("a=http://127.0.0.1:15380,b=http://127.0.0.1:15480"),
         "a 55209a07e772ae46, b b4e4926e85f23147; 99782527067d45f8"
     );
-    // The id of a member that is added later is calculated from its URLs and the time.
+    // The ID of a member that is added later is calculated from its URLs and the time.
     let added = member_id(&urls(&["http://127.0.0.1:15580"]), "1795256073");
     assert_eq!(added, 0x0202_d779_107d_f615);
     assert_eq!(Member { id: added, ..Member::default() }.id_text(), "202d779107df615");

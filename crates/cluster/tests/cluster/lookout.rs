@@ -1,4 +1,5 @@
-//! How a member learns of a takeover, and when it forgets one. The member 1 votes, and 2 to 4 are standbys.
+//! How a member learns of a failover, and when it forgets one. The member 1 votes, and 2 to 4 are
+//! standbys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,7 +36,7 @@ fn old() -> Cluster {
     listing(OLD, &[1], &[2, 3, 4])
 }
 
-/// One member, and what answers at the URLs of the others.
+/// One member, and what responds at the URLs of the others.
 struct Scene {
     lookout: Lookout,
     own: Cluster,
@@ -59,7 +60,7 @@ impl Scene {
         self.lookout.poll(&self.own, |id| self.connected.contains(&id), self.now)
     }
 
-    /// Answers these questions and all that follow from them, and returns their number.
+    /// Responds to these requests and all that follow from them, and returns their number.
     fn answer(&mut self, mut questions: Vec<Question>) -> usize {
         let mut count = 0;
         while let Some(question) = questions.pop() {
@@ -70,7 +71,7 @@ impl Scene {
         count
     }
 
-    /// Runs the next round, and returns the number of its questions.
+    /// Runs the next round, and returns the number of its requests.
     fn round(&mut self) -> usize {
         self.now = self.lookout.due_at(self.now).unwrap_or(self.now);
         let questions = self.poll();
@@ -118,7 +119,7 @@ fn only_a_successor_stops_a_standby_and_an_old_voter_goes_on() {
         (listing(new_id(), &[2, 3], &[]), true),
         (listing(new_id(), &[], &[]), true),
         (listing(successor_id(new_id(), 9), &[8], &[]), true),
-        // An earlier release has chosen this id.
+        // An earlier release has chosen this ID.
         (listing(7, &[2, 3], &[]), true),
         (listing(7, &[1, 8], &[]), false),
         (listing(OLD - (1 << 32), &[2], &[]), false),
@@ -187,7 +188,7 @@ fn a_leader_is_held_until_a_round_has_ended_that_began_after_it_was_heard() {
     scene.answer(later);
     assert!(scene.admits_leader(2) && scene.admits_leader(2));
 
-    // An election among connected members needs no question.
+    // An election among connected members needs no request.
     scene.connected = vec![1, 2, 3];
     assert!(!scene.admits_leader(3));
     assert!(scene.poll().is_empty());
@@ -242,7 +243,7 @@ fn a_standby_believes_a_voter_for_as_long_as_that_knows_of_a_successor() {
     assert!(!scene.is_superseded());
 }
 
-/// The member 4, which knows of a move from 1 to the members 2 to 4.
+/// The member 4, which knows of a switchover from 1 to the members 2 to 4.
 fn announced(own: Cluster) -> Scene {
     let seats = |ids: &[u64]| ids.iter().map(|id| Seat::from(member(*id, "m"))).collect();
     let announcement =

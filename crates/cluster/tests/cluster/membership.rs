@@ -1,4 +1,4 @@
-//! Changes of the membership, and those that are refused.
+//! Changes of the membership, and those that are rejected.
 
 use backend::Backend;
 use cluster::{
@@ -28,7 +28,7 @@ fn update(member: &Member) -> ConfChange {
     change(ConfChangeType::UpdateNode, member.id, member.to_json())
 }
 
-/// Members, learners marked by `*`, and removed ids.
+/// Members, learners marked by `*`, and removed IDs.
 fn text(cluster: &Cluster) -> String {
     let members: Vec<String> = cluster
         .members()
@@ -217,8 +217,8 @@ fn views() {
 }
 
 proptest! {
-    /// With random changes, no id is used again, no URL occurs twice, and the database agrees
-    /// with the cluster.
+    /// With random changes, no ID is used again, no URL occurs twice, and the database agrees with
+    /// the cluster.
     #[test]
     fn invariants(changes in prop::collection::vec(random_change(), 1..40)) {
         let mut backend = backend();
@@ -284,7 +284,8 @@ fn a_change_that_endangers_the_quorum_is_not_proposed() {
         (4, 4, &[2], new, 7, Err(Unhealthy)),
         (5, 5, &[2, 3, 4], new, 7, Ok(())),
         (5, 5, &[2, 3], new, 7, Err(Unhealthy)),
-        // A learner needs only the present quorum, and it does not matter how many members have started.
+        // A learner needs only the present quorum, and it does not matter how many members have
+        // started.
         (3, 1, &[2, 3], new_learner, 7, Ok(())),
         (3, 1, &[2], new_learner, 7, Ok(())),
         (3, 3, &[], new_learner, 7, Err(Unhealthy)),
@@ -336,7 +337,7 @@ fn a_reconnected_member_counts_for_the_quorum_but_not_yet_as_healthy() {
 
 #[test]
 fn a_member_lets_a_restart_go_on_only_if_any_other_could_stop() {
-    // Each letter is a partner: connected, not connected, or waiting with a higher or a lower id.
+    // Each letter is a partner: connected, not connected, or waiting with a higher or a lower ID.
     for (voters, partners, expected) in [
         (1, "", true),
         (2, "c", false),

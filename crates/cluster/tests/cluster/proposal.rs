@@ -1,4 +1,4 @@
-//! Changes of the members that are not proposed, because members of etcd would apply them differently.
+//! Membership changes that are not proposed, because etcd members would apply them differently.
 
 use std::collections::BTreeMap;
 

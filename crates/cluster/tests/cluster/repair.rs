@@ -35,7 +35,8 @@ fn correct(
     corrections
 }
 
-/// 3.5.1 to 3.5.19 did not store promotions: after all members have been replaced one by one, the database has only learners.
+/// 3.5.1 to 3.5.19 did not store promotions: after all members have been replaced one by one, the
+/// database has only learners.
 #[test]
 fn promotions() {
     let mut backend = backend();
@@ -63,14 +64,15 @@ fn updated_learners() {
     let founded = cluster_of(&members[..1], &mut crate::backend());
     let mut logged = LoggedMembers::new(&voters(&[1]), &founded.v2_snapshot());
     logged.change(&add(&learner(2, "b")));
-    // It was refused as a second learner, and then added as a voter with the same id.
+    // It was rejected as a second learner, and then added as a voter with the same ID.
     logged.change(&add(&learner(3, "c")));
     logged.change(&add(&members[2]));
     assert_eq!(correct(&mut cluster, &logged, &mut backend), [Correction::Demoted(2)]);
     assert_eq!(ids(&cluster), (vec![1, 3], vec![2]));
 }
 
-/// 3.4's `snapshot restore` left the old members and did not add the new ones; `--force-new-cluster` left some, too.
+/// 3.4's `snapshot restore` left the old members and did not add the new ones;
+/// `--force-new-cluster` left some, too.
 #[test]
 fn members_that_are_gone_or_missing() {
     let mut backend = backend();
@@ -101,7 +103,7 @@ fn moved(id: u64, host: u64) -> ConfChange {
     change(ConfChangeType::UpdateNode, id, Member { id, ..member(host, "") }.to_json())
 }
 
-/// Early releases of 3.5 wrote a member's row once.
+/// Early releases of 3.5 wrote a member's record once.
 #[test]
 fn names_and_urls_that_were_not_stored() {
     let members = [member(1, ""), member(2, ""), member(3, "c")];
@@ -123,7 +125,8 @@ fn names_and_urls_that_were_not_stored() {
     assert_eq!(cluster.member(2).map(|it| &it.peer_urls), Some(&member(9, "").peer_urls));
 }
 
-/// A database that has applied the log is right, whichever changes it has refused, and whatever the snapshot describes.
+/// A database that has applied the log is right, whichever changes it has refused, and whatever the
+/// snapshot describes.
 #[test]
 fn refused_changes_correct_nothing() {
     let at = |id, host, is_learner| add(&Member { id, is_learner, ..member(host, "") });
@@ -164,7 +167,7 @@ fn refused_changes_correct_nothing() {
 #[test]
 fn what_must_not_be_corrected() {
     let members = [member(1, "a"), learner(2, "b")];
-    // This is the log of another cluster, and only the ids of its members are known.
+    // This is the log of another cluster, and only the IDs of its members are known.
     let mut backend = backend();
     let mut cluster = cluster_of(&members, &mut backend);
     let other = LoggedMembers::new(&voters(&[7, 8]), b"{\"Root\":{\"Children\":null}}");
@@ -178,7 +181,7 @@ fn what_must_not_be_corrected() {
     assert_eq!(correct(&mut cluster, &logged, &mut backend), [Correction::Promoted(2)]);
 }
 
-/// After a backup was restored, the row `confState` is still that of the old cluster.
+/// After a backup was restored, the record `confState` is still that of the old cluster.
 #[test]
 fn the_configuration_is_that_of_the_members() {
     let mut backend = backend();

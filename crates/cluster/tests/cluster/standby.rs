@@ -1,4 +1,4 @@
-//! Which plans a standby accepts, and what the commands decide. The simulator has whole takeovers.
+//! Which plans a standby accepts, and what the commands decide. The simulator has whole failovers.
 
 mod lost;
 mod moving;
@@ -21,7 +21,7 @@ fn seat(id: u64) -> Seat {
     }
 }
 
-/// The report of a standby that lists the members 1 to `last`. One with a higher id is more recent.
+/// The report of a standby that lists the members 1 to `last`. One with a higher ID is more recent.
 fn report_among(id: u64, last: u64) -> Report {
     Report {
         id,
@@ -47,7 +47,7 @@ fn change_seat(survey: &mut Survey, id: u64, change: impl Fn(&mut Seat)) {
     seats.filter(|seat| seat.id == id).for_each(change);
 }
 
-/// An answer at the client URL of the member `id`.
+/// A response at the client URL of the member `id`.
 fn heard(id: u64, member_id: u64, cluster_id: u64) -> Heard {
     let url = seat(id).client_urls.remove(0);
     Heard { url, member_id: Some(member_id), cluster_id: Some(cluster_id) }

@@ -24,7 +24,7 @@ fn rows(backend: &Backend, bucket: Bucket) -> Vec<String> {
     rows
 }
 
-/// The rows of a member after its first start.
+/// The records of a member after its first start.
 #[test]
 fn a_first_start() {
     let mut backend = backend();
@@ -280,7 +280,7 @@ fn v2_snapshot() {
     assert_eq!(String::from_utf8_lossy(&found), expected);
 }
 
-/// More removed members than the history has room for: the oldest events are overwritten.
+/// More removed members than the history can hold: the oldest events are overwritten.
 #[test]
 fn v2_history_wraps() {
     let mut backend = backend();

@@ -1,4 +1,5 @@
-//! Makes random calls and compares the results with a simple model that looks at every lease each time.
+//! Makes random calls and compares the results with a simple model that looks at every lease each
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +22,7 @@ enum Call {
     Restart,
 }
 
-/// Few different ids, including negative and extreme ones, so that calls often use the same lease.
+/// Few different IDs, including negative and extreme ones, so that calls often use the same lease.
 fn id() -> impl Strategy<Value = i64> {
     prop_oneof![Just(-1), Just(0), Just(1), Just(7), Just(i64::MIN), Just(i64::MAX)]
 }

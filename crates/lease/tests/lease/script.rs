@@ -1,4 +1,4 @@
-//! Scripts of commands and their expected answers.
+//! Scripts of commands and their expected responses.
 
 use std::fmt::Write;
 
@@ -62,7 +62,7 @@ impl Script {
     }
 }
 
-/// Runs lines of the form `command -> answer`. A line without an arrow expects no answer.
+/// Runs lines of the form `command -> answer`. A line without an arrow expects no response.
 fn check(script: &str) {
     let backend = backend();
     let lessor = restore(&backend);

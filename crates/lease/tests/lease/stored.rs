@@ -1,4 +1,4 @@
-//! The rows that the lessor writes and reads: `leasepb.Lease`, with the same bytes as etcd's.
+//! The records that the lessor writes and reads: `leasepb.Lease`, with the same bytes as etcd's.
 
 use std::ops::ControlFlow;
 
@@ -48,7 +48,8 @@ fn malformed() {
     assert!(restore_row(&unknown).expect("restored").table().ids().eq([7]));
 }
 
-/// Writes a message as the rules of protocol buffers say: a tag and a varint for each field that is not zero.
+/// Writes a message as the rules of protocol buffers say: a tag and a varint for each field that is
+/// not zero.
 fn encode_by_hand(fields: [i64; 3]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (tag, field) in [0x08, 0x10, 0x18].into_iter().zip(fields).filter(|(_, field)| *field != 0)

@@ -1,8 +1,10 @@
-//! A queue that shares the service evenly among clients, and within each client among its connections. Each is served one
-//! *quantum*, which is one item, at a time.
+//! A queue that shares the service evenly among clients, and within each client among its
+//! connections. Each is served one *quantum*, which is one item, at a time.
 //!
-//! This is self-clocked fair queueing on two levels. Each side gets the same sum of costs while it has something queued, and a
-//! cheap request of a side that had nothing queued comes before the expensive ones of the others. Idle sides cost no memory.
+//! This is hierarchical self-clocked fair queueing (SCFQ). A *side* is a client on the upper level,
+//! and a connection on the lower. Each backlogged side is served the same total cost, and a cheap
+//! request of an idle side goes ahead of the expensive ones of the others. Idle sides use no
+//! memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,7 @@ use super::Flow;
 /// What waits in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Queued {
-    /// The id of the proposal.
+    /// The ID of the proposal.
     pub(super) id: u64,
     /// How much of its flow's share it uses.
     pub(super) cost: u64,
@@ -51,19 +53,26 @@ struct Connection {
     /// By the numbers of their tickets.
     items: BTreeMap<u64, Queued>,
     bytes: usize,
-    /// Whether it is passed over.
+    /// Whether the scheduler skips it.
     is_paused: bool,
 }
 
-/// The order of the sides on one level. Its clock counts cost.
+/// The service order on one level. Virtual time is measured in cost.
 #[derive(Debug, Default)]
 struct Schedule {
-    /// When the last quantum has ended.
+    /// The virtual time: the finish tag of the last quantum served.
     now: u64,
-    /// When the next quantum of each side begins and ends.
-    times: FxHashMap<u32, (u64, u64)>,
-    /// The sides by the end of their next quantum.
+    /// The tags of each side's next quantum.
+    times: FxHashMap<u32, Tags>,
+    /// The sides, ordered by finish tag.
     order: BTreeSet<(u64, u32)>,
+}
+
+/// The virtual start and finish times of a quantum.
+#[derive(Debug)]
+struct Tags {
+    start: u64,
+    finish: u64,
 }
 
 impl FairQueue {
@@ -88,7 +97,7 @@ impl FairQueue {
         Some(self.clients.get(&self.schedule.first()?)?.first()?.2)
     }
 
-    /// Passes over the flow that is next until [`FairQueue::resume_all`].
+    /// Skips the next flow until [`FairQueue::resume_all`].
     pub(super) fn pause_first(&mut self) {
         let Some(client) = self.schedule.first() else { return };
         let Some(connection) = self.clients[&client].schedule.first() else { return };
@@ -143,7 +152,7 @@ impl FairQueue {
     fn reschedule(&mut self, flow: Flow) {
         let Some(client) = self.clients.get_mut(&flow.client) else { return };
         let Some(connection) = client.connections.get(&flow.connection) else { return };
-        let next = connection.items.values().next().filter(|_| !connection.is_paused);
+        let next = if connection.is_paused { None } else { connection.items.values().next() };
         client.schedule.set_cost(flow.connection, next.map(|item| item.cost));
         if connection.items.is_empty() {
             client.connections.remove(&flow.connection);
@@ -171,21 +180,21 @@ impl Schedule {
 
     /// Sets the cost of a side's next quantum; `None` if it needs no more.
     fn set_cost(&mut self, side: u32, cost: Option<u64>) {
-        let begin = self.times.remove(&side).map_or(self.now, |(begin, end)| {
-            self.order.remove(&(end, side));
-            begin
+        let start = self.times.remove(&side).map_or(self.now, |tags| {
+            self.order.remove(&(tags.finish, side));
+            tags.start
         });
-        if let Some(end) = cost.map(|cost| begin.saturating_add(cost)) {
-            self.times.insert(side, (begin, end));
-            self.order.insert((end, side));
+        if let Some(finish) = cost.map(|cost| start.saturating_add(cost)) {
+            self.times.insert(side, Tags { start, finish });
+            self.order.insert((finish, side));
         }
     }
 
     /// Charges the first side for its quantum. [`Schedule::set_cost`] must follow.
     fn serve_first(&mut self) {
-        if let Some(&(end, side)) = self.order.first() {
-            self.now = self.now.max(end);
-            self.times.insert(side, (end, end));
+        if let Some(&(finish, side)) = self.order.first() {
+            self.now = self.now.max(finish);
+            self.times.insert(side, Tags { start: finish, finish });
         }
     }
 }

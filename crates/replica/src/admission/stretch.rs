@@ -1,37 +1,44 @@
-//! Stretches the window over the time for which writes only wait for the network and the disks.
+//! Sizes the admission window by the bandwidth-delay product (BDP), much as BBR sizes a congestion
+//! window.
 //!
-//! A window that is worth [`WINDOW_TIME`] of a member's work would leave the member idle over a longer link. So it grows with the
-//! *delay*, which is the time from a write's hand-over until its result, less the time for which apply has worked meanwhile.
+//! The minimum window holds [`WINDOW_TIME`] of work at a member's nominal bandwidth, so a longer
+//! delay would leave the member idle. The *delay* is the time from proposing a write to its result,
+//! minus the time spent in apply meanwhile. It is sampled with one probe write at a time, and
+//! passed through a windowed minimum filter.
 //!
-//! Writes also wait for each other, on a thin link or at a busy disk. A larger window would only make that queue longer, and no
-//! other client could overtake in it. So only a write that was sent within the plain window can raise the delay, and the window
-//! holds no more than the member has been seen to carry in [`DELAYS_QUEUED`] delays.
+//! Samples also include queueing delay, on a low-bandwidth link or at a busy disk. A larger window
+//! would only lengthen that queue (bufferbloat), in which no other client can get ahead. So only a
+//! probe sent within the minimum window can raise the estimate, and the window is capped at the
+//! measured delivery rate times [`WINDOW_GAIN`] delays.
 
 use std::time::Duration;
 
 use super::window::WINDOW_TIME;
 use super::{Member, Time};
 
-/// The delay is the shortest of a period of at least this length, so that a short stall does not raise it.
+/// The minimum filter spans at least this period, so that a short stall does not raise the
+/// estimate.
 const PERIOD: Duration = Duration::from_secs(1);
-/// How many delays a write may take in a stretched window. It often takes two without a queue, because it must wait for the sync
-/// that is running.
-const DELAYS_QUEUED: u32 = 4;
-/// A delay is trusted for this time and for [`DELAYS_TRUSTED`] delays. Then the window is plain until it has been measured again.
-const TRUSTED: Duration = Duration::from_secs(10);
-const DELAYS_TRUSTED: u32 = 32;
-/// A window takes at most this part of the memory for writes, and at most [`WINDOWS_MAX`] plain windows.
+/// The cap on the window, in multiples of delivery rate times delay. Even without queueing a write
+/// often takes two delays, because it waits for the fsync in progress.
+const WINDOW_GAIN: u32 = 4;
+/// An estimate expires after this time plus [`ESTIMATE_TTL_DELAYS`] delays. The window then falls
+/// back to its minimum until the delay is measured again.
+const ESTIMATE_TTL: Duration = Duration::from_secs(10);
+const ESTIMATE_TTL_DELAYS: u32 = 32;
+/// The window is at most the write memory limit divided by this, and at most [`WINDOWS_MAX`]
+/// minimum windows.
 const MEMORY_PARTS: u64 = 4;
 const WINDOWS_MAX: u64 = 32;
 
-/// The measurements of one thread.
+/// The BDP estimator of one thread.
 #[derive(Debug)]
 pub(super) struct Stretch<T> {
     probe: Option<Probe<T>>,
-    path: Option<Path<T>>,
-    /// When the last result has come.
-    heard_at: Option<T>,
-    /// When the first write after that result was handed over.
+    estimate: Option<Estimate<T>>,
+    /// When the last result arrived.
+    last_result_at: Option<T>,
+    /// When the first write after that result was proposed.
     unanswered_since: Option<T>,
 }
 
@@ -42,25 +49,26 @@ struct Probe<T> {
     sent: T,
     /// [`Member::apply_time`] at that time.
     apply_time: Duration,
-    /// The part of the window that it and the writes before it have taken.
-    load: u64,
+    /// The cost in flight when it was sent, including its own.
+    in_flight: u64,
 }
 
-/// What the probes have shown.
+/// The estimated delay, and the resulting window.
 #[derive(Debug)]
-struct Path<T> {
+struct Estimate<T> {
     delay: Duration,
-    /// The shortest delay of the present period, and when that period ends.
-    period: (Duration, T),
-    /// When a probe within the plain window has last come back.
+    /// The minimum sample of the current filter period.
+    period_min: Duration,
+    period_end: T,
+    /// When a probe sent within the minimum window last completed.
     measured_at: T,
-    /// The size that the window may have.
+    /// The target window size.
     size: u64,
 }
 
 impl<T> Default for Stretch<T> {
     fn default() -> Self {
-        Self { probe: None, path: None, heard_at: None, unanswered_since: None }
+        Self { probe: None, estimate: None, last_result_at: None, unanswered_since: None }
     }
 }
 
@@ -72,28 +80,30 @@ impl<T: Time> Stretch<T> {
             // More writes would only pile up before a member that has stalled.
             return member.window();
         }
-        let path = self.path.as_ref();
-        let trusted = path.filter(|it| now < it.measured_at + TRUSTED + it.delay * DELAYS_TRUSTED);
-        // Without recent results, the wait for the first one shows that the delay is at least so long.
-        let is_silent =
-            self.heard_at.is_none_or(|at| now >= at + PERIOD) && member.unapplied() == 0;
-        let by_silence = if is_silent { worth(waited, member) } else { 0 };
-        by_silence.max(trusted.map_or(0, |it| it.size)).max(member.window())
+        let estimate = self.estimate.as_ref();
+        let fresh = estimate
+            .filter(|it| now < it.measured_at + ESTIMATE_TTL + it.delay * ESTIMATE_TTL_DELAYS);
+        // At startup or after an idle period, the wait for the first result is a lower bound on the
+        // delay.
+        let is_startup =
+            self.last_result_at.is_none_or(|at| now >= at + PERIOD) && member.unapplied() == 0;
+        let startup_window = if is_startup { bandwidth_delay_product(waited, member) } else { 0 };
+        startup_window.max(fresh.map_or(0, |it| it.size)).max(member.window())
     }
 
-    /// Whether the next write that is handed over should be timed.
+    /// Whether the next write that is proposed should be timed.
     #[inline]
     pub(super) fn wants_probe(&self) -> bool {
         self.probe.is_none()
     }
 
-    /// Begins to time a write, with which `load` of the window is in use.
+    /// Starts timing a write. `in_flight` includes its cost.
     #[inline]
-    pub(super) fn begin_probe(&mut self, id: u64, load: u64, member: &impl Member, now: T) {
-        self.probe = Some(Probe { id, sent: now, apply_time: member.apply_time(), load });
+    pub(super) fn begin_probe(&mut self, id: u64, in_flight: u64, member: &impl Member, now: T) {
+        self.probe = Some(Probe { id, sent: now, apply_time: member.apply_time(), in_flight });
     }
 
-    /// Notes that writes are handed over.
+    /// Records that writes were proposed.
     #[inline]
     pub(super) fn on_sent(&mut self, now: T) {
         self.unanswered_since.get_or_insert(now);
@@ -105,55 +115,71 @@ impl<T: Time> Stretch<T> {
         self.probe.take_if(|probe| probe.id == id);
     }
 
-    /// Notes that a write is applied.
+    /// Records that a write is applied.
     #[inline]
     pub(super) fn on_result(&mut self, id: u64, member: &impl Member, now: T) {
-        self.heard_at = Some(now);
+        self.last_result_at = Some(now);
         self.unanswered_since = None;
         if let Some(probe) = self.probe.take_if(|probe| probe.id == id) {
             let applying = member.apply_time().saturating_sub(probe.apply_time);
-            self.measure((now - probe.sent).saturating_sub(applying), probe.load, member, now);
+            self.measure((now - probe.sent).saturating_sub(applying), probe.in_flight, member, now);
         }
     }
 
-    /// Takes the time that a probe has waited.
-    fn measure(&mut self, waited: Duration, load: u64, member: &impl Member, now: T) {
-        let plain = member.window();
-        if load <= plain {
-            self.measure_delay(waited, load > plain / 2, now);
+    /// Updates the estimate with a probe's delay sample.
+    fn measure(&mut self, waited: Duration, in_flight: u64, member: &impl Member, now: T) {
+        let min_window = member.window();
+        if in_flight <= min_window {
+            self.measure_delay(waited, in_flight > min_window / 2, now);
         }
-        let Some(path) = &mut self.path else { return };
-        path.delay = path.delay.min(waited);
-        let size = if path.delay <= WINDOW_TIME { plain } else { worth(path.delay, member) };
-        // A light load says nothing about how much the member carries.
-        if size <= plain || load <= plain / 2 {
-            path.size = size;
+        let Some(estimate) = &mut self.estimate else { return };
+        estimate.delay = estimate.delay.min(waited);
+        let size = if estimate.delay <= WINDOW_TIME {
+            min_window
+        } else {
+            bandwidth_delay_product(estimate.delay, member)
+        };
+        // An application-limited sample says nothing about the delivery rate.
+        if size <= min_window || in_flight <= min_window / 2 {
+            estimate.size = size;
             return;
         }
-        let carried = scale(load, path.delay * DELAYS_QUEUED, waited);
-        path.size = size.min(if load <= plain { carried.max(path.size) } else { carried });
+        let delivery_limit = scale(in_flight, estimate.delay * WINDOW_GAIN, waited);
+        estimate.size = size.min(if in_flight <= min_window {
+            delivery_limit.max(estimate.size)
+        } else {
+            delivery_limit
+        });
     }
 
     fn measure_delay(&mut self, waited: Duration, is_loaded: bool, now: T) {
-        let period = (waited, now + PERIOD);
-        let path =
-            self.path.get_or_insert(Path { delay: waited, period, measured_at: now, size: 0 });
-        let (shortest, end) = path.period;
-        path.measured_at = now;
+        let period_end = now + PERIOD;
+        let estimate = self.estimate.get_or_insert(Estimate {
+            delay: waited,
+            period_min: waited,
+            period_end,
+            measured_at: now,
+            size: 0,
+        });
+        let (shortest, end) = (estimate.period_min, estimate.period_end);
+        estimate.measured_at = now;
         if now < end {
-            path.period.0 = shortest.min(waited);
+            estimate.period_min = shortest.min(waited);
         } else {
-            let found = if now < end + PERIOD { shortest } else { waited };
-            // This window and those of other threads and members explain a wait of this length.
-            let is_queue = is_loaded && found <= path.delay.max(WINDOW_TIME) * (DELAYS_QUEUED + 1);
-            path.delay = if is_queue { path.delay.min(found) } else { found };
-            path.period = period;
+            let sample = if now < end + PERIOD { shortest } else { waited };
+            // A sample this short may be queueing delay, caused by this window and those of other
+            // threads and members.
+            let is_queue =
+                is_loaded && sample <= estimate.delay.max(WINDOW_TIME) * (WINDOW_GAIN + 1);
+            estimate.delay = if is_queue { estimate.delay.min(sample) } else { sample };
+            estimate.period_min = waited;
+            estimate.period_end = period_end;
         }
     }
 }
 
-/// The size of a window that keeps a member at work for this time, as far as its memory allows.
-fn worth(delay: Duration, member: &impl Member) -> u64 {
+/// The member's nominal bandwidth times `delay`, capped by its memory limit and by [`WINDOWS_MAX`].
+fn bandwidth_delay_product(delay: Duration, member: &impl Member) -> u64 {
     let max = (member.memory_max() as u64 / MEMORY_PARTS).min(member.window() * WINDOWS_MAX);
     scale(member.window(), delay, WINDOW_TIME).min(max)
 }

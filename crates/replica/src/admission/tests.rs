@@ -60,7 +60,7 @@ struct State {
 }
 
 impl Default for State {
-    /// A member whose memory leaves the window no room to stretch.
+    /// A member whose memory limit keeps the window at its minimum.
     fn default() -> Self {
         let memory_max = 4 * WINDOW as usize;
         Self { is_leaderless: false, apply_time: Duration::ZERO, memory_max, used: Rc::default() }
@@ -114,13 +114,13 @@ impl Door {
         self.admission.add(id, call, "", false, &self.state, self.now)
     }
 
-    /// Adds writes, and ends the turn.
+    /// Adds writes, and ends the event loop iteration.
     fn put(&mut self, ids: impl Iterator<Item = u64>, connection: u32, bytes: usize) -> Vec<u64> {
         ids.for_each(|id| self.try_put(id, connection, bytes).expect("memory"));
         self.end_turn()
     }
 
-    /// The ids that are handed over.
+    /// The IDs that are proposed.
     fn end_turn(&mut self) -> Vec<u64> {
         let changes = self.admission.admit_waiting(&self.state, self.now);
         let batch = self.admission.take_batch(&self.state, self.now);

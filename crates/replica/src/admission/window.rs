@@ -1,7 +1,8 @@
 //! Accounts for the writes in flight.
 //!
-//! A write costs its bytes. One that visits a range of keys also costs the time that such writes of its connection have taken in apply.
-//! Until the connection has shown that time, only a range that is long in this member's store is assumed to take any.
+//! A write costs its bytes. A write over a key range also costs the apply time measured for such
+//! writes on its connection. Until there is a measurement, only a range with many keys in this
+//! member's store is assumed to take any time.
 
 use std::collections::hash_map::Entry;
 use std::time::Duration;
@@ -13,34 +14,35 @@ use super::fair_queue::FairQueue;
 use super::{Call, Flow, Member, Reach, Time, WINDOW};
 use crate::UNAPPLIED_MAX;
 
-/// The plain window shrinks by one for this many bytes by which the database's file is behind. A stretched one shrinks in
-/// proportion. Small writes go on: the same fraction of the window always stays.
+/// The minimum window shrinks by one for this many bytes not yet written to the database file. A
+/// larger window shrinks in proportion. A fixed fraction always stays open, so that small writes
+/// proceed.
 const SHRINK_RATIO: u64 = 16;
 /// What a write costs besides its bytes.
 const BASE_COST: u64 = 512;
 /// What a microsecond in apply costs: about the bytes that a member stores in that time.
 const MICROSECOND_COST: u64 = 256;
-/// The time for which the plain window keeps a member at work: about 8 ms.
+/// How long the minimum window keeps a member busy: about 8 ms.
 pub(super) const WINDOW_TIME: Duration = Duration::from_micros(WINDOW / MICROSECOND_COST);
-/// The time in apply that is assumed for a long range, unless its connection has shown another.
+/// The assumed apply time of a long range, until one is measured for its connection.
 const LONG_RANGE_TIME: Duration = Duration::from_millis(1);
 /// How long the time of a connection's last range is remembered.
 const APPLY_TIME_KEPT: Duration = Duration::from_secs(10);
 /// How many urgent writes may be in flight besides the window. Further ones wait like others.
 const URGENT_MAX: usize = 256;
 
-/// What a write has been given.
+/// The capacity that a write holds.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Grant {
-    /// Nothing: it waits, or is a change of the members.
+    /// Nothing: it waits, or is a membership change.
     None,
     /// This much of the window.
     Window(u32),
     /// The same, for a write with a long range.
     LongRange(u32),
-    /// A place among the urgent writes.
+    /// One of the slots for urgent writes.
     Urgent,
-    /// It is in doubt, and counts with this much against its own connection.
+    /// It is in doubt, and this much is charged to its own connection.
     Doubted(u32),
 }
 
@@ -52,8 +54,9 @@ pub(super) struct Window<T> {
     long_ranges: u64,
     urgent: usize,
     pub(super) queue: FairQueue,
-    /// The weight of each connection's writes in doubt. They may be waiting in an overloaded leader, so a connection with more
-    /// than a whole window of them gets no further quantum. One broken connection to the leader loses at most that much.
+    /// The weight of each connection's writes in doubt. They may be waiting in an overloaded
+    /// leader, so a connection with more than a whole window of them gets no further quantum. One
+    /// broken connection to the leader loses at most that much.
     doubted: FxHashMap<Flow, u64>,
     /// How long the ranges of each connection take to apply, and when one was last applied.
     apply_times: FxHashMap<Flow, (Duration, T)>,
@@ -79,19 +82,24 @@ impl<T: Time> Window<T> {
         self.in_flight
     }
 
-    /// The cost of a call's write, by what is known now.
+    /// The current cost estimate for a write.
     #[inline]
     pub(super) fn cost(&self, call: &impl Call) -> u64 {
-        let shown = || self.apply_times.get(&call.flow()).map(|(time, _)| *time);
-        let time = match call.reach() {
+        let measured = || self.apply_times.get(&call.flow()).map(|(time, _)| *time);
+        let mut reach = call.reach();
+        if known_bug!("window-ignores-latency") && reach == Reach::ShortRange {
+            reach = Reach::LongRange;
+        }
+        let time = match reach {
             Reach::Keys => Duration::ZERO,
-            Reach::ShortRange if !known_bug!("few-locks") => shown().unwrap_or_default(),
-            Reach::ShortRange | Reach::LongRange => shown().unwrap_or(LONG_RANGE_TIME),
+            Reach::ShortRange => measured().unwrap_or_default(),
+            Reach::LongRange => measured().unwrap_or(LONG_RANGE_TIME),
         };
         BASE_COST + call.data().len() as u64 + time.as_micros() as u64 * MICROSECOND_COST
     }
 
-    /// Lets a write go at once if there is a leader, and the write is urgent, or the plain window has room and no other waits.
+    /// Admits a write at once if there is a leader, and either the write is urgent, or nothing is
+    /// queued and it fits the minimum window.
     #[inline]
     pub(super) fn admit(
         &mut self,
@@ -130,8 +138,9 @@ impl<T: Time> Window<T> {
         Grant::LongRange(weight as u32)
     }
 
-    /// How much of a window of the size `full` is in use, as a write of this reach finds it. Long ranges may run for seconds, and
-    /// the window may have shrunk meanwhile. So they take no more from other writes than two of the most costly do.
+    /// How much of a window of the size `full` is in use, as a write of this reach finds it. Long
+    /// ranges may run for seconds, and the window may have shrunk meanwhile. So they take no more
+    /// from other writes than two of the most costly do.
     #[inline]
     fn used_for(&self, reach: Reach, full: u64) -> u64 {
         if self.long_ranges == 0 || reach == Reach::LongRange {
@@ -140,7 +149,8 @@ impl<T: Time> Window<T> {
         self.in_flight - self.long_ranges.saturating_sub(2 * weight(full, full))
     }
 
-    /// The id of the next queued write for which a window of the size `full` has room. `call_of` finds the call of an id.
+    /// The ID of the next queued write that fits a window of size `full`. `call_of` looks up the
+    /// RPC for an ID.
     pub(super) fn dequeue<'a, C: Call + 'a>(
         &mut self,
         full: u64,
@@ -154,7 +164,7 @@ impl<T: Time> Window<T> {
             }
             self.queue.pause_first();
         };
-        // The connection may have shown the time of its ranges while this write has waited.
+        // The connection's apply time may have been measured while this write was queued.
         let weight = weight(self.cost(call), full);
         if self.used_for(call.reach(), full) + weight > open_part(full, member) {
             return None;
@@ -162,7 +172,7 @@ impl<T: Time> Window<T> {
         Some((self.queue.pop()?.id, self.occupy(weight, call.reach())))
     }
 
-    /// Takes back what a write of this connection was given.
+    /// Releases the grant of a write on this connection.
     #[inline]
     pub(super) fn release(&mut self, grant: Grant, connection: Flow) {
         match grant {
@@ -177,7 +187,7 @@ impl<T: Time> Window<T> {
         }
     }
 
-    /// Takes back what a write in flight was given, and counts it against its connection instead.
+    /// Releases the grant of an in-flight write, and charges it to its connection instead.
     pub(super) fn doubt(&mut self, grant: Grant, connection: Flow) -> Grant {
         self.release(grant, connection);
         let weight = match grant {
@@ -204,7 +214,8 @@ impl<T: Time> Window<T> {
         self.apply_times.get(&connection).is_some_and(|(time, _)| *time >= LONG_RANGE_TIME)
     }
 
-    /// Notes how long a write with a range took to apply. One quick write does not make up for slow ones.
+    /// Records how long a write with a range took to apply. One quick write does not make up for
+    /// slow ones.
     pub(super) fn on_range_applied(&mut self, connection: Flow, took: Duration, now: T) {
         let (time, at) = self.apply_times.entry(connection).or_insert((took, now));
         *time = (*time * 3 + took) / 4;
@@ -221,7 +232,8 @@ impl<T: Time> Window<T> {
     }
 }
 
-/// How much of a window of the size `full` a write takes. Two of the most costly writes leave room for small ones.
+/// How much of a window of the size `full` a write takes. Two of the most costly writes leave room
+/// for small ones.
 #[inline]
 fn weight(cost: u64, full: u64) -> u64 {
     cost.min(full * 3 / 8)

@@ -10,7 +10,7 @@ use platform::{Disk, File, Open};
 use crate::{DIR_MODE, FILE_MODE};
 
 const JOURNAL: &str = "self-heal";
-/// How much of a small file is read. A longer one is damaged.
+/// How much of a small file is read. A longer one is corrupted.
 const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The files of a member.
@@ -18,9 +18,9 @@ const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 pub struct Files<D> {
     /// The disk.
     pub disk: D,
-    /// The folder `member` in the data directory.
+    /// The directory `member` in the data directory.
     pub member_dir: PathBuf,
-    /// The directory of the log.
+    /// The directory of the WAL.
     pub wal_dir: PathBuf,
 }
 
@@ -43,8 +43,8 @@ impl<D: Disk> Files<D> {
         self.member_dir.join("takeover")
     }
 
-    /// Whether the member has ever accepted a takeover. A data directory that cannot be examined
-    /// fails later in the start, with etcd's error.
+    /// Whether the member has ever accepted a failover. A data directory that cannot be examined
+    /// fails later during startup, with etcd's error.
     pub(crate) fn has_takeover(&self) -> bool {
         self.disk.exists(&self.takeover_path()).unwrap_or(false)
     }
@@ -53,12 +53,12 @@ impl<D: Disk> Files<D> {
         wal::exists(&self.disk, &self.wal_dir).map_err(io::Error::other)
     }
 
-    /// Reads a small file in the folder `member`, if it exists.
+    /// Reads a small file in the directory `member`, if it exists.
     pub(crate) fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         if !self.disk.exists(path)? {
             return Ok(None);
         }
-        // The process that wrote it may have ended before it synced the name.
+        // The process that wrote it may have exited before it fsynced the directory.
         self.disk.sync_dir(&self.member_dir)?;
         let file = self.disk.open(path, Open::Read)?;
         let mut bytes = vec![0; file.len()?.min(SMALL_FILE_BYTES_MAX) as usize];
@@ -66,7 +66,7 @@ impl<D: Disk> Files<D> {
         Ok(Some(bytes))
     }
 
-    /// Replaces a file in the folder `member` atomically and durably.
+    /// Replaces a file in the directory `member` atomically and durably.
     pub(crate) fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let temporary = path.with_extension("tmp");
         let file = self.disk.open(&temporary, Open::Truncate(FILE_MODE))?;
@@ -76,7 +76,7 @@ impl<D: Disk> Files<D> {
         self.disk.sync_dir(&self.member_dir)
     }
 
-    /// Creates a folder and its missing parents, durably.
+    /// Creates a directory and its missing parents, durably.
     pub(crate) fn make_dir(&self, dir: &Path) -> io::Result<()> {
         let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
         let parent = parent.unwrap_or(Path::new("."));

@@ -1,4 +1,5 @@
-//! The first start of a member, whose log is empty: it founds a cluster with others, or joins one that runs.
+//! The first start of a member, whose WAL is empty: it bootstraps a cluster with others, or joins
+//! an existing one.
 
 use cluster::{Cluster, Member};
 use platform::Disk;
@@ -8,10 +9,10 @@ use wal::Metadata;
 use super::{Error, Loaded, Opened, Start, others};
 use crate::Boot;
 
-/// How a member without a log begins.
+/// How a member without a WAL starts.
 #[derive(Debug)]
 pub struct Beginning {
-    /// Its id, and that of the cluster.
+    /// Its ID, and that of the cluster.
     pub ids: Metadata,
     /// [`Boot::New`] or [`Boot::Join`].
     pub boot: Boot,
@@ -20,7 +21,7 @@ pub struct Beginning {
 }
 
 impl Beginning {
-    /// The member `local` founds this cluster.
+    /// The member `local` bootstraps this cluster.
     pub fn found(cluster: &Cluster, local: u64) -> Self {
         let founder = |member: &Member| Peer { id: member.id, context: member.to_json().into() };
         let boot = Boot::New(cluster.members().map(founder).collect());
@@ -33,7 +34,7 @@ impl Beginning {
         Self { ids, boot: Boot::Join, peers: others(cluster, local) }
     }
 
-    /// The beginning that self-healing has decided on. `None` if the flags decide.
+    /// How self-healing has decided to start the member. `None` if the flags decide.
     pub fn admitted(start: &Start) -> Option<Self> {
         let Start::Successor(cluster) = start else { return None };
         Some(Self::join(cluster, cluster.local_id()))
@@ -41,11 +42,13 @@ impl Beginning {
 }
 
 impl<D: Disk> Opened<D> {
-    /// Starts a member for which [`Opened::read_log`] has found no state. A first start that has ended before anything was in the log
-    /// is repeated: without the entries that add the founders, none of them could ever be elected.
+    /// Starts a member for which [`Opened::read_log`] has found no state. A first start that was
+    /// interrupted before anything was in the WAL is redone: without the entries that add the
+    /// initial members, none of them could ever be elected.
     ///
     /// # Errors
-    /// If the ids are not those of the log, or not those that self-healing has admitted, or if the disk fails.
+    /// If the IDs are not those of the WAL, or not those that self-healing has admitted, or if the
+    /// disk fails.
     pub fn begin(self, beginning: Beginning, start: &Start) -> Result<Loaded<D>, Error> {
         let Beginning { ids, boot, peers } = beginning;
         if let Start::First(listed) = start

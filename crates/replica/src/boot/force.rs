@@ -1,12 +1,13 @@
-//! `--force-new-cluster`: one member forms a new cluster alone, with the data that it has.
+//! `--force-new-cluster`: turns a member into a single-member cluster, with the data that it has.
 //!
-//! The member commits all entries of its WAL, and appends entries that remove the other members. The commit index on disk lags
-//! behind, so any entry after it may have been acknowledged. Only an uncommitted removal of the member itself is cancelled.
+//! The member commits all entries of its WAL, and appends entries that remove the other members.
+//! The commit index on disk lags behind, so any entry after it may have been acknowledged. Only an
+//! uncommitted removal of the member itself is cancelled.
 //!
 //! DIFF(etcd): etcd drops the entries after the commit index.
 //!
-//! The start is refused if the member would then be a learner, or removed, because the new cluster would have no voter.
-//! A member that its own data does not list yet adds itself.
+//! The start is rejected if the member would then be a learner, or removed, because the new cluster
+//! would have no voter. A member that its own data does not list yet adds itself.
 //!
 //! DIFF(etcd): etcd does not refuse. It changes the WAL, and then panics at each start.
 
@@ -25,10 +26,10 @@ use wal::snap::Snapshotter;
 use super::Files;
 use super::restart::{State, newer_database};
 
-/// The peer URL of a member that its own log does not know, as in etcd.
+/// The peer URL of a member that its own WAL does not know, as in etcd.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
-/// Why no new cluster can be formed from a log.
+/// Why no new cluster can be formed from a WAL.
 #[derive(Debug, thiserror::Error)]
 pub enum ForceError {
     /// Entries that were committed or applied are missing.
@@ -36,10 +37,10 @@ pub enum ForceError {
     CommitBeyondLog {
         /// The index of the last entry that was committed or applied.
         commit: u64,
-        /// The index of the log's last entry.
+        /// The index of the WAL's last entry.
         last: u64,
     },
-    /// A change of the members is malformed.
+    /// A membership change is malformed.
     #[error("entry {index} of the log can't be decoded: {source}")]
     Undecodable {
         /// The index of its entry.
@@ -47,12 +48,12 @@ pub enum ForceError {
         /// What is wrong with it.
         source: raft::DecodeError,
     },
-    /// The member has no vote.
+    /// The member is a learner.
     #[error(
         "--force-new-cluster needs a voter, but this member is a standby or another learner. Remove the flag. If no voter is left, start this member with --standby, and run `etcdctl standby takeover`"
     )]
     Learner,
-    /// The member's id cannot be used again.
+    /// The member's ID cannot be used again.
     #[error(
         "--force-new-cluster needs a voter, but this member was removed from its cluster. Force one that is still a voter, or restore this member's file member/snap/db with `etcdutl snapshot restore --skip-hash-check`"
     )]
@@ -64,7 +65,7 @@ pub enum ForceError {
     NoData,
 }
 
-/// What must be written to the log before the member may go on alone.
+/// What must be written to the WAL before the member may run as a single-member cluster.
 #[derive(Debug)]
 pub struct Forced {
     hard_state: HardState,
@@ -77,7 +78,7 @@ pub struct Forced {
 }
 
 impl Forced {
-    /// The index of the last entry, up to which the new log is committed.
+    /// The index of the last entry, up to which the new WAL is committed.
     #[must_use]
     pub fn commit(&self) -> u64 {
         self.hard_state.commit
@@ -89,8 +90,8 @@ impl Forced {
         self.uncommitted
     }
 
-    /// Writes the changes to the log. Must be called when nothing else can refuse the start, because afterwards the
-    /// member can't return to the old cluster.
+    /// Writes the changes to the WAL. Must be called after all other startup checks, because
+    /// afterwards the member can't return to the old cluster.
     ///
     /// # Errors
     /// If the disk fails.
@@ -103,13 +104,15 @@ impl Forced {
     }
 }
 
-/// Tells whether a forced start is refused, without changing a file. Files that cannot be read now are left to the start itself.
+/// Checks whether a forced start would be rejected, without changing a file. Unreadable files are
+/// left for startup to report.
 ///
 /// # Errors
 /// See [`ForceError`].
 pub fn check_force<D: Disk>(files: &Files<D>) -> Result<(), ForceError> {
     let Some(mut state) = read_state(files) else { return Ok(()) };
-    // A standby that follows a takeover begins without data, and would serve an empty cluster under the new id.
+    // A standby that follows a failover begins without data, and would serve an empty cluster under
+    // the new ID.
     if force_new_cluster(&mut state)?.adds_member && files.has_takeover() {
         return Err(ForceError::NoData);
     }
@@ -192,7 +195,8 @@ fn cancel_removal(local: u64, entries: &mut [Entry], commit: u64) -> usize {
     unchanged
 }
 
-/// The members once these entries are applied. An addition that apply will refuse counts, too, which only leads to a needless removal.
+/// The members once these entries are applied. An addition that apply will refuse counts, too,
+/// which only leads to a needless removal.
 fn members_after<'a>(
     cluster: &Cluster,
     entries: impl Iterator<Item = &'a Entry>,
@@ -232,7 +236,7 @@ fn removals(members: &BTreeMap<u64, Member>, local: u64) -> Result<Vec<ConfChang
     match members.get(&local) {
         Some(member) if member.is_learner => return Err(ForceError::Learner),
         Some(_) => {}
-        // Apply would refuse the addition.
+        // Apply would reject the addition.
         None if members.values().any(has_default_url) => return Err(ForceError::NoData),
         None => {
             // This comes first, because a configuration is never empty.

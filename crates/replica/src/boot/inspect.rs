@@ -1,4 +1,4 @@
-//! Compares the WAL with the database before a start changes any file.
+//! Compares the WAL with the database before startup changes any file.
 //!
 //! DIFF(etcd): etcd serves from the database of another cluster.
 
@@ -13,7 +13,7 @@ use super::restart::newer_database;
 use super::{Error, Files, Opened, Options};
 use crate::pairing::{Database, Older};
 
-/// A WAL that fits the database; the argument of [`Opened::open_log`].
+/// A WAL that matches the database; the argument of [`Opened::open_log`].
 #[derive(Debug)]
 pub struct Inspection {
     /// The newest snapshot.
@@ -91,7 +91,8 @@ impl<D: Disk> Opened<D> {
     }
 }
 
-/// Whether a start will refuse the database as that of another cluster. Other failures are left to the start.
+/// Whether startup will reject the database as that of another cluster. Other failures are left for
+/// startup to report.
 pub(crate) fn has_foreign_database<D: Disk>(files: &Files<D>) -> bool {
     // Opening would create a database that is missing.
     if !files.disk.exists(&files.database_path()).unwrap_or(false) {

@@ -1,7 +1,7 @@
 //! Applies the WAL to a database that is older than the newest snapshot.
 //!
-//! The entries go to a copy, which then replaces the database. So a crash leaves either the old file, for which the proof still
-//! holds, or an ordinary data directory.
+//! The entries go to a copy, which then replaces the database. So a crash leaves either the old
+//! file, for which the proof still holds, or an ordinary data directory.
 //!
 //! DIFF(etcd): etcd panics on such a database.
 
@@ -18,9 +18,9 @@ use wal::SnapshotRecord;
 use super::{Error, Opened};
 use crate::{FILE_MODE, pairing};
 
-/// The most entries in one commit.
+/// The maximum number of entries in one commit.
 const BATCH_ENTRIES: usize = 1000;
-/// The most bytes of rows in one transaction of the copy.
+/// The maximum number of bytes of records in one transaction of the copy.
 const COPY_BYTES: usize = 16 << 20;
 
 impl<D: Disk> Opened<D> {
@@ -43,7 +43,7 @@ impl<D: Disk> Opened<D> {
         Ok(())
     }
 
-    /// The copy is synced when it is installed.
+    /// The copy is fsynced when it is installed.
     fn copy_to(&self, path: &Path) -> Result<(), Error> {
         let disk = &self.files.disk;
         let file = disk.open(path, Open::Truncate(FILE_MODE));
@@ -83,10 +83,11 @@ impl<D: Disk> Opened<D> {
     }
 }
 
-/// Applies and commits the entries that follow the consistent index of a database on which no member runs.
+/// Applies and commits the entries that follow the consistent index of a database on which no
+/// member runs.
 ///
 /// # Errors
-/// If the database is damaged, or the disk fails.
+/// If the database is corrupted, or the disk fails.
 pub fn apply_entries<D: Disk>(
     backend: Backend,
     committer: &mut Committer<D>,

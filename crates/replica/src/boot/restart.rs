@@ -1,4 +1,4 @@
-//! The start of a member that has run before.
+//! Restarts a member that has run before.
 
 use std::path::PathBuf;
 
@@ -17,13 +17,13 @@ use crate::Boot;
 /// The state of a member that has been started before.
 #[derive(Debug)]
 pub struct State {
-    /// Whether the last snapshot or the log has keys of the API v2, which are not kept.
+    /// Whether the last snapshot or the WAL has v2 API keys, which are not kept.
     pub has_v2_keys: bool,
-    /// The members at the last applied entry, with the ids from the log.
+    /// The members at the last applied entry, with the IDs from the WAL.
     pub cluster: Cluster,
-    /// Corrections of member rows that an old release had stored wrongly.
+    /// Corrections of member records that an old release had stored wrongly.
     pub corrections: Vec<Correction>,
-    /// The last hard state in the log.
+    /// The last hard state in the WAL.
     pub hard_state: HardState,
     /// The last entry that the newest snapshot covers.
     pub(super) snapshot: EntryId,
@@ -43,8 +43,9 @@ impl<D: Disk> Opened<D> {
         self.open_log(inspection, apply::Options::default())
     }
 
-    /// Opens the WAL at its newest snapshot, and brings an older database up to that snapshot. `options` are used for a replay.
-    /// Returns `None` if the first start has ended before its first entry was on disk.
+    /// Opens the WAL at its newest snapshot, and brings an older database up to that snapshot.
+    /// `options` are used for a replay. Returns `None` if the first start has ended before its
+    /// first entry was on disk.
     ///
     /// # Errors
     /// See [`Error`].
@@ -55,7 +56,8 @@ impl<D: Disk> Opened<D> {
     ) -> Result<Option<State>, Error> {
         let Inspection { record, catch_up } = inspection;
         let disk = self.files.disk.clone();
-        // Opening syncs the log. A killed process may have left the record unsynced, and the database must not get ahead of it.
+        // Opening fsyncs the WAL. A killed process may have left the record unsynced, and the
+        // database must not get ahead of it.
         let (log, replay) = Wal::open(disk, &self.files.wal_dir, &record, self.options.log)?;
         match catch_up {
             CatchUp::NotNeeded => {}
@@ -124,7 +126,7 @@ pub(super) fn newer_database<D: Disk>(
     snapshotter: &Snapshotter<D>,
     record: &SnapshotRecord,
 ) -> Result<Option<PathBuf>, wal::Error> {
-    if known_bug!("13922") {
+    if known_bug!("restart-keeps-old-database") {
         return Ok(None);
     }
     if backend.consistent_index().index >= record.index {
@@ -134,7 +136,8 @@ pub(super) fn newer_database<D: Disk>(
 }
 
 impl State {
-    /// Changes the database only in memory. The `.snap` files are only used to correct the members in databases of old releases.
+    /// Changes the database only in memory. The `.snap` files are only used to correct the members
+    /// in databases of old releases.
     pub(super) fn restore<D: Disk>(
         backend: &mut Backend,
         snapshotter: &Snapshotter<D>,
@@ -162,8 +165,8 @@ impl State {
     }
 }
 
-/// Sets the database's storage version to that of the cluster. etcd writes it some time after the cluster's version,
-/// and may have stopped in between.
+/// Sets the database's storage version to that of the cluster. etcd writes it some time after the
+/// cluster's version, and may have stopped in between.
 fn follow_cluster_version(
     cluster: &Cluster,
     backend: &mut Backend,
@@ -177,8 +180,9 @@ fn follow_cluster_version(
     Ok(())
 }
 
-/// The members at the last applied entry, according to the snapshot and the log. `None` if it is unknown who was a member
-/// when the snapshot was taken: releases before 3.5 store this only in the `.snap` file.
+/// The members at the last applied entry, according to the snapshot and the WAL. `None` if it is
+/// unknown who was a member when the snapshot was taken: releases before 3.5 store this only in the
+/// `.snap` file.
 fn logged_members<D: Disk>(
     snapshotter: &Snapshotter<D>,
     record: &SnapshotRecord,

@@ -11,10 +11,11 @@ pub enum Start {
     Forced,
     /// On its data, without checking the pages, because it cannot be replaced for this reason.
     Damaged(String),
-    /// For the first time, as a founder.
+    /// For the first time, as an initial member.
     Founder,
-    /// For the first time, and only under this id.
+    /// For the first time, and only under this ID.
     First(u64),
-    /// As the local member of this cluster, with data from the others. The flags about the initial cluster do not count.
+    /// As the local member of this cluster, with data from the others. The flags about the initial
+    /// cluster do not count.
     Successor(Cluster),
 }

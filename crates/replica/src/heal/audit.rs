@@ -1,4 +1,5 @@
-//! An audit checks the pages of a member's database, and compares its hashes with those of the voters.
+//! The periodic hash check, which verifies a member's database pages and compares its hashes with
+//! those of the voters.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +11,14 @@ use super::witness::{Claim, Relation};
 use super::{PeerHash, Testimony, Witness, check_pages};
 use crate::to_hash;
 
-/// This member's part of an audit: its hashes at these revisions, as far as it still has them.
+/// The local part of a hash check: this member's hashes at those of the revisions that it still
+/// has.
 ///
 /// # Errors
-/// The first damage that was found.
+/// The first corruption that was found.
 pub fn check_database(reader: &mvcc::Reader, revisions: &[i64]) -> Result<Vec<KvHash>, String> {
-    // The mark of earlier damage can be cleared, because the checks below find any page that is still damaged.
+    // The mark of earlier corruption can be cleared, because the checks below find any page that is
+    // still corrupted.
     reader.backend().snapshot().forget_damage();
     let hashes = revisions.iter().map_while(|revision| local_hash(reader, *revision).transpose());
     let hashes = hashes.collect::<Result<_, _>>()?;
@@ -23,10 +26,11 @@ pub fn check_database(reader: &mvcc::Reader, revisions: &[i64]) -> Result<Vec<Kv
     Ok(hashes)
 }
 
-/// This member's hash at a revision; `None` if it has no comparable one, or is installing a snapshot.
+/// This member's hash at a revision; `None` if it has no comparable one, or is installing a
+/// snapshot.
 ///
 /// # Errors
-/// The damage that keeps the rows from being read.
+/// The corruption that keeps the records from being read.
 fn local_hash(reader: &mvcc::Reader, revision: i64) -> Result<Option<KvHash>, String> {
     match reader.hash_kv(revision) {
         Ok((hash, _)) if is_of_compaction_without_keys(reader, hash) => Ok(None),
@@ -38,8 +42,9 @@ fn local_hash(reader: &mvcc::Reader, revision: i64) -> Result<Option<KvHash>, St
     }
 }
 
-/// Whether this is the hash of the last compaction, and no key exists at its revision. As in etcd, such a hash can differ from the
-/// one that the same data has for the same revisions before the compaction.
+/// Whether this is the hash of the last compaction, and no key exists at its revision. As in etcd,
+/// such a hash can differ from the one that the same data has for the same revisions before the
+/// compaction.
 fn is_of_compaction_without_keys(reader: &mvcc::Reader, hash: KvHash) -> bool {
     reader.compaction_hashes().last() == Some(&hash) && has_no_keys(reader, hash.revision)
 }
@@ -55,7 +60,8 @@ fn has_no_keys(reader: &mvcc::Reader, revision: i64) -> bool {
     reader.range(&all, |_| {}).is_ok_and(|found| found.count == 0)
 }
 
-/// The result of an audit. Only voters count, because a learner has just copied the leader's data.
+/// The result of a hash check. Only voters count, because a learner has just copied the leader's
+/// data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     /// Too few voters have a comparable hash, and none of them differs.
@@ -68,12 +74,12 @@ pub enum Verdict {
     Outvoted,
     /// A majority of the voters has other data, and lacks changes of this member or may do so.
     Diverged,
-    /// The database has a damaged page, or was deleted.
+    /// The database has a corrupted page, or was deleted.
     Damaged,
 }
 
 impl Verdict {
-    /// All verdicts.
+    /// All results.
     pub const ALL: [Self; 6] = [
         Self::Unknown,
         Self::Confirmed,
@@ -97,30 +103,33 @@ impl Verdict {
     }
 }
 
-/// The findings of an audit.
+/// The findings of a hash check.
 #[derive(Clone, Debug, Default)]
 pub struct Audit {
-    /// Whether a linearizable read of this member has succeeded, so that it has caught up and knows the voters.
+    /// Whether a linearizable read of this member has succeeded, so that it has caught up and knows
+    /// the voters.
     pub is_current: bool,
-    /// This member's own testimony, from before the others were asked.
+    /// This member's own status, from before its peers were queried.
     pub own: Testimony,
-    /// The damage that [`check_database`] has found.
+    /// The corruption that [`check_database`] has found.
     pub damage: Option<String>,
     /// This member's hash for each requested revision, in order, as far as it still had them.
     pub hashes: Vec<KvHash>,
-    /// The other voters that have answered, by id.
+    /// The other voters that have responded, by ID.
     pub witnesses: BTreeMap<u64, Witness>,
 }
 
 impl Audit {
-    /// Whether a majority confirms the data. The answers of the other voters then need not be awaited.
+    /// Whether a majority confirms the data. The responses of the other voters then need not be
+    /// awaited.
     #[must_use]
     pub fn is_confirmed(&self, cluster: &Cluster) -> bool {
         let are_tables_undisputed = self.tables_verdict(cluster) <= Verdict::Confirmed;
         are_tables_undisputed && self.verdict(cluster) == Verdict::Confirmed
     }
 
-    /// The verdict of pages and hashes. It does not look at histories, and so is never [`Verdict::Diverged`].
+    /// The result from pages and hashes alone. It ignores histories, and so is never
+    /// [`Verdict::Diverged`].
     pub(super) fn verdict(&self, cluster: &Cluster) -> Verdict {
         if self.damage.is_some() {
             return Verdict::Damaged;
@@ -129,7 +138,8 @@ impl Audit {
             (0..self.hashes.len()).map(|at| majority_verdict(&self.votes(at), cluster));
         // Only the first comparison covers the present data, so the others cannot confirm it.
         let first = verdicts.next().unwrap_or(Verdict::Unknown);
-        // Tables count only against a majority: etcd 3.4 gave each member a password hash of its own.
+        // Tables count only against a majority: etcd 3.4 gave each member a password hash of its
+        // own.
         let tables = Some(self.tables_verdict(cluster)).filter(|it| *it == Verdict::Outvoted);
         let others = verdicts.chain(tables).filter(|verdict| *verdict != Verdict::Confirmed);
         match others.fold(first, Ord::max) {
@@ -146,7 +156,7 @@ impl Audit {
         }
     }
 
-    /// Whether all voters with another hash have found themselves damaged. That decides a tie.
+    /// Whether all voters with a different hash report themselves as corrupted. That breaks a tie.
     fn is_dissent_unsound(&self) -> bool {
         (0..self.hashes.len()).map(|at| self.votes(at)).all(|votes| {
             let mut dissent = votes.others.iter().filter(|(_, vote)| **vote != votes.local);
@@ -154,8 +164,8 @@ impl Audit {
         })
     }
 
-    /// Whether this is a learner that has heard all voters, and has the hash of a sound one. The damaged ones cannot be replaced
-    /// until it votes, so each would wait for the other.
+    /// Whether this is a learner that has responses from all voters, and has the hash of a healthy
+    /// one. The corrupted ones cannot be replaced until it votes, so each would wait for the other.
     fn is_deciding_learner(&self, cluster: &Cluster) -> bool {
         let votes = self.votes(0);
         let is_backed = self.agreeing().any(|(_, testimony)| testimony.is_sound);
@@ -163,13 +173,14 @@ impl Audit {
         cluster.is_local_learner() && self.is_current && is_backed && has_heard_all
     }
 
-    /// Whether this member's own hash differs from an earlier one over the same revisions. That needs no witness.
+    /// Whether this member's own hash differs from an earlier one over the same revisions. That
+    /// needs no peer.
     pub(super) fn has_changed(&self, earlier: KvHash) -> bool {
         self.hashes.iter().any(|own| to_hash(*own).contradicts(to_hash(earlier)))
     }
 
-    /// The comparable answers for the requested revision at position `at`. `None` stands for a member that has caught up and
-    /// still lacks it.
+    /// The comparable responses for the requested revision at position `at`. `None` stands for a
+    /// member that has caught up and still lacks it.
     fn votes(&self, at: usize) -> Votes<Option<u32>> {
         let local = to_hash(self.hashes[at]);
         let vote = |witness: &Witness| match witness.hashes.get(at).copied()?? {
@@ -201,8 +212,9 @@ impl Audit {
         cluster.is_quorum(self.voters(cluster).filter(|it| claim.relation(it) == of).count())
     }
 
-    /// Whether the sound voters have a quorum, but too few of them prove that they have all of this member's data. The proof of a
-    /// damaged voter is of no use, since it cannot supply that data.
+    /// Whether the healthy voters have a quorum, but too few of them prove that they have all of
+    /// this member's data. The proof of a corrupted voter is of no use, since it cannot supply that
+    /// data.
     pub(super) fn lacks_sound_proof(&self, claim: &Claim<'_>, cluster: &Cluster) -> bool {
         let sound = || self.voters(cluster).filter(|it| it.is_sound());
         let current = sound().filter(|it| it.is_current && it.hash_at_local_revision().is_some());
@@ -210,7 +222,8 @@ impl Audit {
         cluster.is_quorum(current.count()) && !cluster.is_quorum(proving.count())
     }
 
-    /// The other voters that could take this member's place: they are sound, agree with each other, and have all that it has.
+    /// The other voters that could take this member's place: they are healthy, agree with each
+    /// other, and have all that it has.
     pub(super) fn sources(&self, claim: &Claim<'_>, cluster: &Cluster) -> Vec<u64> {
         let mut groups: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for voter in cluster.voters() {
@@ -227,8 +240,8 @@ impl Audit {
         groups.into_values().max_by_key(Vec::len).unwrap_or_default()
     }
 
-    /// The voter that should lead in the place of this damaged one: a source, or else the sound voter with its revision that has
-    /// come furthest. Without a quorum there are no sources.
+    /// The voter that should lead in the place of this corrupted one: a source, or else the healthy
+    /// voter with its revision that is most up to date. Without a quorum there are no sources.
     pub(super) fn next_leader(&self, claim: &Claim<'_>, cluster: &Cluster) -> Option<u64> {
         let is_fit = |it: &Witness| it.is_sound() && it.has_any_hash();
         let voters = cluster.voters().filter_map(|it| self.witnesses.get_key_value(&it.id));
@@ -243,8 +256,8 @@ impl Audit {
         self.voters(cluster).filter(|witness| witness.conflicts_with(&self.own.history))
     }
 
-    /// Whether a voter has other data and another history. As a leader it may have added its entries to this member's, which
-    /// the history does not show if the terms have the same number.
+    /// Whether a voter has other data and another history. As a leader it may have added its
+    /// entries to this member's, which the history does not show if the terms have the same number.
     pub(super) fn has_foreign_voter(&self) -> bool {
         let local = self.hashes.first().copied().map(PeerHash::Known);
         let mut others =
@@ -264,8 +277,8 @@ impl Audit {
         cluster.voters().filter_map(|voter| self.witnesses.get(&voter.id))
     }
 
-    /// Whether the CORRUPT alarm of a member has lost its reason: no voter differs, and the member is gone or has the same
-    /// data. The id 0 stands for all voters.
+    /// Whether the CORRUPT alarm of a member no longer applies: no voter differs, and the member is
+    /// gone or has the same data. The ID 0 stands for all voters.
     pub(super) fn refutes_alarm(&self, id: u64, cluster: &Cluster) -> bool {
         let votes: Vec<_> = (0..self.hashes.len()).map(|at| self.votes(at)).collect();
         let Some(present) = votes.first() else { return false };
@@ -279,7 +292,7 @@ impl Audit {
     }
 }
 
-/// Comparable hashes: this member's, and those of others by id.
+/// Comparable hashes: this member's, and those of others by ID.
 struct Votes<T> {
     local: T,
     others: BTreeMap<u64, T>,
@@ -303,7 +316,8 @@ mod tests {
 
     use super::*;
 
-    /// The verdict of the first of `hashes`, which are id, hash and compact revision. Members 1 to 3 vote, and 4 is a learner.
+    /// The result of the first of `hashes`, which are ID, hash and compact revision. Members 1 to 3
+    /// vote, and 4 is a learner.
     fn verdict(hashes: &[(u64, u32, i64)]) -> Verdict {
         let member = |id| Member { id, is_learner: id == 4, ..Member::default() };
         let hash = |(_, hash, compact_revision)| KvHash { hash, compact_revision, revision: 9 };

@@ -1,4 +1,5 @@
-//! Decides under which id a member may start, and repairs or replaces the member if it has lost data.
+//! Startup recovery: decides under which ID a member may start, and repairs or replaces the member
+//! if it has lost data.
 
 mod first_start;
 mod join;
@@ -26,7 +27,8 @@ use super::vacancy::Vacancy;
 use super::{Files, History, LearnerLimit, Obstacle, Refusal, Replacement, Witness, successor};
 use crate::boot::Start;
 
-/// The pause before a repeated replacement begins at one second, and doubles this many times: to 17 minutes.
+/// The backoff between replacements starts at one second, and doubles this many times, to 17
+/// minutes.
 const DOUBLINGS_MAX: u32 = 10;
 
 /// The member that wants to start, as its flags describe it.
@@ -36,7 +38,7 @@ pub struct Applicant {
     pub name: String,
     /// Its advertised peer URLs.
     pub peer_urls: Vec<String>,
-    /// Whether it would found a cluster: `--initial-cluster-state=new`.
+    /// Whether it would bootstrap a cluster: `--initial-cluster-state=new`.
     pub is_founder: bool,
     /// Whether it has `--standby`. If it joins, it then stays a learner.
     pub is_standby: bool,
@@ -44,16 +46,18 @@ pub struct Applicant {
     pub others: Vec<Member>,
     /// Its `--max-learners`.
     pub max_learners: usize,
-    /// How long a damaged member waits for its replacement before it starts on its own data. It must outlast an election.
+    /// How long a corrupted member waits for its replacement before it starts on its own data. It
+    /// must outlast an election.
     pub patience: Duration,
 }
 
-/// What another member says when it is asked for the members.
+/// A peer's response to a member list request.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// It has no data, and waits to found the cluster.
+    /// It has no data, and waits to bootstrap the cluster.
     Empty,
-    /// The members, none of which has served yet. The sender has data all the same, so it was restored from a backup.
+    /// The members, none of which has served yet. The sender has data anyway, so it was restored
+    /// from a backup.
     Restored(Cluster),
     /// The members, which may be outdated.
     Stale(Cluster),
@@ -72,18 +76,19 @@ impl Answer {
     }
 }
 
-/// The answers to one round of questions.
+/// The responses to one round of requests.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
-    /// The time since the clearance began.
+    /// The time since startup recovery began.
     pub elapsed: Duration,
-    /// The answers by URL.
+    /// The responses by URL.
     pub answers: BTreeMap<String, Answer>,
-    /// By URL, what members say about [`Clearance::revision_to_compare`], if there is one.
+    /// The peers' responses for [`Clearance::revision_to_compare`], if there is one, by URL.
     pub witnesses: BTreeMap<String, Witness>,
-    /// The URLs whose answer has said that another cluster has taken over from the sender's.
+    /// The URLs of the peers that report their cluster as fenced by a failover.
     pub superseded_urls: BTreeSet<String>,
-    /// The URLs at which a clearance runs whose [`Clearance::cluster_id`] is 0, and that does not give [`Answer::Empty`].
+    /// The URLs of the peers in startup recovery whose [`Clearance::cluster_id`] is 0, and that do
+    /// not respond with [`Answer::Empty`].
     pub waiting_urls: BTreeSet<String>,
     /// The URLs at which quorate runs, if [`Clearance::needs_releases`].
     pub quorate_urls: BTreeSet<String>,
@@ -98,27 +103,29 @@ pub struct Round {
 pub enum Step {
     /// Start the member.
     Start(Start),
-    /// Send a proposal to another member, and ask again. The proposal may be lost or repeated.
+    /// Send a proposal to another member, and poll again. The proposal may be lost or duplicated.
     Propose {
         /// The peer URL of the receiver.
         url: String,
-        /// The id of the cluster.
+        /// The ID of the cluster.
         cluster_id: u64,
-        /// What the proposal does, for the log.
+        /// What the proposal does, for logging.
         purpose: String,
         /// The proposal.
         message: Box<Message>,
     },
-    /// Fetch the database of the member at this URL into [`Files::receive_copy`], and call [`Clearance::take_copy`].
+    /// Fetch the database of the member at this URL into [`Files::receive_copy`], and call
+    /// [`Clearance::take_copy`].
     Copy(String),
-    /// Ask again later.
+    /// Retry later.
     Wait(Obstacle),
     /// Give up.
     Refuse(Refusal),
 }
 
-/// The clearance of a member without usable data. Its owner asks all of [`Clearance::urls`] for the members, passes the
-/// answers to [`Clearance::step`], and repeats this until the member may start.
+/// Startup recovery for a member without usable data. The caller requests the member list from all
+/// of [`Clearance::urls`], passes the responses to [`Clearance::step`], and repeats this until the
+/// member may start.
 #[derive(Debug)]
 pub struct Clearance<D> {
     files: Files<D>,
@@ -126,35 +133,39 @@ pub struct Clearance<D> {
     applicant: Applicant,
     /// Set if the member may add itself to a cluster that does not know it.
     join: Option<Join>,
-    /// The data of the member's own that a replacement would give up.
+    /// The local data that a replacement would discard.
     holdings: Option<Holdings>,
-    /// A copy from the leader that was never verified. It needs no proof, but the others may have lost their data since.
+    /// A copy from the leader that was never verified. It needs no proof, but the others may have
+    /// lost their data since.
     unverified_copy: Option<Holdings>,
     repair: Repair,
-    /// Whether a quorum of the others has shown that it has all of the holdings.
+    /// Whether a quorum of the peers has proved that it has all of the local data.
     is_proven: bool,
-    /// Whether a quorum of the others has lacked some of them. A later compaction hides that, but the operator must still be told.
+    /// Whether a quorum of the peers has lacked some of it. A later compaction hides that, but it
+    /// must still be reported to the operator.
     was_ahead: bool,
-    /// Whether the member starts on its damaged data if it cannot be replaced.
+    /// Whether the member starts on its corrupted data if it cannot be replaced.
     may_resume: bool,
-    /// Whether the cluster has not listed the member, so that the others must be heard about vacancies.
+    /// Whether the member was missing from the member list, so that the peers must be queried for
+    /// vacancies.
     is_unlisted: bool,
     /// Since when other members have run without a quorum.
     needed_since: Option<Duration>,
-    /// The peer URLs in the last answers.
+    /// The peer URLs in the last responses.
     learned_urls: BTreeSet<String>,
-    /// For each member that has dialed this process, the id that it wanted to reach.
+    /// For each member that has dialed this process, the ID that it wanted to reach.
     dialed_ids: BTreeMap<u64, u64>,
     /// The first peer URL of each of these members.
     caller_urls: BTreeMap<u64, String>,
     /// The URLs that are asked only because their members have dialed this process.
     stranger_urls: BTreeSet<String>,
-    /// The cluster ids in all answers so far.
+    /// The cluster IDs in all responses so far.
     seen_cluster_ids: BTreeSet<u64>,
 }
 
 impl<D: Disk> Clearance<D> {
-    /// How a member with usable data starts; `None` if it needs a clearance. `wants_force` is `--force-new-cluster`.
+    /// How a member with usable data starts; `None` if it needs startup recovery. `wants_force` is
+    /// `--force-new-cluster`.
     ///
     /// # Errors
     /// If the disk fails.
@@ -163,32 +174,38 @@ impl<D: Disk> Clearance<D> {
             return Ok(None);
         }
         let mut journal = files.load()?;
-        let is_sound = matches!(journal.stage, Stage::New | Stage::Sound);
-        // If the flag was there before the member stopped itself, it says nothing about the data that is damaged now.
-        let is_left_over = journal.notes.was_forced && !is_sound && !known_bug!("heal-force");
+        let is_intact = matches!(journal.stage, Stage::New | Stage::Sound);
+        // If the flag was there before the member stopped itself, it says nothing about the data
+        // that is corrupted now.
+        let mut is_left_over = journal.notes.was_forced && !is_intact;
+        if known_bug!("heal-repeats-force-new-cluster") {
+            is_left_over = false;
+        }
         if wants_force && !is_left_over && !journal.notes.is_provisional {
             journal.stage = Stage::Sound;
             journal.notes.history = History::default();
             journal.notes.was_forced = true;
-            // A start that is refused must change no file.
+            // A start that is rejected must change no file.
             if crate::boot::check_force(files).is_ok() && !crate::boot::has_foreign_database(files)
             {
                 files.save(&journal)?;
             }
             return Ok(Some(Start::Forced));
         }
-        if is_sound && journal.notes.was_forced {
+        if is_intact && journal.notes.was_forced {
             journal.notes.was_forced = false;
-            // The next start tries again. Until then, the note can only keep damaged data from being forced.
+            // The next start tries again. Until then, the stale flag can only keep corrupted data
+            // from being forced.
             let _ = files.save(&journal);
         }
         Ok(match journal.stage {
             Stage::Verifying { id } => Some(start_as(id, &journal)),
-            _ => is_sound.then_some(Start::Ordinary),
+            _ => is_intact.then_some(Start::Ordinary),
         })
     }
 
-    /// Begins or continues the clearance of a member that cannot [resume](Clearance::resume). It reads all of its data.
+    /// Begins or continues startup recovery of a member that cannot [resume](Clearance::resume). It
+    /// reads all of its data.
     ///
     /// # Errors
     /// If the disk fails.
@@ -202,7 +219,7 @@ impl<D: Disk> Clearance<D> {
             files.save(&journal)?;
         }
         let mut holdings = Holdings::read(&files, &journal.notes.history)?;
-        // A follower of a takeover has no journal until it has served.
+        // A member that joins a failover has no journal until it has served.
         let logged_id = holdings.as_ref().map_or(0, |it| it.cluster_id);
         if journal.cluster_id == 0 || succeeds(logged_id, journal.cluster_id) {
             journal.cluster_id = logged_id;
@@ -241,9 +258,10 @@ impl<D: Disk> Clearance<D> {
         self.journal.stage == Stage::New && self.holdings.is_none()
     }
 
-    /// Notes that the member `from` has dialed this process to reach the member `to`. `peer_urls` are the caller's.
+    /// Records that the member `from` has dialed this process to reach the member `to`. `peer_urls`
+    /// are the caller's.
     pub fn on_call(&mut self, from: u64, to: u64, peer_urls: Vec<String>) {
-        /// More than any cluster has members. Any process can call.
+        /// More than any cluster has members. Any process can connect.
         const CALLERS_MAX: usize = 256;
         if self.dialed_ids.len() == CALLERS_MAX {
             self.dialed_ids.clear();
@@ -251,7 +269,7 @@ impl<D: Disk> Clearance<D> {
         }
         self.dialed_ids.insert(from, to);
         self.caller_urls.extend(peer_urls.first().map(|url| (from, url.clone())));
-        // The cluster has grown since this member founded it alone.
+        // The cluster has grown since this member bootstrapped it alone.
         if !self.knows_others() {
             self.applicant.others.push(Member { peer_urls, ..Member::default() });
         }
@@ -262,12 +280,13 @@ impl<D: Disk> Clearance<D> {
         self.named_urls().iter().any(|url| !self.applicant.peer_urls.contains(url))
     }
 
-    /// The peer URLs to ask. The member's own are among them, since another process may run under its name.
+    /// The peer URLs to ask. The member's own are among them, since another process may run under
+    /// its name.
     pub fn urls(&self) -> BTreeSet<String> {
         &self.named_urls() | &self.stranger_urls
     }
 
-    /// Those of [`Clearance::urls`] that the flags, the journal or an answer name.
+    /// Those of [`Clearance::urls`] that the flags, the journal or a response name.
     fn named_urls(&self) -> BTreeSet<String> {
         let known = self.applicant.others.iter().chain(&self.journal.members);
         let others = known.flat_map(|member| &member.peer_urls).chain(&self.learned_urls);
@@ -279,24 +298,27 @@ impl<D: Disk> Clearance<D> {
         urls
     }
 
-    /// The revision for which each member that answers must also be heard as a [`Witness`].
+    /// The revision at which each responding peer must also be queried for its hash and status
+    /// ([`Witness`]).
     pub fn revision_to_compare(&self) -> Option<i64> {
-        let holdings = self.holdings.as_ref().filter(|_| !self.is_proven);
+        let holdings = if self.is_proven { None } else { self.holdings.as_ref() };
         let revision = holdings.or(self.unverified_copy.as_ref()).map(|holdings| holdings.revision);
         let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
-        // Without data to compare, the witnesses are still asked for their vacancies and histories. Any revision does for that.
+        // Without data to compare, the peers are still queried for their vacancies and histories.
+        // Any revision will do.
         let needs_testimonies = self.is_unlisted || is_replacing;
-        revision.or(needs_testimonies.then_some(1))
+        if needs_testimonies { revision.or(Some(1)) } else { revision }
     }
 
-    /// Whether a round needs [`Round::quorate_urls`] and [`Round::cluster_version`], because this member may be a second learner.
+    /// Whether a round needs [`Round::quorate_urls`] and [`Round::cluster_version`], because this
+    /// member may be a second learner.
     pub fn needs_releases(&self, round: &Round) -> bool {
         let lists = round.answers.values().filter_map(|answer| self.list_in(answer));
         self.applicant.max_learners > 1
             && lists.flat_map(Cluster::members).any(|it| it.is_learner && !self.is_local(it))
     }
 
-    /// Takes the answers of one round, and returns the next step.
+    /// Takes the responses of one round, and returns the next step.
     ///
     /// # Errors
     /// If the disk fails.
@@ -319,7 +341,8 @@ impl<D: Disk> Clearance<D> {
             }
             step => step,
         };
-        // The others may lose their data, too, so each step of a replacement needs a proof of its own.
+        // The others may lose their data, too, so each step of a replacement needs a proof of its
+        // own.
         let uses_up_proof = matches!(
             step,
             Step::Propose { .. }
@@ -335,8 +358,8 @@ impl<D: Disk> Clearance<D> {
         self.resume_if_stuck(step, round)
     }
 
-    /// Starts the member on its own data if it may, and `step` shows that the others cannot heal it. Otherwise returns `step`, in
-    /// which a more precise obstacle may replace a general one.
+    /// Starts the member on its own data if it may, and `step` shows that the others cannot heal
+    /// it. Otherwise returns `step`, in which a more precise obstacle may replace a general one.
     fn resume_if_stuck(&mut self, step: Step, round: &Round) -> io::Result<Step> {
         let reason = match &step {
             Step::Wait(Obstacle::NoQuorum)
@@ -359,7 +382,8 @@ impl<D: Disk> Clearance<D> {
             _ if !self.may_resume => return Ok(step),
             Step::Refuse(refusal) => refusal.to_string(),
             Step::Wait(Obstacle::Pause) => return Ok(step),
-            // Like a sound member, it stays away from a majority with which raft would mix its data.
+            // Like a healthy member, it stays away from a majority with which Raft would mix its
+            // data.
             Step::Wait(Obstacle::OtherHistory) if self.is_ahead(round) => return Ok(step),
             Step::Wait(Obstacle::OtherHistory) => Obstacle::OtherHistory.to_string(),
             Step::Wait(_) if round.elapsed < self.applicant.patience => return Ok(step),
@@ -379,14 +403,15 @@ impl<D: Disk> Clearance<D> {
         self.holdings.as_ref().is_some_and(Holdings::is_restored)
     }
 
-    /// Whether the member has stopped for damage, and still has its log.
+    /// Whether the member has stopped because of corruption, and still has its WAL.
     fn is_damaged(&self) -> bool {
         self.journal.stage == Stage::Damaged && self.intact_log().is_some()
     }
 
-    /// Whether a member whose log has gone back may vote again, because the others cannot replace it. Without self-healing it
-    /// would do so at once. Here such members return one at a time, and only beside a running member. The first quorum then
-    /// includes that member, and so elects no leader with a shorter log than its own.
+    /// Whether a member whose WAL was rolled back may vote again, because the others cannot replace
+    /// it. Without self-healing it would do so at once. Here such members return one at a time, and
+    /// only while another member is running. The first quorum then includes that member, and so
+    /// elects no leader with a shorter log than its own.
     fn is_next_to_return(&self, round: &Round) -> bool {
         let Some(list) = round.answers.values().find_map(|answer| self.list_in(answer)) else {
             return false;
@@ -402,7 +427,10 @@ impl<D: Disk> Clearance<D> {
     fn decide(&mut self, round: &Round) -> io::Result<Step> {
         let has_unasked = self.learn_urls(round);
         for url in &self.applicant.peer_urls {
-            let answer = round.answers.get(url).filter(|_| !known_bug!("heal-copy"));
+            if known_bug!("heal-removes-running-member") {
+                break;
+            }
+            let answer = round.answers.get(url);
             if answer.is_some_and(|answer| self.list_in(answer).is_some()) {
                 return Ok(Step::Refuse(Refusal::Running(url.clone())));
             }
@@ -422,7 +450,7 @@ impl<D: Disk> Clearance<D> {
         })
     }
 
-    /// The members in an answer, unless they are of another cluster or the sender knows none yet.
+    /// The members in a response, unless they are of another cluster or the sender knows none yet.
     fn list_in<'a>(&self, answer: &'a Answer) -> Option<&'a Cluster> {
         let cluster = answer.cluster()?;
         let own_id = self.journal.cluster_id;
@@ -436,13 +464,17 @@ impl<D: Disk> Clearance<D> {
 
     fn contact<'a>(&self, round: &'a Round) -> Option<Contact<'a>> {
         round.answers.iter().find_map(|(url, answer)| {
-            let cluster = self.list_in(answer).filter(|_| matches!(answer, Answer::Current(_)))?;
+            if !matches!(answer, Answer::Current(_)) {
+                return None;
+            }
+            let cluster = self.list_in(answer)?;
             let member = cluster.members().find(|member| member.peer_urls.contains(url))?;
             Some(Contact { url, id: member.id, cluster })
         })
     }
 
-    /// Whether a majority of the voters, not counting this member, has given a current answer and meets a condition.
+    /// Whether a majority of the voters, not counting this member, has given a current response and
+    /// meets a condition.
     fn has_quorum(
         &self,
         cluster: &Cluster,
@@ -460,7 +492,7 @@ impl<D: Disk> Clearance<D> {
         cluster.is_quorum(counted.count())
     }
 
-    /// Decides the next step if another member has given a current answer.
+    /// Decides the next step if another member has given a current response.
     fn with_contact(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
         if let Some(step) = self.withdraw(contact, round) {
             return Ok(step);
@@ -509,7 +541,7 @@ impl<D: Disk> Clearance<D> {
         if let Some(step) = listed.and_then(|member| self.plan_copy(member, contact, round)) {
             return Ok(step);
         }
-        if let Err(limit) = self.check_room(cluster, round) {
+        if let Err(limit) = self.check_learner_limit(cluster, round) {
             return Ok(Step::Wait(Obstacle::NoRoom(limit)));
         }
         Ok(match (self.journal.stage, listed) {
@@ -534,7 +566,8 @@ impl<D: Disk> Clearance<D> {
         contact: &Contact<'_>,
         round: &Round,
     ) -> io::Result<Step> {
-        // A second process with this member's configuration can come this far, too, if it has found the vacancy.
+        // A second process with this member's configuration can come this far, too, if it has found
+        // the vacancy.
         let is_dialed = self.dialed_ids.values().any(|id| [old, new].contains(id));
         if !is_dialed {
             return Ok(Step::Wait(Obstacle::NotCalled));
@@ -548,8 +581,9 @@ impl<D: Disk> Clearance<D> {
         self.take_data_from(contact.cluster, new, source.map(|it| &it.history))
     }
 
-    /// Checks that the cluster takes this member as a learner. Members of quorate are expected to have this one's `--max-learners`.
-    fn check_room(&self, cluster: &Cluster, round: &Round) -> Result<(), LearnerLimit> {
+    /// Checks that the cluster takes this member as a learner. Members of quorate are expected to
+    /// have this one's `--max-learners`.
+    fn check_learner_limit(&self, cluster: &Cluster, round: &Round) -> Result<(), LearnerLimit> {
         let max_learners = self.applicant.max_learners;
         let others = cluster.members().filter(|member| !self.is_local(member)).map(|member| {
             let is_quorate = member.peer_urls.iter().any(|url| round.quorate_urls.contains(url));
@@ -561,7 +595,7 @@ impl<D: Disk> Clearance<D> {
             .map_err(|error| LearnerLimit::behind(error, round.cluster_version))
     }
 
-    /// The place that a current member keeps for this one's successor.
+    /// The vacancy that an up-to-date peer has reserved for this member's successor.
     fn vacancy(&self, round: &Round) -> Option<Vacancy> {
         let urls = self.own_urls();
         let mut current = round.witnesses.iter().filter(|(url, witness)| {
@@ -579,11 +613,15 @@ impl<D: Disk> Clearance<D> {
         }
     }
 
-    /// Removes the old member. That cannot cost the quorum: a majority is there without the member, and dials this process
-    /// in its place, so it is not connected to another one.
+    /// Removes the old member. That cannot cost the quorum: a majority is there without the member,
+    /// and dials this process in its place, so it is not connected to another one.
     fn remove(&mut self, old: &Member, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
         let has_called = |voter: &Member, _: &str| self.dialed_ids.get(&voter.id) == Some(&old.id);
-        if !self.has_quorum(contact.cluster, round, has_called) && !known_bug!("heal-copy") {
+        let mut is_dialed_by_quorum = self.has_quorum(contact.cluster, round, has_called);
+        if known_bug!("heal-removes-running-member") {
+            is_dialed_by_quorum = true;
+        }
+        if !is_dialed_by_quorum {
             return Ok(Step::Wait(Obstacle::NotCalled));
         }
         let new = successor::id_after(old);
@@ -599,7 +637,8 @@ impl<D: Disk> Clearance<D> {
         Ok(contact.propose(new, &change, format!("remove the member {:x}", old.id)))
     }
 
-    /// How long a replacement waits, so that a bad disk does not keep the cluster busy with them.
+    /// The backoff before a replacement, so that a bad disk does not cause constant membership
+    /// changes.
     fn pause(&self) -> Duration {
         match (self.journal.stage, self.journal.attempts) {
             (Stage::Replacing { .. }, _) | (_, 0) => Duration::ZERO,
@@ -608,7 +647,7 @@ impl<D: Disk> Clearance<D> {
     }
 
     fn begin_replacement(&mut self, old_id: u64, new_id: u64, cluster: &Cluster) -> io::Result<()> {
-        if known_bug!("heal-aside") {
+        if known_bug!("heal-deletes-quarantine-early") {
             self.files.discard_aside()?;
         }
         self.prepare_to_set_aside()?;
@@ -625,14 +664,16 @@ impl<D: Disk> Clearance<D> {
         Ok(())
     }
 
-    /// Deletes the files that an earlier replacement has kept aside, and notes the history of the holdings in the journal.
+    /// Deletes the files that an earlier replacement quarantined, and records the history of the
+    /// local data in the journal.
     fn prepare_to_set_aside(&mut self) -> io::Result<()> {
         let Some(holdings) = &self.holdings else { return Ok(()) };
         if !matches!(self.journal.stage, Stage::Replacing { .. }) {
             // These files belong to a predecessor of verified data.
             self.files.discard_aside()?;
         }
-        // With these notes, the proof can be repeated after a crash that has left only some of the files in place.
+        // With this record, the proof can be repeated after a crash that has left only some of the
+        // files in place.
         self.journal.notes.history = holdings.history.clone();
         self.journal.notes.has_known_origin = true;
         Ok(())
@@ -680,7 +721,7 @@ impl<D: Disk> Clearance<D> {
     }
 }
 
-/// A member that has given a current answer.
+/// A member that has given a current response.
 struct Contact<'a> {
     url: &'a str,
     id: u64,
@@ -688,7 +729,8 @@ struct Contact<'a> {
 }
 
 impl Contact<'_> {
-    /// Makes the message with which a follower forwards a change. Every member accepts it, and passes it on to the leader.
+    /// Makes the message with which a follower forwards a change. Every member accepts it, and
+    /// passes it on to the leader.
     fn propose(&self, from: u64, change: &ConfChange, purpose: String) -> Step {
         let data = Bytes::from(change.encode_to_vec());
         let entries = vec![Entry { entry_type: EntryType::ConfChange, data, ..Entry::default() }];

@@ -1,7 +1,8 @@
-//! A copy of another member's database, which takes the place of a damaged one.
+//! A copy of another member's database, which takes the place of a corrupted one.
 //!
-//! It is recorded in the log like a snapshot from the leader. The log keeps its vote and the entries after the copy, unless they
-//! contradict it, so the member forgets nothing that a quorum can count on.
+//! It is recorded in the WAL like a snapshot from the leader. The WAL keeps its vote and the
+//! entries after the copy, unless they contradict it, so the member forgets nothing that a quorum
+//! can count on.
 
 use std::io;
 
@@ -18,7 +19,8 @@ use super::holdings::{IntactLog, applied_in};
 use super::{Files, check_pages};
 use crate::{LogStep, LogWriter};
 
-/// The revision at which other members are asked for the hash of a file; `None` if it cannot be read.
+/// The revision at which other members are asked for the hash of a file; `None` if it cannot be
+/// read.
 #[must_use]
 pub fn revision_to_compare(file: &bolt::ReadTx) -> Option<i64> {
     let rows = backend::Reader::of_file(file.clone());
@@ -27,7 +29,7 @@ pub fn revision_to_compare(file: &bolt::ReadTx) -> Option<i64> {
     Some(revision_to_ask(revision, compacted.unwrap_or(-1)))
 }
 
-/// A copy whose pages are sound, and which continues a member's log.
+/// A copy whose pages are intact, and which continues a member's WAL.
 #[derive(Debug)]
 pub(super) struct DatabaseCopy {
     pub(super) applied: EntryId,
@@ -53,18 +55,18 @@ impl DatabaseCopy {
         Some(Self { applied, hash, cluster })
     }
 
-    /// Puts the copy in the place of the database, which is kept aside. A start after a crash finds one of the two, and a log
-    /// that fits it.
+    /// Quarantines the database, and installs the copy. After a crash, startup finds one of the
+    /// two, and a WAL that matches it.
     pub(super) fn install<D: Disk>(&self, files: &Files<D>, log: &IntactLog) -> io::Result<()> {
         let disk = &files.disk;
-        let folder = files.snap_dir();
-        let waiting = folder.join(db_name(self.applied.index));
+        let dir = files.snap_dir();
+        let waiting = dir.join(db_name(self.applied.index));
         disk.rename(&files.copy_path(), &waiting)?;
-        disk.sync_dir(&folder)?;
+        disk.sync_dir(&dir)?;
         self.record(files, log).map_err(io::Error::other)?;
         files.set_database_aside()?;
         disk.rename(&waiting, &files.database_path())?;
-        disk.sync_dir(&folder)
+        disk.sync_dir(&dir)
     }
 
     fn record<D: Disk>(&self, files: &Files<D>, log: &IntactLog) -> Result<(), wal::Error> {

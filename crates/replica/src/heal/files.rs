@@ -1,4 +1,4 @@
-//! The files that healing touches: the journal, and damaged files that are kept aside.
+//! The files of self-healing: the journal, and quarantined data.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,15 +11,15 @@ use super::journal::{Journal, Stage};
 use crate::FILE_MODE;
 use crate::boot::Files;
 
-/// The name of a folder with damaged files.
+/// The name of the quarantine directory.
 const ASIDE: &str = "damaged";
 
 /// Why a member stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// Its files are damaged.
+    /// Its files are corrupted.
     Damage,
-    /// The leader refers to entries that its log does not have, or its log is of another history.
+    /// The leader refers to entries that its WAL does not have, or its WAL is of another history.
     Entries,
     /// The cluster has replaced it by a successor, whose data is no longer there.
     Membership,
@@ -44,7 +44,7 @@ impl<D: Disk> Files<D> {
     /// If the disk fails.
     pub fn record_loss(&self, loss: Loss, reason: &str) -> io::Result<()> {
         let mut journal = self.load()?;
-        // A start that fails on damaged data is not tried again.
+        // A start that fails on corrupted data is not tried again.
         let has_failed_to_resume = journal.stage == Stage::Resuming && loss == Loss::Damage;
         if !has_failed_to_resume {
             loss.record(reason, &mut journal);
@@ -70,10 +70,12 @@ impl<D: Disk> Files<D> {
         Ok(Journal::decode(&bytes).unwrap_or(Journal { stage: Stage::Sound, ..Journal::default() }))
     }
 
-    /// Makes the stored journal stop claiming a known origin. This overwrites one byte, so it is atomic.
+    /// Makes the stored journal stop claiming a known origin. This overwrites one byte, so it is
+    /// atomic.
     ///
-    /// It needs free space only on a copy-on-write file system, such as Btrfs or ZFS. If it fails, the member must not run on: its WAL may
-    /// still have room for entries of another history, and the old note would then let a later start give its data up.
+    /// It needs free space only on a copy-on-write file system, such as Btrfs or ZFS. If it fails,
+    /// the member must not keep running: its WAL may still have space for entries of another
+    /// history, and the stale flag would then let a later start discard its data.
     pub(super) fn revoke_known_origin(&self) -> io::Result<()> {
         let bytes = self.read(&self.journal_path())?.unwrap_or_default();
         let Some(offset) = Journal::find_known_origin(&bytes) else { return Ok(()) };
@@ -88,20 +90,21 @@ impl<D: Disk> Files<D> {
         self.replace(&self.journal_path(), journal.encode().as_bytes())
     }
 
-    /// Whether the database was deleted. A running member would go on writing to a file without a name.
+    /// Whether the database was deleted. A running member would go on writing to an unlinked file.
     pub(super) fn is_database_gone(&self) -> bool {
         self.disk.exists(&self.database_path()).is_ok_and(|exists| !exists)
     }
 
-    /// Where another member's database is received. A start removes a file of this name.
+    /// Where another member's database is received. Startup removes a file of this name.
     pub(super) fn copy_path(&self) -> PathBuf {
         self.snap_dir().join("db.tmp.copy")
     }
 
-    /// Creates the file for a database of `bytes` that [`Step::Copy`](super::Step::Copy) has asked for.
+    /// Creates the file for a database of `bytes` that [`Step::Copy`](super::Step::Copy) has asked
+    /// for.
     ///
     /// # Errors
-    /// If the disk fails or has no room.
+    /// If the disk fails or is full.
     pub fn receive_copy(&self, bytes: u64) -> io::Result<D::File> {
         self.make_dir(&self.snap_dir())?;
         let file = self.disk.open(&self.copy_path(), Open::Truncate(FILE_MODE))?;
@@ -117,24 +120,25 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// Moves only the database aside, in the place of all that was kept before.
+    /// Quarantines only the database, replacing anything quarantined before.
     pub(super) fn set_database_aside(&self) -> io::Result<()> {
         if !self.disk.exists(&self.database_path())? {
             return Ok(());
         }
         self.discard_aside()?;
-        let aside = self.snap_folder(ASIDE).aside;
+        let aside = self.snap_dir_pair(ASIDE).aside;
         self.make_dir(&aside)?;
         self.disk.rename(&self.database_path(), &aside.join("db"))?;
         self.disk.sync_dir(&aside)
     }
 
-    /// Deletes what an earlier replacement has kept aside, so that there is never more than one copy.
+    /// Deletes what an earlier replacement has quarantined, so that there is never more than one
+    /// copy.
     pub(super) fn discard_aside(&self) -> io::Result<()> {
-        self.folders(ASIDE).iter().try_for_each(|folder| self.disk.remove_dir_all(&folder.aside))
+        self.data_dirs(ASIDE).iter().try_for_each(|dir| self.disk.remove_dir_all(&dir.aside))
     }
 
-    /// Moves the log, the database and the snapshots aside.
+    /// Quarantines the WAL, the database and the snapshots.
     pub(super) fn set_aside(&self) -> io::Result<()> {
         self.move_data(ASIDE)
     }

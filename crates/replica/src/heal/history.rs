@@ -1,10 +1,12 @@
-//! Which entries a member has applied, in a form that is small enough to keep for good and to compare with other members.
+//! A summary of the entries that a member has applied, small enough to keep permanently and to
+//! compare with other members.
 //!
-//! Cluster ids, terms and indexes do not identify a history: a cluster that is founded again, restored or rolled back repeats
-//! them. But every such fork begins with an election, and the first request of the new term has an id that is never repeated.
+//! Cluster IDs, terms and indexes do not identify a history: a cluster that is bootstrapped again,
+//! restored or rolled back repeats them. But every such fork begins with an election, and the first
+//! request of the new term has an ID that is never repeated.
 //!
-//! A restored member can also go on with the log of the old cluster, whose first term is the same as its own. So that term is
-//! stamped with the revision that the data had in it.
+//! A restored member can also go on with the log of the old cluster, whose first term is the same
+//! as its own. So that term is stamped with the revision that the data had in it.
 
 use bytes::{BufMut, Bytes};
 use cluster::Cluster;
@@ -17,11 +19,13 @@ use crate::opening::{self, Opening};
 
 /// The number of terms that are remembered.
 const SPANS_MAX: usize = 256;
-/// The number of terms in an introduction, besides the first. It has to fit into a header of a request.
+/// The number of terms in the handshake summary ([`History::introduction`]), besides the first. It
+/// must fit into a request header.
 const INTRODUCED_MAX: usize = 32;
-/// The first byte of an introduction. Those of another form are not compared.
+/// The format version, which is the first byte of a handshake summary. Other versions are not
+/// compared.
 const INTRODUCTION_FORM: u8 = 1;
-/// The term of the entries that name the founders. It has no leader, and so no requests.
+/// The term of the entries that name the initial members. It has no leader, and so no requests.
 const FOUNDING_TERM: u64 = 1;
 /// The revision of a store without keys.
 const EMPTY_REVISION: i64 = 1;
@@ -62,7 +66,8 @@ impl Span {
     }
 }
 
-/// The opening and the spans in a [`History::introduction`]; nothing if it has another form.
+/// The start of the last term and the spans in a [`History::introduction`]; nothing if it has
+/// another format version.
 fn introduced(introduction: &[u8]) -> impl Iterator<Item = Span> + Clone {
     let spans = introduction.strip_prefix(&[INTRODUCTION_FORM]).unwrap_or_default();
     spans.as_chunks().0.iter().map(Span::decode)
@@ -82,7 +87,8 @@ pub struct History {
     pub(super) vacancies: Vacancies,
     /// The beginning of the last term in this process's log, which may not be applied yet.
     opening: Opening,
-    /// The spans of the member whose snapshot has last begun to arrive, or of the cluster that an empty member has entered.
+    /// The spans of the member whose snapshot has last begun to arrive, or of the cluster that an
+    /// empty member has entered.
     offered: Vec<Span>,
     /// The entry that this process has recorded last.
     tip: Option<EntryId>,
@@ -94,7 +100,7 @@ pub struct History {
     rewrites: u32,
 }
 
-/// The part of a history that outlasts the process, and that other members see.
+/// The persistent part of a history, which is also what other members see.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     spans: Vec<Span>,
@@ -120,8 +126,8 @@ impl From<History> for Stored {
 }
 
 impl History {
-    /// The history of an empty member that gets its data from a cluster with this one. If the process ends before it has
-    /// recorded any entry, the next start takes the terms from here.
+    /// The history of an empty member that gets its data from a cluster with this one. If the
+    /// process ends before it has recorded any entry, the next start takes the terms from here.
     pub(super) fn awaiting(source: &Self) -> Self {
         Self { offered: source.spans.clone(), ..Self::default() }
     }
@@ -168,7 +174,8 @@ impl History {
         }
     }
 
-    /// Notes the [`History::introduction`] of a member that sends a snapshot, which has the history of its sender.
+    /// Records the [`History::introduction`] of a member that sends a snapshot, which has the
+    /// history of its sender.
     pub fn expect_snapshot(&mut self, introduction: &[u8]) {
         self.offered = introduced(introduction).skip(1).take(SPANS_MAX).collect();
     }
@@ -184,23 +191,25 @@ impl History {
         }
     }
 
-    /// Takes [`Replica::opening`](crate::Replica::opening). The founding has no leader, and another kind of stamp.
+    /// Sets [`Replica::opening`](crate::Replica::opening). The bootstrap term has no leader, and
+    /// another kind of stamp.
     pub fn set_opening(&mut self, opening: Opening) {
         self.opening = if opening.term > FOUNDING_TERM { opening } else { Opening::default() };
     }
 
-    /// This history as other members are told it. A removal that was proposed twice can open a vacancy again whose successor
-    /// has come and gone.
+    /// This history as it is reported to peers. A removal that was proposed twice can open a
+    /// vacancy again whose successor has come and gone.
     #[must_use]
     pub fn for_testimony(&self, cluster: &Cluster) -> Self {
         let vacancies = self.vacancies.without(|id| cluster.is_removed(id));
         Self { vacancies, offered: Vec::new(), ..self.clone() }
     }
 
-    /// Records a snapshot. It may come from another history, so the earlier terms say nothing about the new data. They are
-    /// adopted again from members with the same data.
+    /// Records a snapshot. It may come from another history, so the earlier terms say nothing about
+    /// the new data. They are adopted again from members with the same data.
     pub(super) fn replace_by(&mut self, snapshot: EntryId) {
-        // If the snapshot contradicts the old terms, this counts it in `rewrites` before they are dropped.
+        // If the snapshot contradicts the old terms, this counts it in `rewrites` before they are
+        // dropped.
         self.jump_to(snapshot);
         self.spans.clear();
         self.vacancies = Vacancies::default();
@@ -240,7 +249,8 @@ impl History {
         }
     }
 
-    /// Adds a span. If it contradicts the history, the files under this member were exchanged, and the history begins anew.
+    /// Adds a span. If it contradicts the history, the files under this member were exchanged, and
+    /// the history begins anew.
     fn add(&mut self, span: Span) {
         if self.spans.iter().any(|known| known.conflicts_with(&span)) {
             self.spans.clear();
@@ -256,14 +266,15 @@ impl History {
             Err(at) => self.spans.insert(at, span),
         }
         if self.spans.len() > SPANS_MAX {
-            // The founding term is kept, because its stamp shows which data the cluster began with.
+            // The bootstrap term is kept, because its stamp shows which data the cluster began
+            // with.
             let oldest = if self.spans[0].term == FOUNDING_TERM { 1 } else { 0 };
             self.spans.remove(oldest);
         }
     }
 
-    /// Takes over what a member with the same data knows about the past, such as the terms that a snapshot has skipped.
-    /// Where the two contradict each other, the other member's history holds.
+    /// Adopts what a member with the same data knows about the past, such as the terms that a
+    /// snapshot has skipped. Where the two contradict each other, the other member's history wins.
     pub fn adopt(&mut self, other: &Self) {
         let end = self.last_index();
         if self.conflicts_with(other) {
@@ -279,7 +290,8 @@ impl History {
         }
     }
 
-    /// Whether the two members have applied different entries at some index, or the same entries to different data.
+    /// Whether the two members have applied different entries at some index, or the same entries to
+    /// different data.
     pub(super) fn conflicts_with(&self, other: &Self) -> bool {
         self.contradicts(other.spans.iter().copied()) || other.doubts_origin_of(self.spans.first())
     }
@@ -300,7 +312,8 @@ impl History {
         nearest.any(|own| own.conflicts_with(span))
     }
 
-    /// Whether this is a restored backup, and the history with this first span does not show which data it began with.
+    /// Whether this is a restored backup, and the history with this first span does not show which
+    /// data it began with.
     fn doubts_origin_of(&self, first: Option<&Span>) -> bool {
         self.is_restored()
             && first.is_some_and(|span| span.term > FOUNDING_TERM || span.stamp.is_none())
@@ -312,8 +325,9 @@ impl History {
             if i64::from(revision) != EMPTY_REVISION)
     }
 
-    /// What other members get ahead of this one's messages, for [`History::admits`]. It has the opening and then the spans, and
-    /// does not change while the last term only grows.
+    /// The handshake summary that peers receive before this member's messages, for
+    /// [`History::admits`]. It holds the start of the last term and then the spans, and does not
+    /// change while the last term only grows.
     #[must_use]
     pub fn introduction(&self) -> Bytes {
         let Some((newest, earlier)) = self.spans.split_last() else { return Bytes::new() };
@@ -328,17 +342,21 @@ impl History {
         out.into()
     }
 
-    /// Whether raft may have the messages of a member with this [`History::introduction`].
+    /// Whether Raft may receive the messages of a member with this [`History::introduction`].
     #[must_use]
     pub fn admits(&self, introduction: &[u8]) -> bool {
+        if known_bug!("heal-accepts-foreign-history") {
+            return true;
+        }
         let mut spans = introduced(introduction);
         let opening = spans.next();
         let is_foreign =
             opening.is_some_and(|it| self.has_other_opening(&it)) || self.contradicts(spans);
-        !is_foreign || known_bug!("heal-mixed")
+        !is_foreign
     }
 
-    /// Whether this member knows another beginning of a term, or has applied an earlier term where a new one begins.
+    /// Whether this member knows another beginning of a term, or has applied an earlier term where
+    /// a new one begins.
     fn has_other_opening(&self, theirs: &Span) -> bool {
         let Opening { term, index, stamp } = self.opening;
         let applied = self.spans.binary_search_by_key(&theirs.term, |span| span.term);
@@ -351,7 +369,8 @@ impl History {
         has_applied_another || overlaps_applied || has_logged_another
     }
 
-    /// Whether both members have applied the same first request of a term, which proves a common origin.
+    /// Whether both members have applied the same first request of a term, which proves a common
+    /// origin.
     pub(super) fn shares_a_term_with(&self, other: &Self) -> bool {
         let pairs = self.spans.iter().flat_map(|own| other.spans.iter().map(move |it| (own, it)));
         pairs
@@ -359,7 +378,8 @@ impl History {
             .any(|(a, b)| a.term == b.term && a.stamp.is_some() && a.stamp == b.stamp)
     }
 
-    /// Whether the two differ at most in how far the last term has come. Such progress is not worth a write to the disk.
+    /// Whether the two differ at most in the length of the last term. That alone is not worth a
+    /// disk write.
     pub(super) fn has_same_outline(&self, other: &Self) -> bool {
         let outline = |span: &Span| (span.term, span.first, span.stamp);
         self.spans.iter().map(outline).eq(other.spans.iter().map(outline))
@@ -379,7 +399,8 @@ impl History {
         self.spans.last().map_or(0, |span| span.term)
     }
 
-    /// Whether the data is what the log alone gives: this process has built it from nothing, without a snapshot.
+    /// Whether this process built the data from the Raft log alone, starting empty and without a
+    /// snapshot.
     pub(super) fn is_from_start(&self) -> bool {
         self.is_from_start
     }
@@ -396,7 +417,8 @@ mod tests {
 
     use super::*;
 
-    /// Appends a term to a log: the leader's empty entry, and requests whose ids begin with `origin`.
+    /// Appends a term to a log: the leader's empty entry, and requests whose IDs begin with
+    /// `origin`.
     fn add_term(log: &mut Vec<Entry>, origin: u8, requests: usize) {
         let term = log.last().map_or(1, |entry| entry.term + 1);
         for number in 0..=requests {

@@ -1,4 +1,4 @@
-//! Finds out what the files of a stopped member hold, as far as they can be read. It changes none of them.
+//! Inspects the files of a stopped member, as far as they are readable. It changes none of them.
 
 use std::io;
 
@@ -9,23 +9,25 @@ use raft::EntryId;
 
 use super::{Files, History, check_pages};
 
-/// The data that a replacement would give up.
+/// The data that a replacement would discard.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Holdings {
-    /// The terms of the journal, the database and the log.
+    /// The terms of the journal, the database and the WAL.
     pub(super) history: History,
     /// The newest revision in the database; 1 if that cannot be read.
     pub(super) revision: i64,
     /// The hash at that revision, if all pages are intact.
     pub(super) hash: Option<KvHash>,
-    /// If no key exists, the hash that a member with the same data reports once it has compacted at that revision.
+    /// If no key exists, the hash that a member with the same data reports once it has compacted at
+    /// that revision.
     pub(super) compaction_hash: Option<KvHash>,
-    /// Whether the log has requests that the database lacks, and that the hash therefore does not cover.
+    /// Whether the WAL has requests that the database lacks, and that the hash therefore does not
+    /// cover.
     pub(super) has_unapplied: bool,
-    /// The log, if it can be read to its end and has all entries of the history. Then the member has forgotten
-    /// no vote and no entry that it has acknowledged.
+    /// The WAL, if it can be read to its end and has all entries of the history. Then the member
+    /// has forgotten no vote and no entry that it has acknowledged.
     pub(super) log: Option<IntactLog>,
-    /// The id of the cluster in the log, also in a damaged one; 0 if that cannot be read.
+    /// The ID of the cluster in the WAL, also in a corrupted one; 0 if that cannot be read.
     pub(super) cluster_id: u64,
 }
 
@@ -39,7 +41,7 @@ pub(super) struct IntactLog {
 }
 
 impl Holdings {
-    /// Returns `None` if there is neither a log nor a database that has applied an entry.
+    /// Returns `None` if there is neither a WAL nor a database that has applied an entry.
     pub(super) fn read<D: Disk>(files: &Files<D>, history: &History) -> io::Result<Option<Self>> {
         let mut holdings = Self { history: history.clone(), revision: 1, ..Self::default() };
         let database = bolt::open_read_only(&files.disk, &files.database_path());
@@ -99,14 +101,14 @@ impl Holdings {
         let applied = applied.unwrap_or_default();
         let snapshot = snapshots.last().filter(|snapshot| snapshot.index > applied.index);
         let after = snapshot.map_or(applied, |it| EntryId { index: it.index, term: it.term });
-        let (cluster_id, has_requests) = record_log(&mut self.history, files, after);
+        let WalSummary { cluster_id, has_requests } = record_log(&mut self.history, files, after);
         self.cluster_id = cluster_id;
         self.has_unapplied = has_requests || snapshot.is_some();
     }
 }
 
-/// Reads from the log the stamp of the term that the database has reached, if the history lacks it. That can happen because the
-/// journal is written later than the database.
+/// Reads from the WAL the stamp of the term that the database has reached, if the history lacks it.
+/// That can happen because the journal is written later than the database.
 pub(super) fn add_missing_stamp<D: Disk>(
     history: &mut History,
     files: &Files<D>,
@@ -119,23 +121,31 @@ pub(super) fn add_missing_stamp<D: Disk>(
     }
 }
 
-/// Adds the committed entries after this one, if the log reaches back to it. Returns the log's cluster id or 0, and whether
-/// a request follows. One beyond the commit index counts, too, because it may be acknowledged.
-fn record_log<D: Disk>(history: &mut History, files: &Files<D>, after: EntryId) -> (u64, bool) {
+/// What [`record_log`] found in the WAL.
+#[derive(Default)]
+struct WalSummary {
+    cluster_id: u64,
+    has_requests: bool,
+}
+
+/// Adds the committed entries after this one, if the WAL reaches back to it. Returns the WAL's
+/// cluster ID or 0, and whether a request follows. One beyond the commit index counts, too, because
+/// it may be acknowledged.
+fn record_log<D: Disk>(history: &mut History, files: &Files<D>, after: EntryId) -> WalSummary {
     history.jump_to(after);
     let read = wal::read_until_damage(&files.disk, &files.wal_dir, after.index);
-    let Ok((mut log, _)) = read else { return (0, false) };
+    let Ok((mut log, _)) = read else { return WalSummary::default() };
     let snapshot = wal::valid_snapshots(&files.disk, &files.wal_dir).unwrap_or_default().pop();
     let snapshot = snapshot.map(|it| EntryId { index: it.index, term: it.term });
     // Entries that do not lead to a later snapshot may never have been committed.
     let leads_to = |snapshot| log.entries.iter().any(|entry| entry.id() == snapshot);
     if snapshot.is_some_and(|it| it.index > after.index && !leads_to(it)) {
-        return (log.metadata.cluster_id, false);
+        return WalSummary { cluster_id: log.metadata.cluster_id, has_requests: false };
     }
     let has_requests = log.entries.iter().any(|entry| !entry.data.is_empty());
     log.entries.retain(|entry| entry.index <= log.hard_state.commit);
     history.record(&log.entries);
-    (log.metadata.cluster_id, has_requests)
+    WalSummary { cluster_id: log.metadata.cluster_id, has_requests }
 }
 
 /// The last entry that a database has applied.

@@ -1,32 +1,37 @@
-//! What a member remembers about its healing, as four lines of text: the stage, the cluster, its members, and notes.
+//! The persistent state of self-healing, as four lines of text: the stage, the cluster, its
+//! members, and metadata ([`Notes`]).
 
 use cluster::{Cluster, Member};
 use serde::{Deserialize, Serialize};
 
 use super::{History, Repairs, Replacement};
 
-/// How far the healing has come.
+/// The stage of self-healing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// There is no journal: the member has never run with `--self-heal`, or its disk was emptied.
+    /// There is no journal: the member has never run with `--self-heal`, or its disk was wiped.
     #[default]
     New,
     /// The member may run.
     Sound,
-    /// Its data is damaged. If it cannot be replaced, it runs on that data as it would without self-healing.
+    /// Its data is corrupted. If it cannot be replaced, it runs on that data as it would without
+    /// self-healing.
     Damaged,
-    /// It is starting on damaged data. If the next start finds this stage, the attempt has failed.
+    /// It is starting on corrupted data. If the next start finds this stage, the attempt has
+    /// failed.
     Resuming,
-    /// Its log lacks entries that it has acknowledged. It votes under its id again only if it cannot be replaced.
+    /// Its WAL lacks entries that it has acknowledged. It votes under its ID again only if it
+    /// cannot be replaced.
     Lost,
-    /// The cluster has removed its id: for a successor, or as [`Notes::removed_in`] says.
+    /// The cluster has removed its ID: for a successor, or as [`Notes::removed_in`] says.
     Removed,
-    /// It stays away from members with another history, and starts again when they are gone.
+    /// It is isolated from members with a different history, and starts again when they are gone.
     Foreign,
-    /// It has decided to give up a restored backup, and to take the data of a member that has run on since.
+    /// It has decided to discard a restored backup, and to fetch the data of a member that has
+    /// advanced since.
     Yielding { id: u64 },
-    /// It has decided on the replacement. If `old` is missing among the members, that is its own doing. For a
-    /// member that joins, `old` is 0.
+    /// It has decided on the replacement. If `old` is missing among the members, it has removed
+    /// itself. For a member that joins, `old` is 0.
     Replacing { old: u64, new: u64 },
     /// It may have run as `id` on data that it got from the others and has not verified yet.
     Verifying { id: u64 },
@@ -38,9 +43,10 @@ pub(super) struct Journal {
     pub(super) stage: Stage,
     /// The number of replacements since the member last ran for long.
     pub(super) attempts: u32,
-    /// The id of the cluster; 0 if it is unknown.
+    /// The ID of the cluster; 0 if it is unknown.
     pub(super) cluster_id: u64,
-    /// The members as last seen. They are kept here because the flags may be outdated and the database unreadable.
+    /// The members as last seen. They are kept here because the flags may be outdated and the
+    /// database unreadable.
     pub(super) members: Vec<Member>,
     pub(super) notes: Notes,
 }
@@ -57,19 +63,21 @@ pub(super) struct Notes {
     pub(super) confirmed_term: u64,
     /// The hash that a majority confirmed then, with its compact revision and its revision.
     pub(super) confirmed_hash: Option<(u32, i64, i64)>,
-    /// Whether the data is a copy from the leader that was never verified. The files aside are then the member's own.
+    /// Whether the data is a copy from the leader that was never verified. The quarantined files
+    /// are then the member's own.
     pub(super) is_provisional: bool,
-    /// Whether the member was started with `--force-new-cluster` when it last was sound.
+    /// Whether the member was started with `--force-new-cluster` when it was last healthy.
     pub(super) was_forced: bool,
-    /// How often it has gone back to damaged data since its last replacement.
+    /// How often it has gone back to corrupted data since its last replacement.
     pub(super) resumptions: u32,
     /// Why it has stopped.
     pub(super) reason: String,
-    /// The [incarnation](super::Join::incarnation) in which a member with `--join` has learned that an operator removed it.
+    /// The [incarnation](super::Join::incarnation) in which a member with `--join` has learned that
+    /// an operator removed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) removed_in: Option<String>,
     pub(super) repairs: Repairs,
-    /// How many copies of a database it has taken since an audit last found no damage.
+    /// How many copies of a database it has taken since a hash check last found no corruption.
     pub(super) copies: u32,
     pub(super) replacements: u64,
     pub(super) last_replacement: Option<Replacement>,
@@ -101,8 +109,8 @@ impl Journal {
         format!("{stage}\ncluster {cluster_id:x} attempts {attempts}\n{members}\n{notes}\n")
     }
 
-    /// Where an encoded journal has the name of [`Notes::has_known_origin`], if that is true. Readers skip a name that they do
-    /// not know, so a change of this byte makes the note false.
+    /// Where an encoded journal has the name of [`Notes::has_known_origin`], if that is true.
+    /// Readers skip a name that they do not know, so a change of this byte makes the flag false.
     pub(super) fn find_known_origin(bytes: &[u8]) -> Option<usize> {
         const NOTE: &[u8] = br#"has_known_origin":true"#;
         bytes.windows(NOTE.len()).position(|window| window == NOTE)

@@ -1,4 +1,4 @@
-//! Decides when a running member audits its data, and what follows from the result.
+//! Schedules the periodic hash checks of a running member, and acts on their results.
 
 mod stored_journal;
 
@@ -23,18 +23,18 @@ use super::{
 use crate::role::Role;
 use crate::{ConfProposal, Event};
 
-/// The least pause before an audit without a result, or a promotion, is repeated.
+/// The minimum delay before an inconclusive hash check, or a promotion, is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How often the pause between audits without a result doubles.
+/// How many times the backoff between inconclusive hash checks doubles.
 const DOUBLINGS_MAX: u32 = 4;
 /// After running for this long, a member forgets its earlier replacements.
 const STABLE_AFTER: Duration = Duration::from_secs(60 * 60);
-/// How long a member runs on damaged data after a stop that has not led to a repair. The time doubles with each such stop,
-/// up to 85 minutes.
+/// How long a member runs on corrupted data after a stop that has not led to a repair. The time
+/// doubles with each such stop, up to 85 minutes.
 const RESUMED_PAUSE: Duration = Duration::from_secs(5);
 const RESUMED_DOUBLINGS_MAX: u32 = 10;
-/// After this many audits that could compare nothing, a snapshot is sent all the same. Members of some releases never give a
-/// comparable hash.
+/// After this many hash checks that could compare nothing, a snapshot is sent anyway. Members of
+/// some releases never give a comparable hash.
 const MISSED_COMPARISONS_MAX: u32 = 5;
 /// After this time without a refused message, the next one is reported again.
 const REFUSALS_OVER_AFTER: Duration = Duration::from_secs(60);
@@ -53,9 +53,9 @@ const HELD_BY_OTHER_HISTORY: &str = "members of another history have all of this
 /// The options of a [`Monitor`].
 #[derive(Clone, Copy, Debug)]
 pub struct MonitorOptions {
-    /// The time between two routine audits.
+    /// The time between two routine hash checks.
     pub interval: Duration,
-    /// Whether the monitor only audits and reports.
+    /// Whether the monitor only checks and reports.
     pub is_dry_run: bool,
 }
 
@@ -68,9 +68,9 @@ pub struct Facts<'a> {
     pub time: Duration,
     /// The members.
     pub cluster: &'a Cluster,
-    /// What the other members run, by id.
+    /// What the other members run, by ID.
     pub releases: &'a BTreeMap<u64, PeerRelease>,
-    /// The ids in the raised CORRUPT alarms.
+    /// The IDs in the raised CORRUPT alarms.
     pub alarms: &'a [u64],
     /// The store.
     pub reader: &'a mvcc::Reader,
@@ -81,22 +81,24 @@ pub struct Facts<'a> {
 /// What the owner of a [`Monitor`] must do.
 #[derive(Debug)]
 pub enum Action {
-    /// Audit the data at these revisions, where 0 is each member's newest. Unless this is a dry run, first mend the damaged
-    /// pages that can be mended. Call [`Monitor::on_audit`] before the next poll.
+    /// Run a hash check at these revisions, where 0 is each member's newest. Unless this is a dry
+    /// run, first repair the corrupted pages that can be repaired. Call [`Monitor::on_audit`]
+    /// before the next poll.
     Audit(Vec<i64>),
     /// Pass this event to the replica.
     Consensus(Event),
     /// Send the snapshot that was held back.
     SendSnapshot(Message),
-    /// Propose the end of this member's CORRUPT alarm.
+    /// Propose to disarm this member's CORRUPT alarm.
     ClearAlarm(u64),
     /// Pass this history to [`History::adopt`].
     Adopt(History),
-    /// The data is of no use, for this reason. Call [`Monitor::record_loss`], end the process at once, and start again.
+    /// The data is unusable, for this reason. Call [`Monitor::record_loss`], exit at once, and
+    /// restart.
     Stop(Loss, String),
 }
 
-/// Watches over the data of a running member.
+/// Monitors the data of a running member for corruption.
 #[derive(Debug)]
 pub struct Monitor<D> {
     files: Files<D>,
@@ -106,35 +108,36 @@ pub struct Monitor<D> {
     journal: Journal,
     options: MonitorOptions,
     status: Status,
-    /// When the next audit is due, or when the running one began.
+    /// When the next hash check is due, or when the running one began.
     audit_at: Duration,
     promotion_at: Duration,
     /// The member does not stop before this time.
     earliest_stop: Duration,
-    /// The number of audits in a row that have left a question open.
+    /// The number of consecutive inconclusive hash checks.
     retries: u32,
-    /// The revision of the running audit.
+    /// The revision of the running hash check.
     revision: i64,
-    /// Whether the last audit has found the data right, although a majority has other data.
+    /// Whether the last hash check has found the data right, although a majority has other data.
     is_right_but_outvoted: bool,
-    /// Whether any audit has had that result since the data was last confirmed.
+    /// Whether any hash check has had that result since the data was last confirmed.
     was_right_but_outvoted: bool,
-    /// The number of audits in a row that have kept snapshots back because they could compare nothing.
+    /// The number of consecutive hash checks that withheld snapshots because they could compare
+    /// nothing.
     missed_comparisons: u32,
-    /// Whether the last audit has found damage, or damage has shown since.
+    /// Whether corruption was detected by the last hash check, or since.
     has_met_damage: bool,
     /// When a message of another history was last refused.
     refused_at: Option<Duration>,
     /// [`History::rewrites`] at the last poll.
     rewrites: u32,
     alarms: Vec<u64>,
-    /// Snapshots for other members, which wait for an audit.
+    /// Snapshots for other members, which wait for a hash check.
     snapshots: Vec<Message>,
     silent_learner: Option<SilentLearner>,
     learner_alarm: Option<String>,
 }
 
-/// A learner that has added itself and has never answered.
+/// A learner that has added itself and has never responded.
 #[derive(Clone, Copy, Debug)]
 struct SilentLearner {
     id: u64,
@@ -182,7 +185,8 @@ impl<D: Disk> Monitor<D> {
         })
     }
 
-    /// Whether clients may be served. A successor must first have verified its data and got its predecessor's vote.
+    /// Whether clients may be served. A successor must first have verified its data and got its
+    /// predecessor's vote.
     pub fn may_serve(&self, cluster: &Cluster) -> bool {
         !self.stored.is_provisional() && !awaits_promotion(cluster)
     }
@@ -192,19 +196,21 @@ impl<D: Disk> Monitor<D> {
         self.stored.error()
     }
 
-    /// The result of the last audit.
+    /// The result of the last hash check.
     pub fn verdict(&self) -> Option<Verdict> {
         self.status.last_audit.map(|audit| audit.verdict)
     }
 
-    /// The value of [`Testimony::is_sound`](super::Testimony::is_sound). Other members must see it before the next audit
-    /// begins. Of two damaged members, at least one then knows of the other, and stays.
+    /// The value of [`Testimony::is_sound`](super::Testimony::is_sound). Other members must see it
+    /// before the next hash check begins. Of two corrupted members, at least one then knows of the
+    /// other, and stays.
     pub fn is_sound(&self) -> bool {
         self.verdict() < Some(Verdict::Outvoted)
     }
 
-    /// Whether the next audit must hear all voters, and not only a majority that confirms the data. An alarm may end only if
-    /// no voter differs, a replacement needs a majority without this member, and a single voter can put its origin in doubt.
+    /// Whether the next hash check needs responses from all voters, and not only from a majority
+    /// that confirms the data. An alarm may be disarmed only if no voter differs, a replacement
+    /// needs a majority without this member, and a single voter can put its origin in doubt.
     pub fn must_hear_all(&self) -> bool {
         let has_origin = self.journal.notes.has_known_origin || self.is_verifying();
         !self.alarms.is_empty() || !self.is_sound() || !has_origin
@@ -225,13 +231,14 @@ impl<D: Disk> Monitor<D> {
         self.journal.notes.repairs
     }
 
-    /// Counts pages that were mended.
+    /// Counts pages that were repaired.
     pub fn note_mended(&mut self, pages: u64) {
         let repairs = &mut self.journal.notes.repairs;
         repairs.pages = repairs.pages.saturating_add(pages);
     }
 
-    /// Notes that [`History::admits`] has refused a message. Returns whether it is the first for a while, and so worth a report.
+    /// Records that [`History::admits`] has refused a message. Returns whether it is the first for
+    /// a while, and so worth a report.
     pub fn note_refusal(&mut self, uptime: Duration) -> bool {
         let is_first = self.refused_at.is_none_or(|at| uptime > at + REFUSALS_OVER_AFTER);
         self.refused_at = Some(uptime);
@@ -241,7 +248,8 @@ impl<D: Disk> Monitor<D> {
         is_first
     }
 
-    /// Like [`Files::record_loss`], but keeps what the member knows even if the journal was deleted.
+    /// Like [`Files::record_loss`], but keeps what the member knows even if the journal was
+    /// deleted.
     ///
     /// # Errors
     /// If the disk fails.
@@ -251,7 +259,8 @@ impl<D: Disk> Monitor<D> {
         self.files.save(&journal)
     }
 
-    /// Records that an operator has removed the member in this [incarnation](super::Join::incarnation).
+    /// Records that an operator has removed the member in this
+    /// [incarnation](super::Join::incarnation).
     ///
     /// # Errors
     /// If the disk fails.
@@ -266,7 +275,8 @@ impl<D: Disk> Monitor<D> {
         self.journal.notes.is_provisional
     }
 
-    /// Holds a snapshot back until an audit has ended. Otherwise a damaged leader could make its data that of the majority.
+    /// Defers a snapshot until a hash check has finished. Otherwise a corrupted leader could spread
+    /// its data to a majority.
     pub fn hold_snapshot(&mut self, message: Message) {
         self.snapshots.push(message);
         if self.verdict() < Some(Verdict::Disputed) {
@@ -274,7 +284,7 @@ impl<D: Disk> Monitor<D> {
         }
     }
 
-    /// Makes the next audit due, for example because a snapshot has replaced the data.
+    /// Makes the next hash check due, for example because a snapshot has replaced the data.
     pub fn audit_soon(&mut self) {
         self.audit_at = Duration::ZERO;
         self.retries = 0;
@@ -283,7 +293,8 @@ impl<D: Disk> Monitor<D> {
     /// Returns what is due. Called several times a second.
     ///
     /// # Errors
-    /// If the journal has a note that is no longer safe, and the disk refuses even to overwrite it. The member must stop then.
+    /// If the journal has a flag that is no longer safe, and even overwriting it in place fails.
+    /// The member must then stop.
     pub fn poll(&mut self, facts: Facts<'_>) -> io::Result<Option<Action>> {
         let Facts { uptime, cluster, .. } = facts;
         let has_met_damage =
@@ -303,12 +314,13 @@ impl<D: Disk> Monitor<D> {
             && uptime >= self.promotion_at;
         if may_promote && awaits_promotion(cluster) {
             self.promotion_at = uptime + 4 * RETRY_PAUSE;
-            // The audit's linearizable read has shown that this learner is ready.
+            // The hash check's linearizable read has shown that this learner is ready.
             let promotion = ConfProposal::promotion(cluster.local_id(), 0);
             let promotion = ConfProposal { needs_ready_learner: false, ..promotion };
             return Ok(Some(Action::Consensus(Event::ProposeConfChange(promotion))));
         }
-        // If the quorum needs the receivers of the snapshots, no audit can end before they have them.
+        // If the quorum needs the receivers of the snapshots, no hash check can end before they
+        // have them.
         let is_undoubted = self.verdict() < Some(Verdict::Disputed);
         let must_skip_audit =
             !self.snapshots.is_empty() && !self.has_quorum_without_receivers(cluster);
@@ -337,7 +349,8 @@ impl<D: Disk> Monitor<D> {
         Action::Audit(revisions)
     }
 
-    /// Raises an alarm for a learner that has added itself at a wrong URL, since it keeps others from healing.
+    /// Raises an alarm for a learner that has added itself at a wrong URL, since it keeps others
+    /// from healing.
     fn watch_learners(&mut self, Facts { uptime, cluster, releases, .. }: Facts<'_>) {
         let silent = cluster.members().find(|member| {
             let is_new =
@@ -347,8 +360,8 @@ impl<D: Disk> Monitor<D> {
         let known = self.silent_learner.filter(|known| silent.is_some_and(|it| it.id == known.id));
         let since = known.map_or(uptime, |known| known.since);
         self.silent_learner = silent.map(|learner| SilentLearner { id: learner.id, since });
-        let is_overdue = uptime >= since + LEARNER_SILENCE_MAX;
-        self.learner_alarm = silent.filter(|_| is_overdue).map(|learner| {
+        let overdue = if uptime >= since + LEARNER_SILENCE_MAX { silent } else { None };
+        self.learner_alarm = overdue.map(|learner| {
             format!(
                 "a learner has added itself at {:?} and never answered there, and may keep others from healing. Start it with \
                  the right peer URL, or run `etcdctl member remove {:x}`",
@@ -385,7 +398,8 @@ impl<D: Disk> Monitor<D> {
         if is_local_published(facts.cluster) && !self.is_verifying() {
             self.journal.advance(Stage::Sound, facts.cluster);
         }
-        // A journal says that the member has run, which a founder must not claim before the others know of it.
+        // A journal says that the member has run, which an initial member must not claim before the
+        // others know of it.
         if self.journal.stage == Stage::New {
             return Ok(());
         }
@@ -393,14 +407,15 @@ impl<D: Disk> Monitor<D> {
         if self.options.is_dry_run { Ok(()) } else { updated }
     }
 
-    /// Tries whether the journal can be written. A member that stopped without a record of its loss would only start as it was.
+    /// Tests whether the journal is writable. A member that stopped without recording its loss
+    /// would restart unchanged.
     fn can_record_loss(&mut self, uptime: Duration) -> bool {
         self.stored.write(&self.files, &self.journal, uptime);
         self.stored.error().is_none()
     }
 
-    /// Takes the findings of an audit. A successor serves and votes only when its verification is on the disk, so data that has
-    /// served is never taken for an unverified copy.
+    /// Takes the findings of a hash check. A successor serves and votes only when its verification
+    /// is on the disk, so data that has served is never taken for an unverified copy.
     ///
     /// # Errors
     /// As [`Monitor::poll`].
@@ -425,7 +440,8 @@ impl<D: Disk> Monitor<D> {
         if verdict < Verdict::Disputed {
             self.journal.notes.copies = 0;
         }
-        // Voters of another history, whose messages this member refuses, matter only if it has no quorum without them.
+        // Voters of another history, whose messages this member refuses, matter only if it has no
+        // quorum without them.
         let is_cut_off = !audit.is_current && audit.foreign(cluster).next().is_some();
         if is_cut_off
             && self.can_yield_to_other_history(facts, &audit)
@@ -444,7 +460,8 @@ impl<D: Disk> Monitor<D> {
             Verdict::Confirmed => actions = self.on_confirmed(facts, &audit),
             Verdict::Disputed => self.status.alarm = Some(DISPUTED.to_owned()),
             Verdict::Diverged => self.on_diverged(&audit, &claim, cluster),
-            // Only a second such verdict stops the member, because the hash of an etcd member can be wrong during a compaction.
+            // Only a second such result stops the member, because the hash of an etcd member can be
+            // wrong during a compaction.
             Verdict::Outvoted | Verdict::Damaged if was_sound => {}
             Verdict::Outvoted | Verdict::Damaged => {
                 let reason = self.describe(&audit);
@@ -469,7 +486,7 @@ impl<D: Disk> Monitor<D> {
         Ok(actions)
     }
 
-    /// Adds damage that has shown outside audits, or as a change of a confirmed hash.
+    /// Adds corruption that was detected outside a hash check, or by a change of a confirmed hash.
     fn add_other_damage(&mut self, facts: Facts<'_>, audit: &mut Audit) {
         let outside = self.damage_outside_audits(facts);
         if audit.damage.is_none() {
@@ -483,9 +500,10 @@ impl<D: Disk> Monitor<D> {
         }
     }
 
-    /// Whether voters of another history have all of this member's data, so that it can give way to them: a majority, or any
-    /// voter if the data is only a restored backup. The clearance may decide otherwise after the stop, so each such stop doubles
-    /// the time for which the member must have run.
+    /// Whether voters of another history have all of this member's data, so that it can give way to
+    /// them: a majority, or any voter if the data is only a restored backup. Startup recovery may
+    /// decide otherwise after the stop, so each such stop doubles the time for which the member
+    /// must have run.
     fn can_yield_to_other_history(&self, facts: Facts<'_>, audit: &Audit) -> bool {
         let hash = audit.hashes.first().copied();
         let holders = audit.foreign(facts.cluster).filter(|it| it.has_hash(hash)).count();
@@ -498,8 +516,9 @@ impl<D: Disk> Monitor<D> {
 
     fn claim<'a>(&self, audit: &'a Audit) -> Claim<'a> {
         let notes = &self.journal.notes;
-        // Members without self-healing show no history. But histories fork only at elections, so they still share this member's
-        // if the term has not changed since a majority confirmed the data.
+        // Members without self-healing show no history. But histories fork only at elections, so
+        // they still share this member's if the term has not changed since a majority confirmed the
+        // data.
         let is_same_term = notes.confirmed_term == audit.own.history.last_term();
         let is_presumed = is_same_term || audit.damage.is_some() || self.is_verifying();
         Claim {
@@ -515,7 +534,8 @@ impl<D: Disk> Monitor<D> {
         let verdict = audit.verdict(cluster);
         let has_majority = |relation| audit.has_majority(claim, relation, cluster);
         match verdict {
-            // An unverified copy from the leader has no changes that the others could lack, so it never counts as diverged.
+            // An unverified copy from the leader has no changes that the others could lack, so it
+            // never counts as diverged.
             _ if self.is_verifying() => verdict,
             Verdict::Confirmed => verdict,
             _ if has_majority(Relation::Differs) => Verdict::Diverged,
@@ -524,8 +544,9 @@ impl<D: Disk> Monitor<D> {
         }
     }
 
-    /// Whether the data is right although it is outvoted, as it is if several members have the same damage. A successor knows
-    /// that if it has built its data from the log. Others know it if a confirmed hash has changed only on the other side.
+    /// Whether the data is right although it is outvoted, as it is if several members have the same
+    /// corruption. A successor knows that if it has built its data from the log. Others know it if
+    /// a confirmed hash has changed only on the other side.
     fn proves_right(&self, audit: &Audit, cluster: &Cluster) -> bool {
         (self.is_verifying() && audit.own.history.is_from_start())
             || self.confirmed_hash().is_some_and(|hash| audit.is_outvoted_on(hash, cluster))
@@ -552,8 +573,9 @@ impl<D: Disk> Monitor<D> {
             replacement.verified_at.get_or_insert(facts.time);
         }
         notes.is_provisional = false;
-        // Of two histories that contradict each other over the same data, that of the lower id prevails, if both members
-        // follow a leader. The hashes say nothing about changes since the audit began.
+        // Of two histories that contradict each other over the same data, that of the lower ID
+        // prevails, if both members follow a leader. The hashes say nothing about changes since the
+        // hash check began.
         let is_unchanged = facts.reader.current_revision() == self.revision;
         let local_id = facts.cluster.local_id();
         let adopted = audit.agreeing().filter(|(id, testimony)| {
@@ -573,7 +595,8 @@ impl<D: Disk> Monitor<D> {
     fn on_diverged(&mut self, audit: &Audit, claim: &Claim<'_>, cluster: &Cluster) {
         let notes = &mut self.journal.notes;
         let obstacle = if self.is_right_but_outvoted {
-            // A successor takes its predecessor's vote back. The data is given up only by an operator, also after a restart.
+            // A successor regains its predecessor's vote. Only an operator can discard the data,
+            // even after a restart.
             notes.is_provisional = false;
             notes.has_known_origin = false;
             self.was_right_but_outvoted = true;
@@ -582,11 +605,11 @@ impl<D: Disk> Monitor<D> {
             self.is_right_but_outvoted = true;
             Obstacle::MajorityInDoubt
         } else if audit.has_majority(claim, Relation::Differs, cluster) {
-            // The others may overtake this member, and it would then look merely damaged.
+            // The others may overtake this member, and it would then look merely corrupted.
             notes.has_known_origin = false;
             Obstacle::OtherHistory
         } else {
-            // A witness that only lags proves nothing.
+            // A peer that only lags proves nothing.
             Obstacle::Unproven
         };
         self.status.alarm = Some(obstacle.to_string());
@@ -604,12 +627,15 @@ impl<D: Disk> Monitor<D> {
         )
     }
 
-    /// What keeps a damaged member from stopping. It stops only if it is likely to get new data, because it may be
-    /// unable to start again.
+    /// What keeps a corrupted member from stopping. It stops only if it is likely to get new data,
+    /// because it may be unable to start again.
     fn obstacle(&self, facts: Facts<'_>, audit: &Audit, claim: &Claim<'_>) -> Option<Obstacle> {
         let cluster = facts.cluster;
         let is_unverified_learner = self.is_verifying() && cluster.is_local_learner();
-        if is_unverified_learner || known_bug!("heal-needed") {
+        if known_bug!("heal-breaks-quorum") {
+            return None;
+        }
+        if is_unverified_learner {
             return None;
         }
         let claim =
@@ -627,8 +653,9 @@ impl<D: Disk> Monitor<D> {
         (facts.uptime < self.earliest_stop).then_some(Obstacle::Pause)
     }
 
-    /// Sends the snapshots, or keeps them back. A leader whose data is in doubt sends none, even if the quorum needs their
-    /// receivers. One whose data is likely to be wrong also transfers its leadership.
+    /// Sends or withholds the snapshots. A leader whose data is in doubt sends none, even if the
+    /// quorum needs their receivers. One whose data is likely to be wrong also transfers its
+    /// leadership.
     fn release_snapshots(
         &mut self,
         audit: &Audit,
@@ -636,8 +663,8 @@ impl<D: Disk> Monitor<D> {
         verdict: Verdict,
         cluster: &Cluster,
     ) -> Vec<Action> {
-        // A receiver that lags cannot prove that it has this member's history. So damage can look like divergence until another
-        // leader has sent the snapshot.
+        // A receiver that lags cannot prove that it has this member's history. So corruption can
+        // look like divergence until another leader has sent the snapshot.
         let is_suspect = match verdict {
             Verdict::Diverged => {
                 !self.is_right_but_outvoted
@@ -645,7 +672,8 @@ impl<D: Disk> Monitor<D> {
             }
             verdict => matches!(verdict, Verdict::Outvoted | Verdict::Damaged),
         };
-        // A compaction during the audit spoils the comparison, but the next audit can ask the same voter.
+        // A compaction during the hash check spoils the comparison, but the next hash check can ask
+        // the same voter.
         let is_no_receiver = |id: u64| self.snapshots.iter().all(|message| message.to != id);
         let may_differ = |it: &Witness| it.is_current && it.is_sound() && !it.has_hash(claim.hash);
         let awaits_comparison = verdict == Verdict::Unknown
@@ -674,8 +702,8 @@ impl<D: Disk> Monitor<D> {
         events.into_iter().map(Action::Consensus).collect()
     }
 
-    /// Sets the time of the next audit. The pause before a repetition grows with the duration of an audit, so that members
-    /// with a large database do not hash all the time.
+    /// Sets the time of the next hash check. The retry delay grows with the duration of a hash
+    /// check, so that members with a large database do not hash all the time.
     fn schedule(&mut self, now: Duration, verdict: Verdict, was_sound: bool) {
         let took = now.saturating_sub(self.audit_at);
         let retries = self.retries;
@@ -693,7 +721,8 @@ impl<D: Disk> Monitor<D> {
     }
 }
 
-/// Whether the member has applied its own name and URLs. Until then, a new member still replays the past of the cluster.
+/// Whether the member has applied its own name and URLs. Until then, a new member still replays old
+/// entries.
 fn is_local_published(cluster: &Cluster) -> bool {
     cluster.member(cluster.local_id()).is_some_and(Member::is_published)
 }
@@ -702,9 +731,13 @@ fn awaits_promotion(cluster: &Cluster) -> bool {
     cluster.is_local_learner() && Role::of(cluster.local_id()) == Some(Role::Voter)
 }
 
-/// The newest revision, and during an alarm that of the last compaction, whose hash may have caused the alarm.
+/// The newest revision, and during an alarm that of the last compaction, whose hash may have caused
+/// the alarm.
 fn revisions_to_compare(current: i64, facts: Facts<'_>) -> Vec<i64> {
     let newest = revision_to_ask(current, facts.reader.compact_revision());
-    let compaction = facts.reader.compaction_hashes().pop().filter(|_| !facts.alarms.is_empty());
+    if facts.alarms.is_empty() {
+        return vec![newest];
+    }
+    let compaction = facts.reader.compaction_hashes().pop();
     [newest].into_iter().chain(compaction.map(|hash| hash.revision)).collect()
 }

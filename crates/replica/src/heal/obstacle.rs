@@ -1,9 +1,9 @@
-//! Why a member is not repaired or replaced. Each text says what the operator can do.
-//! The server fills in the placeholders that stand for this member's own values.
+//! Why a member is not repaired or replaced. Each message says what the operator can do. The server
+//! fills in the placeholders that stand for this member's own values.
 
 use cluster::{ProposalError, Version, learner_limit};
 
-/// Why a member has to wait, or goes on with damaged data.
+/// Why a member has to wait, or goes on with corrupted data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     /// It is unknown whether the member has run before.
@@ -13,7 +13,8 @@ pub enum Obstacle {
          without some of them, start once without --self-heal"
     )]
     Unanswered,
-    /// Only members that the flags do not name answer, and their cluster may be one that a takeover has left.
+    /// Only members that the flags do not name answer, and their cluster may be fenced by a
+    /// failover.
     #[error(
         "this member has no data, and none of the members in its --initial-cluster answers. Other members call it, but it cannot \
          tell whether their cluster is its own. Start the named members. If they were replaced, or the cluster has moved, name the \
@@ -36,7 +37,7 @@ pub enum Obstacle {
          with `etcdctl member add` and empty data directories"
     )]
     NoQuorum,
-    /// No member has the rows of a damaged page, and no quorum can confirm a copy.
+    /// No member has the records of a corrupted page, and no quorum can confirm a copy.
     #[error(
         "this member's database is damaged, no member that answers can mend it, and the others have no quorum without it. Start \
          the other members. If they are damaged, too, stop this one and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`; without a backup, \
@@ -49,7 +50,7 @@ pub enum Obstacle {
          has room for a second database, and see what the other members log"
     )]
     NoCopy,
-    /// The member was restored, and another one has run on since that backup.
+    /// The member was restored, and another one has advanced since that backup.
     #[error(
         "this member was restored from a backup, but a member with later data still runs, and has no quorum. In a moment this \
          one moves the backup aside and takes that data. To go back to the backup, stop all members, and then restore each"
@@ -68,14 +69,14 @@ pub enum Obstacle {
          see what the remaining ones log"
     )]
     NoQuorumToJoin,
-    /// Too few sound voters would be left.
+    /// Too few healthy voters would be left.
     #[error(
         "the quorum needs this member, so it keeps running. Start or repair the other voters; it gets their data as soon as they \
          have a quorum with sound data. Save a backup from a sound member meanwhile. If all members are damaged, move no data \
          away: stop one of them, and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`"
     )]
     Needed,
-    /// The cluster takes no further learner.
+    /// The cluster is at its learner limit.
     #[error(transparent)]
     NoRoom(LearnerLimit),
     /// The other members do not dial this process.
@@ -89,17 +90,17 @@ pub enum Obstacle {
         "the cluster does not list this member; asking whether it has removed itself to be replaced"
     )]
     Unlisted,
-    /// The member has yet to hear all that its answers and calls lead to.
+    /// The member has not yet queried all peers that it has discovered.
     #[error("asking further members whether they are in the same cluster")]
     Unasked,
-    /// The member does not know its cluster, and the answers show several.
+    /// The member does not know its cluster, and the responses show several.
     #[error(
         "this member has no data, and its peers are in two clusters, as after a takeover or a restore. It joins neither. Correct \
          --initial-cluster so that it names only members of the right cluster. If that cluster still lists members that have \
          left for the other, remove them with `etcdctl member remove`"
     )]
     TwoClusters,
-    /// Another cluster has taken over from the one that answers.
+    /// A failover has fenced the cluster that responds.
     #[error(
         "a takeover has left the cluster that this member has reached, so it does not go back there. Empty its data directory, \
          and correct --initial-cluster so that it names only members of the new cluster; if it was left out, add it there \
@@ -107,7 +108,7 @@ pub enum Obstacle {
          add them again"
     )]
     TakenOver,
-    /// A member that may have taken over together with this one does not answer.
+    /// A member that may have taken over together with this one does not respond.
     #[error(
         "this member has no data, and cannot tell whether it has taken over together with the members that do not answer. Start \
          them, or remove them with `etcdctl member remove` if they are gone for good. If there was a takeover, correct \
@@ -159,7 +160,7 @@ pub enum LearnerLimit {
          joined. The version rises once no member runs etcd 3.5 or has --max-cluster-version=3.5"
     )]
     Version,
-    /// The member with this id may refuse a further learner.
+    /// The member with this ID may reject a further learner.
     #[error(
         "this member has to join as a further learner, and cannot tell whether the member {0:x} accepts one: that member runs etcd, \
          does not answer, or has a lower --max-learners. Start it if it is down. Beside etcd, remove this member if it is listed, \
@@ -207,7 +208,7 @@ pub enum Refusal {
          that member its new URLs with `etcdctl member update ITS-ID --peer-urls=URL`"
     )]
     NameTaken(Vec<String>),
-    /// It would join the cluster at this URL, whose founders do not show its token.
+    /// It would join the cluster at this URL, whose initial members do not show its token.
     #[error(
         "the cluster at {0} does not seem to have this member's --initial-cluster-token, so it may be another one. Check \
          --initial-cluster. If it is the right cluster, leave out --initial-cluster-token"

@@ -1,5 +1,6 @@
-//! Keeps a sound member from joining a cluster of another history, such as one that was founded while its volume was away.
-//! Raft cannot tell the two apart, and would mix their logs or overwrite the member's data with a snapshot.
+//! Keeps a healthy member from joining a cluster of another history, such as one that was
+//! bootstrapped while its volume was detached. Raft cannot tell the two apart, and would mix their
+//! logs or overwrite the member's data with a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,8 +11,8 @@ use platform::Disk;
 use super::journal::{Journal, Stage};
 use super::{Files, Testimony};
 
-/// The check before an ordinary start. Its owner asks [`Precheck::urls`] for their testimonies, and waits only briefly unless
-/// [`Precheck::is_in_doubt`].
+/// The check before an ordinary start. The caller queries [`Precheck::urls`] for their status
+/// reports, and waits only briefly unless [`Precheck::is_in_doubt`].
 #[derive(Debug)]
 pub struct Precheck<'a, D> {
     files: &'a Files<D>,
@@ -32,7 +33,7 @@ impl<'a, D: Disk> Precheck<'a, D> {
         self.voters().flat_map(|voter| voter.peer_urls.clone()).collect()
     }
 
-    /// Whether the member would be kept out if all `awaited` URLs testified to another history.
+    /// Whether the member would be kept out if all `awaited` URLs reported another history.
     pub fn is_in_doubt(
         &self,
         testimonies: &BTreeMap<String, Testimony>,
@@ -54,8 +55,9 @@ impl<'a, D: Disk> Precheck<'a, D> {
         given.any(|it| it.history.conflicts_with(&self.journal.notes.history))
     }
 
-    /// Takes the testimonies by URL, and returns whether the member may start. Otherwise it needs a clearance. Only a
-    /// majority of another history keeps it out. If those voters are fewer, the others may need it for their quorum.
+    /// Takes the status reports by URL, and returns whether the member may start. Otherwise it
+    /// needs startup recovery. Only a majority of another history keeps it out. If those voters are
+    /// fewer, the others may need it for their quorum.
     ///
     /// # Errors
     /// If the disk fails.

@@ -12,11 +12,11 @@ use super::Verdict;
 pub struct Status {
     /// Whether the member only reports what it would do.
     pub is_dry_run: bool,
-    /// The last audit of this process.
+    /// The last hash check of this process.
     pub last_audit: Option<LastAudit>,
-    /// The number of audits of this process, by verdict.
+    /// The number of hash checks of this process, by result.
     pub audits: BTreeMap<Verdict, u64>,
-    /// What is wrong and what the operator should do, if the member cannot help itself.
+    /// What is wrong and what the operator should do, if the member cannot recover by itself.
     pub alarm: Option<String>,
     /// The number of replacements that this data directory has seen.
     pub replacements: u64,
@@ -24,7 +24,7 @@ pub struct Status {
     pub last_replacement: Option<Replacement>,
 }
 
-/// The result of an audit.
+/// The result of a hash check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastAudit {
     /// When it ended, as the time since the Unix epoch.
@@ -39,7 +39,7 @@ pub struct LastAudit {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Repairs {
-    /// The pages that were mended.
+    /// The pages that were repaired.
     pub pages: u64,
     /// The databases that were copied from another member.
     pub databases: u64,
@@ -48,9 +48,9 @@ pub struct Repairs {
 /// The replacement of a member by its successor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
-    /// The id of the member that was removed.
+    /// The ID of the member that was removed.
     pub old_id: u64,
-    /// The id of the successor.
+    /// The ID of the successor.
     pub new_id: u64,
     /// The loss that has caused it.
     pub reason: String,

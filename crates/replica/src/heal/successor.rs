@@ -1,31 +1,36 @@
-//! The ids of successors. Such an id shows that its member is a successor, and whether it replaces a voter. This survives
-//! another loss of the disk, and needs no field that etcd's members would drop.
+//! The IDs of successors. Such an ID shows that its member is a successor, and whether it replaces
+//! a voter. This survives another loss of the disk, and needs no field that etcd's members would
+//! drop.
 
 use cluster::{Cluster, Member, member_id};
 use known_bugs::known_bug;
 
 use crate::role::Role;
 
-/// The id of the member that replaces `old`.
+/// The ID of the member that replaces `old`.
 pub(super) fn id_after(old: &Member) -> u64 {
     Role::after(old).id(member_id(&old.peer_urls, &old.id_text()))
 }
 
-/// The id of a member that joins by itself. It has no predecessor, but verifies its data and takes its role as a successor does.
+/// The ID of a member that joins by itself. It has no predecessor, but verifies its data and takes
+/// its role as a successor does.
 pub(super) fn id_to_join(peer_urls: &[String], seed: u64, role: Role) -> u64 {
     role.id(member_id(peer_urls, &seed.to_string()))
 }
 
-/// Whether `theirs`, the members as another one lists them, has a successor in the place of the local member of `own`. A
-/// member that an operator has removed has none.
+/// Whether `theirs`, the members as another one lists them, has a successor in the place of the
+/// local member of `own`. A member that an operator has removed has none.
 #[must_use]
 pub fn is_replaced(own: &Cluster, theirs: &Cluster) -> bool {
+    if known_bug!("heal-ignores-returned-volume") {
+        return false;
+    }
     let Some(local) = own.member(own.local_id()) else { return false };
     let is_successor = |member: &Member| {
         let has_same_url = member.peer_urls.iter().any(|url| local.peer_urls.contains(url));
         has_same_url && member.id != local.id && Role::of(member.id).is_some()
     };
-    theirs.id() == own.id() && theirs.members().any(is_successor) && !known_bug!("heal-volume")
+    theirs.id() == own.id() && theirs.members().any(is_successor)
 }
 
 #[cfg(test)]

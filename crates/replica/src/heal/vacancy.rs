@@ -1,7 +1,8 @@
 //! Remembers the members that have removed themselves and have no successor yet.
 //!
-//! If the volume of such a member is exchanged, its journal is gone, and the list of members does not show who has removed it. So
-//! the removal carries the id of the successor, and the other members testify to it.
+//! If the volume of such a member is exchanged, its journal is gone, and the list of members does
+//! not show who has removed it. So the removal carries the ID of the successor, and the other
+//! members report it.
 
 use cluster::Member;
 use raft::{ConfChange, ConfChangeType, Entry, EntryType};
@@ -10,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::successor;
 use crate::role::Role;
 
-/// More than any cluster can do without.
+/// More members than any cluster can lose.
 const VACANCIES_MAX: usize = 16;
 
-/// The place of the member `old`, which is kept for its successor `new`.
+/// The slot of the removed member `old`, reserved for its successor `new`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Vacancy {
     pub(super) old: u64,
@@ -21,13 +22,13 @@ pub(super) struct Vacancy {
 }
 
 impl Vacancy {
-    /// The change that opens this vacancy. etcd uses its id only to find a waiting client.
+    /// The change that opens this vacancy. etcd uses its ID only to find a waiting client.
     pub(super) fn removal(self) -> ConfChange {
         let change_type = ConfChangeType::RemoveNode;
         ConfChange { id: self.new, change_type, node_id: self.old, ..ConfChange::default() }
     }
 
-    /// Whether the member had these URLs, from which the id of its successor follows.
+    /// Whether the member had these URLs, from which the ID of its successor follows.
     fn is_at(self, peer_urls: &[String]) -> bool {
         let old = Member { id: self.old, peer_urls: peer_urls.to_vec(), ..Member::default() };
         let with_role = |is_learner| Member { is_learner, ..old.clone() };
@@ -59,11 +60,13 @@ impl Vacancies {
                 self.0.drain(..self.0.len().saturating_sub(VACANCIES_MAX - 1));
                 self.0.push(vacancy);
             } else if Role::of(change.node_id).is_some() {
-                // An addition may be refused, so only a promotion, an update or a removal shows that the successor has come.
+                // An addition may be rejected, so only a promotion, an update or a removal shows
+                // that the successor has come.
                 let is_addition = change.change_type == ConfChangeType::AddLearnerNode;
                 self.0.retain(|known| is_addition || known.new != change.node_id);
             } else if !is_removal {
-                // An operator may have given the place to another member, and may remove that one for good.
+                // An operator may have given the place to another member, and may remove that one
+                // permanently.
                 self.0.clear();
             }
         }

@@ -1,4 +1,4 @@
-//! What another member says about its data, and whether that data contains this member's.
+//! What a peer reports about its data, and whether that data contains this member's.
 
 use apply::TablesHash;
 use cluster::Cluster;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::History;
 use crate::to_hash;
 
-/// What another member says about a revision.
+/// A peer's response to a hash request for a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerHash {
     /// Its hash.
@@ -20,39 +20,43 @@ pub enum PeerHash {
     Future,
 }
 
-/// What a member with self-healing says about itself. etcd has no such page.
+/// The status report of a member with self-healing. etcd has no such endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Testimony {
     /// The last index that it has applied.
     pub index: u64,
     /// The terms up to there.
     pub history: History,
-    /// Whether its last audit has found nothing against its data.
+    /// Whether its last hash check found no fault in its data.
     pub is_sound: bool,
     /// The hash of its leases, users and roles.
     #[serde(with = "tables")]
     pub tables: Option<TablesHash>,
-    /// Whether it gives its data to damaged members, and refuses the messages of other histories. A dry run and earlier
-    /// releases do neither.
+    /// Whether it gives its data to corrupted members, and rejects the messages of other histories.
+    /// A dry run and earlier releases do neither.
     #[serde(default)]
     pub repairs: bool,
 }
 
 impl Testimony {
-    /// Whether the local member of `own` has removed itself, and its place is kept for its successor.
+    /// Whether the local member of `own` has removed itself, and its place is kept for its
+    /// successor.
     #[must_use]
     pub fn keeps_place_of(&self, own: &Cluster) -> bool {
-        let local = own.member(own.local_id()).filter(|_| !known_bug!("heal-volume"));
+        if known_bug!("heal-ignores-returned-volume") {
+            return false;
+        }
+        let local = own.member(own.local_id());
         local.is_some_and(|local| self.history.vacancies.find(&local.peer_urls).is_some())
     }
 
-    /// The page that other members read.
+    /// Encodes the response body for peers.
     #[must_use]
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("numbers and lists can be written")
     }
 
-    /// Reads the page of another member.
+    /// Decodes a peer's response body.
     #[must_use]
     pub fn from_json(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
@@ -79,19 +83,20 @@ mod tables {
     }
 }
 
-/// The answers of another member, in the order in which they must be asked for.
+/// A peer's responses, in the order in which they must be requested.
 #[derive(Clone, Debug, Default)]
 pub struct Witness {
-    /// Whether it has completed a linearizable read, so that it has applied all that its cluster has committed.
+    /// Whether it has completed a linearizable read, so that it has applied all that its cluster
+    /// has committed.
     pub is_current: bool,
-    /// `None` if it runs without self-healing. A member that fails to answer this is no witness.
+    /// `None` if it runs without self-healing. A peer that fails this request is not counted.
     pub testimony: Option<Testimony>,
-    /// Its answer for each requested revision; `None` where it has failed.
+    /// Its response for each requested revision; `None` where it has failed.
     pub hashes: Vec<Option<PeerHash>>,
 }
 
 impl Witness {
-    /// Its answer for the revision that this member has reached.
+    /// Its response for the revision that this member has reached.
     pub(super) fn hash_at_local_revision(&self) -> Option<PeerHash> {
         self.hashes.first().copied().flatten()
     }
@@ -115,7 +120,7 @@ impl Witness {
         matches!(self.hash_at_local_revision(), Some(PeerHash::Known(_)))
     }
 
-    /// See [`Testimony::is_sound`]. A member without self-healing counts as sound.
+    /// See [`Testimony::is_sound`]. A member without self-healing counts as healthy.
     pub(super) fn is_sound(&self) -> bool {
         self.testimony.as_ref().is_none_or(|testimony| testimony.is_sound)
     }
@@ -139,8 +144,9 @@ pub(super) struct Claim<'a> {
     pub(super) history: &'a History,
     /// The hash at its newest revision, if the database can be read.
     pub(super) hash: Option<KvHash>,
-    /// Whether the data has grown from nothing in this cluster, or a majority has confirmed it. The same log applied to two
-    /// different backups gives different data, so without this the log proves nothing.
+    /// Whether the data has grown from nothing in this cluster, or a majority has confirmed it. The
+    /// same log applied to two different backups gives different data, so without this the log
+    /// proves nothing.
     pub(super) has_known_origin: bool,
     /// The relation to a member that is not behind, if the histories cannot be compared.
     pub(super) presumed: Relation,
@@ -151,7 +157,10 @@ impl Claim<'_> {
         let testimony = witness.testimony.as_ref();
         let lacks_revision = witness.hash_at_local_revision() == Some(PeerHash::Future);
         let is_behind = lacks_revision || testimony.is_some_and(|it| it.index < self.index);
-        if (is_behind && known_bug!("heal-ahead")) || (!is_behind && known_bug!("heal-votes")) {
+        if known_bug!("heal-drops-newer-data") && is_behind {
+            return Relation::Contains;
+        }
+        if known_bug!("heal-counts-foreign-hashes") && !is_behind {
             return Relation::Contains;
         }
         if witness.conflicts_with(self.history) {
@@ -175,7 +184,7 @@ impl Claim<'_> {
         relation
     }
 
-    /// Whether the witness has another hash over the same revisions.
+    /// Whether the peer has a different hash over the same revisions.
     pub(super) fn is_contradicted_by(&self, witness: &Witness) -> bool {
         let (Some(own), Some(PeerHash::Known(theirs))) =
             (self.hash, witness.hash_at_local_revision())

@@ -1,4 +1,5 @@
-//! Checks the log, its snapshots and the database against each other, in the order in which etcd reads them.
+//! Checks the WAL, its snapshots and the database against each other, in the order in which etcd
+//! reads them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,24 +19,25 @@ use crate::pairing::{Database, Older};
 
 /// The first release that needs no `.snap` file.
 const WITHOUT_SNAP_FILES: Version = Version::new(3, 7, 0);
-/// The first release without the API v2.
+/// The first release without the v2 API.
 const WITHOUT_V2: Version = Version::new(3, 6, 0);
 
-/// The files of a member that has a log.
+/// The files of a member that has a WAL.
 #[derive(Debug)]
 pub struct Directory<'a, D> {
     /// The disk that has them.
     pub disk: &'a D,
     /// The directory of the database and the `.snap` files.
     pub snap_dir: &'a Path,
-    /// The directory of log segments.
+    /// The directory of WAL segments.
     pub wal_dir: &'a Path,
 }
 
-/// Checks that etcd can start on a directory whose database is `file`. For the rows of `file`, see [`check_rows`].
+/// Checks that etcd can start on a directory whose database is `file`. For the records of `file`,
+/// see [`check_rows`].
 ///
-/// What a crash leaves behind is no finding: a torn end of the log, a commit index behind the database, or a received
-/// database that is not installed yet.
+/// The normal effects of a crash are not reported: a torn write at the end of the WAL, a commit
+/// index behind the database, or a received database that is not installed yet.
 #[must_use]
 pub fn check_directory<D: Disk>(directory: &Directory<'_, D>, file: &ReadTx) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -64,7 +66,7 @@ impl<D: Disk> Directory<'_, D> {
             return Err(Finding::Foreign(mismatch));
         }
 
-        // Rows that cannot be read are reported by `check_rows`.
+        // Records that cannot be read are reported by `check_rows`.
         let rows = backend::Reader::of_file(file);
         let (Ok(version), Ok(is_old_storage), Ok((members, mut known))) = (
             cluster::load_version(&rows),
@@ -105,7 +107,8 @@ impl<D: Disk> Directory<'_, D> {
         }
     }
 
-    /// The database with which a start continues after the snapshot at `snapshot`: `file`, or else a received one.
+    /// The database with which a start continues after the snapshot at `snapshot`: `file`, or else
+    /// a received one.
     fn database_at(
         &self,
         snapshot: u64,
@@ -131,8 +134,8 @@ impl<D: Disk> Directory<'_, D> {
         Ok(received)
     }
 
-    /// The snapshot at which etcd 3.5 and 3.6 start: the newest one that has both a record and a sound file. Without one,
-    /// they read the log from its beginning.
+    /// The snapshot at which etcd 3.5 and 3.6 start: the newest one that has both a record and an
+    /// intact file. Without one, they read the WAL from its beginning.
     fn old_start(
         &self,
         records: &[SnapshotRecord],
@@ -155,13 +158,13 @@ impl<D: Disk> Directory<'_, D> {
     }
 }
 
-/// Rows that cannot be read are reported by [`check_rows`].
+/// Records that cannot be read are reported by [`check_rows`].
 fn describe(file: &ReadTx) -> Option<Database> {
     let ConsistentIndex { index, term } = ConsistentIndex::of_file(file).ok()?;
     Database::read(backend::Reader::of_file(file.clone()), EntryId { term, index }).ok()
 }
 
-/// Compares the end of the log with its hard state, and with the database.
+/// Compares the end of the WAL with its hard state, and with the database.
 fn compare(
     replay: &Replay,
     from: &SnapshotRecord,

@@ -13,7 +13,7 @@ use super::{Finding, ROW_FINDINGS_MAX};
 /// Why etcd cannot apply an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryFault {
-    /// etcd does not use raft's joint consensus.
+    /// etcd does not use Raft's joint consensus.
     #[error("it has the type EntryConfChangeV2")]
     JointChange,
     /// The data of a normal entry is malformed, or has no header.
@@ -22,13 +22,13 @@ pub enum EntryFault {
     /// A request to the v2 store that only etcd 3.5 applies.
     #[error("it is a request of the API v2 in a cluster that has left 3.5")]
     V2Request,
-    /// The data of a change of the members is malformed.
+    /// The data of a membership change is malformed.
     #[error("it is not a change of the members")]
     Change,
     /// The context of an addition or an update is wrong.
     #[error("it does not describe the member {0:x} with its id and valid peer URLs")]
     Context(u64),
-    /// Attributes are published for an id that the cluster has never had.
+    /// Attributes are published for an ID that the cluster has never had.
     #[error("it publishes the name of {0:x}, which was never a member")]
     UnknownMember(u64),
 }
@@ -75,10 +75,10 @@ impl Replayer {
         let id = change.node_id;
         let connects = match change.change_type {
             ConfChangeType::RemoveNode => return Ok(()),
-            // etcd refuses the update of a stranger before it reads the context.
+            // etcd rejects the update of an unknown member before it reads the context.
             ConfChangeType::UpdateNode if !self.known.contains(&id) => return Ok(()),
             ConfChangeType::UpdateNode => true,
-            // The addition of a known member is a promotion, or is refused.
+            // The addition of a known member is a promotion, or is rejected.
             ConfChangeType::AddNode | ConfChangeType::AddLearnerNode => {
                 self.known.insert(id) && change.context != cluster::promote_context(id)
             }

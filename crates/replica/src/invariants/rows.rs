@@ -1,4 +1,4 @@
-//! Checks the rows of a database, in one pass and with bounded memory.
+//! Checks the records of a database, in one pass and with bounded memory.
 
 use api::authpb::{Role, User};
 use api::key_value::KeyValueRef;
@@ -13,33 +13,33 @@ use raft::ConfState;
 
 use super::Finding;
 
-/// The most rows that [`check_rows`] names. It counts the others.
+/// The maximum number of records that [`check_rows`] names. It counts the others.
 pub const ROW_FINDINGS_MAX: usize = 100;
 
-/// Why etcd cannot use a row.
+/// Why etcd cannot use a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RowFault {
-    /// The key of a row in bucket `key` is malformed.
+    /// The key of a record in bucket `key` is malformed.
     #[error("its key is not a revision, so etcd panics when it starts or compacts")]
     Key,
-    /// The row is not what the text names.
+    /// The record does not have the type that the string names.
     #[error("it is not {0}, so etcd does not start")]
     Value(&'static str),
     /// A put has this revision in its value, and another in its key.
     #[error("its value belongs to revision {0}, so etcd's watches send it out of order")]
     OtherRevision(i64),
-    /// The row before it changes the same key at the same revision.
+    /// The record before it changes the same key at the same revision.
     #[error("it deletes a key at the revision of its put, so etcd panics when it starts")]
     RepeatedRevision,
     /// A user has a role that only etcd 3.5 and 3.6 accept, in a file that has been upgraded.
     #[error("it has a role whose name is not UTF-8, so etcd 3.7 panics when it starts")]
     RoleName,
-    /// The row holds a bucket.
+    /// The record holds a bucket.
     #[error("it is a bucket, so etcd stops when it writes or deletes the row")]
     Bucket,
 }
 
-/// Checks that etcd can load this row, whatever the other rows are.
+/// Checks that etcd can load this record, whatever the other records are.
 ///
 /// # Errors
 /// If it cannot.
@@ -65,19 +65,23 @@ pub fn check_row(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), RowFaul
     if is_valid { Ok(()) } else { Err(RowFault::Value(expected)) }
 }
 
-/// Returns the revision of a row of bucket `key`, and the key that it changes.
+/// Returns the revision of a record of bucket `key`, and the key that it changes.
 fn read_change<'a>(key: &[u8], value: &'a [u8]) -> Result<(Rev, &'a [u8]), RowFault> {
     let (rev, is_tombstone) = Rev::from_key(key).ok_or(RowFault::Key)?;
-    let change = KeyValueRef::decode(value).ok().filter(|_| has_expected_wire_types(value));
-    let change = change.ok_or(RowFault::Value("a key with its value"))?;
-    // A restore with `--bump-revision` writes an empty row, at a revision that it marks as compacted.
+    let change = match KeyValueRef::decode(value) {
+        Ok(change) if has_expected_wire_types(value) => change,
+        _ => return Err(RowFault::Value("a key with its value")),
+    };
+    // A restore with `--bump-revision` writes an empty record, at a revision that it marks as
+    // compacted.
     if !is_tombstone && !value.is_empty() && change.mod_revision != rev.main {
         return Err(RowFault::OtherRevision(change.mod_revision));
     }
     Ok((rev, change.key))
 }
 
-/// etcd 3.5 and 3.6 refuse a known field of a `KeyValue` with another wire type, which 3.7 and [`KeyValueRef`] skip.
+/// etcd 3.5 and 3.6 reject a known field of a `KeyValue` with another wire type, which 3.7 and
+/// [`KeyValueRef`] skip.
 fn has_expected_wire_types(value: &[u8]) -> bool {
     let mut reader = Reader::new(value);
     while let Ok(Some(Field { number, value })) = reader.next_field() {
@@ -91,14 +95,14 @@ fn has_expected_wire_types(value: &[u8]) -> bool {
     true
 }
 
-/// Checks all rows in etcd's buckets.
+/// Checks all records in etcd's buckets.
 #[must_use]
 pub fn check_rows(file: &ReadTx) -> Vec<Finding> {
     check_rows_from(file, &[Some(&[]); Bucket::COUNT])
 }
 
-/// Like [`check_rows`], for a caller that knows which rows are new. For each of [`Bucket::ALL`], `starts` has the key at
-/// which to begin, or `None` to skip the bucket.
+/// Like [`check_rows`], for a caller that knows which records are new. For each of [`Bucket::ALL`],
+/// `starts` has the key at which to begin, or `None` to skip the bucket.
 #[must_use]
 pub fn check_rows_from(file: &ReadTx, starts: &[Option<&[u8]>; Bucket::COUNT]) -> Vec<Finding> {
     let is_old = LoggedMembers::count_in(&backend::Reader::of_file(file.clone()));
@@ -106,9 +110,12 @@ pub fn check_rows_from(file: &ReadTx, starts: &[Option<&[u8]>; Bucket::COUNT]) -
     let mut pass = Pass { is_upgraded, findings: Vec::new(), unnamed: 0 };
     let read = pass.read(file, starts);
     let Pass { mut findings, unnamed, .. } = pass;
-    findings.extend((unnamed > 0).then_some(Finding::MoreRows(unnamed)));
+    if unnamed > 0 {
+        findings.push(Finding::MoreRows(unnamed));
+    }
     findings.extend(read.err().map(Finding::from));
-    // Releases before 3.7 take raft's configuration from the log, and some of them have left promoted learners in the rows.
+    // Releases before 3.7 take Raft's configuration from the log, and some of them have left
+    // promoted learners in the records.
     if is_upgraded
         && starts[Bucket::Members as usize].is_some()
         && cluster::conf_state_of(file).is_ok_and(|it| has_only_learners(&it))
@@ -165,7 +172,8 @@ impl Pass {
         while let Some(Item { key, value, is_bucket }) = row {
             let checked = match bucket {
                 _ if is_bucket => Err(RowFault::Bucket),
-                // Keys are unique and ascend, so only a tombstone directly after a put can repeat a revision.
+                // Keys are unique and ascend, so only a tombstone directly after a put can repeat a
+                // revision.
                 Bucket::Key => read_change(key, value).and_then(|change| {
                     let is_repeated = previous.replace(change) == Some(change);
                     if is_repeated { Err(RowFault::RepeatedRevision) } else { Ok(()) }

@@ -1,8 +1,10 @@
-//! The read indexes with which a quorum confirms the leader for its answers about leases.
+//! Confirms leadership with `ReadIndex` requests, so that the leader can respond to lease requests.
 //!
-//! A confirmation shows that no successor had been elected when the leader asked for it. Each successor, also one of etcd, adds an
-//! election timeout to all leases. So a renewal that the leader acknowledges within that time of asking lasts for its TTL, whichever
-//! member leads by then. The leader renews its confirmation while there are leases, and so such a renewal costs no round trip.
+//! A confirmation shows that no successor had been elected when the leader asked for it. Each
+//! successor, also one of etcd, adds an election timeout to all leases. So a keep-alive that the
+//! leader acknowledges within that time of asking lasts for its TTL, whichever member leads by
+//! then. The leader renews its confirmation while there are leases, and so such a keep-alive costs
+//! no round trip.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,12 +13,14 @@ use bytes::Bytes;
 
 /// The contexts of read indexes for leases begin with this. Those of reads are shorter.
 const CONTEXT_PREFIX: &[u8] = b"leases of the leader";
-/// The most confirmations that are under way, so that those of a leader without a quorum do not pile up in raft.
-const UNDER_WAY_MAX: usize = 16;
+/// The maximum number of confirmations that are in flight, so that those of a leader without a
+/// quorum do not pile up in Raft.
+const IN_FLIGHT_MAX: usize = 16;
 /// How many confirmations keep the last one recent for an election timeout.
 const PER_ELECTION_TIMEOUT: u32 = 5;
 
-/// The confirmations of one term. They are numbered from 1, and each also stands for the earlier ones.
+/// The confirmations of one term. They are numbered from 1, and each also stands for the earlier
+/// ones.
 #[derive(Debug)]
 pub(super) struct Confirmations {
     term: u64,
@@ -52,7 +56,7 @@ impl Confirmations {
         number <= self.last
     }
 
-    /// Whether any successor would still honour a renewal that is acknowledged now.
+    /// Whether any successor would still honour a keep-alive that is acknowledged now.
     pub(super) fn is_recent(&self, now: Duration) -> bool {
         now < self.recent_until
     }
@@ -64,11 +68,12 @@ impl Confirmations {
     }
 
     #[inline]
-    pub(super) fn has_room(&self) -> bool {
-        self.asked_at.len() < UNDER_WAY_MAX
+    pub(super) fn has_capacity(&self) -> bool {
+        self.asked_at.len() < IN_FLIGHT_MAX
     }
 
-    /// The context of the next read index. A leader repeats it with each heartbeat, and so it is never lost within a term.
+    /// The context of the next read index. A leader repeats it with each heartbeat, and so it is
+    /// never lost within a term.
     pub(super) fn ask(&mut self, now: Duration) -> Bytes {
         let number = self.next_number();
         self.asked_at.push_back(now);

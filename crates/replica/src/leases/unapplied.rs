@@ -1,6 +1,7 @@
 //! The entries about leases that are in the leader's log, and not applied yet.
 //!
-//! Only these can make the primary's view of a lease wrong. So a question about any other lease need not wait for apply.
+//! Only these can make the primary's view of a lease wrong. So a request about any other lease need
+//! not wait for apply.
 
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, VecDeque};
@@ -32,7 +33,7 @@ impl Unapplied {
         self.entries.is_empty()
     }
 
-    /// Notes the next entries of the log.
+    /// Records the next entries of the log.
     #[inline]
     pub(super) fn append(&mut self, entries: &[Entry]) {
         for entry in entries {
@@ -48,7 +49,7 @@ impl Unapplied {
             let changes = self.leases.entry(id).or_default();
             changes.any = index;
             match change {
-                // A lease that exists refuses a grant.
+                // A lease that exists rejects a grant.
                 LeaseChange::Grant if changes.shortening == 0 => {}
                 LeaseChange::Grant => changes.prolonging = index,
                 LeaseChange::Revoke => changes.shortening = index,
@@ -76,7 +77,8 @@ impl Unapplied {
         Some((index, id))
     }
 
-    /// The index that must be applied before a question about a lease is answered. `exists` says whether it does so far.
+    /// The index that must be applied before a request about a lease is answered. `exists` says
+    /// whether it does so far.
     pub(super) fn awaited_index(&self, id: i64, exists: bool) -> u64 {
         let changes = self.leases.get(&id).filter(|changes| !exists || changes.shortening > 0);
         changes.map_or(0, |changes| changes.any)

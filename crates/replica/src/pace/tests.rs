@@ -15,7 +15,8 @@ struct Scene {
 
 const HEALTHY: Scene = Scene { delays: [2, 3, 4], runs: (1, 1), think: 1 };
 
-/// After how many whole seconds the leader wants to hand over, and to whom. `scene_at` gives the scene for each millisecond.
+/// After how many whole seconds the leader wants to transfer leadership, and to whom. `scene_at`
+/// gives the scene for each millisecond.
 fn handover(scene_at: impl Fn(u64) -> Scene) -> Option<(u64, u64)> {
     let mut pace = Pace::new(1, Duration::from_millis(100), 10);
     // For each entry, when each member has stored it.
@@ -26,7 +27,8 @@ fn handover(scene_at: impl Fn(u64) -> Scene) -> Option<(u64, u64)> {
             continue;
         }
         let stored = |member: usize| log.partition_point(|times| times[member] <= now) as u64;
-        let voters = || (0..3).map(|member| (member as u64 + 1, stored(member))).collect();
+        let voter = |member: usize| Voter { id: member as u64 + 1, match_index: stored(member) };
+        let voters = || (0..3).map(voter).collect();
         if let Some(slowness) = pace.check(Duration::from_millis(now), log.len() as u64, voters) {
             return Some((now / 1000, slowness.follower));
         }
@@ -78,7 +80,8 @@ fn a_leader_stays_through_short_troubles() {
 fn an_idle_leader_needs_no_checks() {
     let mut pace = Pace::new(1, Duration::from_millis(100), 10);
     let mut due_at = |millis, index| {
-        pace.check(Duration::from_millis(millis), index, || vec![(1, index), (2, index)]);
+        let voters = || [1, 2].map(|id| Voter { id, match_index: index }).to_vec();
+        pace.check(Duration::from_millis(millis), index, voters);
         pace.due().map(|due| due.as_millis())
     };
     assert_eq!([due_at(0, 5), due_at(100, 5)], [None, None]);

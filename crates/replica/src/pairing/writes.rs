@@ -1,7 +1,8 @@
-//! Compares the rows of a database with the writes in a WAL.
+//! Compares the records of a database with the writes in a WAL.
 //!
-//! The WAL does not say which requests failed, and rows can be compacted, lost in a salvage, damaged or edited. So a single
-//! difference shows nothing. Rows that cannot be read neither prove nor contradict anything.
+//! The WAL does not say which requests failed, and records can be compacted, lost in a salvage,
+//! corrupted or edited. So a single difference shows nothing. Records that cannot be read neither
+//! prove nor contradict anything.
 
 use std::ops::ControlFlow;
 
@@ -23,7 +24,7 @@ pub(super) struct Overlap {
     stored: usize,
     /// How many of these have the key and the value of a logged put.
     equal: usize,
-    /// How many have the key or the sizes of a logged put, and so may be damaged copies.
+    /// How many have the key or the sizes of a logged put, and so may be corrupted copies.
     similar: usize,
 }
 
@@ -55,20 +56,21 @@ impl Overlap {
         self.equal == self.stored
     }
 
-    /// Whether the two have too little in common for damage to explain it.
+    /// Whether the two have too little in common for corruption to explain it.
     pub(super) fn is_foreign(&self, members: usize) -> bool {
         let expected = self.stored.min(self.logged);
         if expected > 0 && self.similar == 0 {
             return true;
         }
-        // Several members find and repair wrong bytes by comparing their hashes, so they must start.
+        // Several members find and repair wrong bytes by comparing their hashes, so they must
+        // start.
         let differing = expected.saturating_sub(self.equal);
         members == 1 && differing > 1 && differing > self.equal
     }
 }
 
-/// Whether these entries have the last write of the database. If that is a deletion by a range or a lease, which names no key,
-/// they must have the last put, too.
+/// Whether these entries have the last write of the database. If that is a deletion by a range or a
+/// lease, which names no key, they must have the last put, too.
 #[must_use]
 pub fn has_last_write(rows: &Reader, entries: &[Entry]) -> bool {
     find_last_write(rows, entries).is_some()

@@ -1,4 +1,4 @@
-//! Tests late answers, reads that clients have given up, and the reports of delays.
+//! Tests late responses, reads that clients have given up, and the reports of delays.
 
 use super::*;
 
@@ -31,7 +31,7 @@ fn reads_that_clients_have_given_up_take_no_memory() {
     let mut last = None;
     for tick in 0..1000 {
         reads.ask(tick);
-        // The leader can be reached half of the time, and never answers.
+        // The leader can be reached half of the time, and never responds.
         if tick % 20 < 10 {
             last = reads.issue().or(last);
         } else if tick % 20 == 10 {

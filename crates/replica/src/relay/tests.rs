@@ -7,7 +7,7 @@ const TIMEOUT: Duration = Duration::from_secs(7);
 const BATCH_MAX: usize = 1024;
 const OWN_ID: u64 = 1;
 
-/// A relay with a clock of its own. A question's token is the id of its lease.
+/// A relay with a clock of its own. A request's token is the ID of its lease.
 struct Follower {
     relay: Relay,
     now: Duration,
@@ -62,20 +62,20 @@ impl Follower {
         tokens
     }
 
-    /// Has a leader answer all open questions, each attempt after `delay`. Returns the time that this has taken, and the most
-    /// attempts at once.
+    /// Has a leader answer all open requests, each attempt after `delay`. Returns the time that
+    /// this has taken, and the most attempts at once.
     fn serve(&mut self, delay: Duration, end: End) -> (Duration, usize) {
         let begun = self.now;
-        let mut under_way = VecDeque::new();
+        let mut in_flight = VecDeque::new();
         let mut most = 0;
         while !self.relay.is_empty() {
             for (attempt, leases) in self.begin_all() {
-                under_way.push_back((self.now + delay, attempt, leases.len()));
+                in_flight.push_back((self.now + delay, attempt, leases.len()));
             }
-            most = most.max(under_way.len());
+            most = most.max(in_flight.len());
             self.now += Duration::from_millis(1);
-            while let Some(&(_, attempt, count)) = under_way.front().filter(|it| it.0 <= self.now) {
-                under_way.pop_front();
+            while let Some(&(_, attempt, count)) = in_flight.front().filter(|it| it.0 <= self.now) {
+                in_flight.pop_front();
                 for position in (if end == End::Single { count - 1 } else { 0 })..count {
                     self.relay.on_answer(attempt, position).expect("an open question");
                 }

@@ -1,4 +1,5 @@
-//! Lets entries into the log only while the [`Backlog`] has room, and while the leader applies them in time.
+//! Backpressure: admits entries to the Raft log only while the [`Backlog`] has capacity and the
+//! leader's apply keeps up.
 
 use raft::{EntryType, Level, LogLine, Message, MessageType};
 
@@ -6,19 +7,21 @@ use super::Replica;
 use crate::backlog::Backlog;
 use crate::message::{Effect, Proposal};
 
-/// The id under which a leader holds the proposals of other members. No request has it.
+/// The ID under which a leader holds the proposals of other members. No request has it.
 pub(super) const FORWARDED: u64 = 0;
 
 impl Replica {
-    /// Whether proposals wait here for raft to take them, or count against the memory for such proposals.
+    /// Whether proposals wait here for Raft to take them, or count against the memory for such
+    /// proposals.
     #[must_use]
     pub fn holds_proposals(&self) -> bool {
         !self.held.is_empty() || self.backlog.as_ref().is_some_and(Backlog::is_holding)
     }
 
-    /// Whether raft should get a peer's message. If not, the message is dropped, or its proposals are now held.
+    /// Whether Raft should get a peer's message. If not, the message is dropped, or its proposals
+    /// are now held.
     pub(super) fn admit_message(&mut self, message: &mut Message, out: &mut Vec<Effect>) -> bool {
-        // Raft must judge the proposals that were meant for the leader of another term.
+        // Raft must check the proposals that were meant for the leader of another term.
         let term = self.node.basic_status().hard_state.term;
         let leads = self.leads() && [0, term].contains(&message.term);
         let is_stalled = self.is_stalled();
@@ -28,34 +31,39 @@ impl Replica {
         let Some(backlog) = &mut self.backlog else { return true };
         let entries = &mut message.entries;
         match message.msg_type {
-            // An empty append passes if it commits something. Otherwise it is a probe, whose answer would bring more entries.
+            // An empty append passes if it commits something. Otherwise it is a probe, whose
+            // response would bring more entries.
             MessageType::App
                 if !entries.is_empty() || message.index.min(message.commit) <= self.committed =>
             {
-                // A probe follows each heartbeat, and its answer would wait in the queue of the disk.
+                // A probe follows each heartbeat, and its response would wait in the queue of the
+                // disk.
                 if entries.is_empty() && is_stalled {
                     return false;
                 }
-                // While the leader commits without this member, the entries that it has missed need not wait for apply in memory.
+                // While the leader commits without this member, the entries that it has missed need
+                // not wait for apply in memory.
                 if entries.last().map_or(message.index, |last| last.index) < message.commit
                     && backlog.note_commit(message.commit)
                     && backlog.has_prefetched(applied, is_draining)
                 {
                     return false;
                 }
-                // Uncommitted entries leave the backlog only after further appends, so they must not stop those for good.
+                // Uncommitted entries leave the backlog only after further appends, so they must
+                // not stop those permanently.
                 let counted = if self.writes.is_idle() { self.committed } else { u64::MAX };
                 let bytes = entries.iter().map(|entry| entry.data.len()).sum();
-                let has_room = backlog.admit(bytes, counted);
-                if !has_room {
+                let is_admitted = backlog.admit(bytes, counted);
+                if !is_admitted {
                     self.warn_of_backlog("takes no entries from the leader", out);
                 }
-                has_room
+                is_admitted
             }
             MessageType::Prop
                 if leads && entries.iter().all(|entry| entry.entry_type == EntryType::Normal) =>
             {
-                // A proposal without room is dropped, as raft drops one. Its client's request times out.
+                // A proposal that does not fit is dropped, as Raft drops one. Its client's request
+                // times out.
                 let held = entries.drain(..).filter(|entry| backlog.hold(entry.data.len()));
                 self.held.extend(held.map(|entry| Proposal { id: FORWARDED, data: entry.data }));
                 false
@@ -68,12 +76,14 @@ impl Replica {
         }
     }
 
-    /// Passes waiting proposals to raft: all of them on a follower, and on a leader those for which the backlog has room.
+    /// Passes waiting proposals to Raft: all of them on a follower, and on a leader those that fit
+    /// the backlog.
     pub(super) fn propose_within_backlog(&mut self, out: &mut Vec<Effect>) {
         let leads = self.leads();
         let Some(backlog) = &mut self.backlog else { return };
         if !leads {
-            // Their sender may propose them again, so they must not reach the next leader from here.
+            // Their sender may propose them again, so they must not reach the next leader from
+            // here.
             self.held.retain(|proposal| {
                 if proposal.id == FORWARDED {
                     backlog.release(proposal.data.len());
@@ -81,7 +91,8 @@ impl Replica {
                 proposal.id != FORWARDED
             });
         }
-        // The leader's reads and writes wait for its apply, so the writes of other members must not bury it.
+        // The leader's reads and writes wait for its apply, so the writes of other members must not
+        // overload it.
         if leads && self.applying.is_overloaded() {
             return backlog.end_turn();
         }

@@ -1,4 +1,4 @@
-//! Serves followers that are so far behind that the entries which they need have left the memory.
+//! Serves slow followers whose next entries have been evicted from memory.
 // DIFF(etcd): etcd keeps these entries in memory, by their number and whatever their size.
 
 use raft::tracker::ProgressState;
@@ -30,7 +30,8 @@ impl Replica {
         }
     }
 
-    /// Sends what has been read from `index` on. If the files lack that entry, the follower gets a snapshot.
+    /// Sends what has been read from `index` on. If the WAL lacks that entry, the follower gets a
+    /// snapshot.
     pub(super) fn handle_log_read(&mut self, follower: u64, index: u64, excerpt: Excerpt) {
         let log = self.node.storage_mut();
         if excerpt.entries.is_empty() {

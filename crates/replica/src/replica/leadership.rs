@@ -1,4 +1,4 @@
-//! Who leads: following changes of the leader, and handing the leadership over.
+//! Leader changes and leadership transfer.
 
 use std::ops::Range;
 
@@ -10,17 +10,20 @@ use crate::message::{Effect, ReadDelay};
 /// When the leader is gone, each voter in turn tries to become leader for this number of ticks.
 const CANDIDACY_TICKS: u32 = 2;
 
-/// The `reject_hint` in the requests of a candidate that would outwait a former leader before it ends leases. etcd ignores it.
+/// The `reject_hint` in the vote requests of a candidate that will wait out a former leader before
+/// it expires leases. etcd ignores it.
 const OUTWAITS_FORMER_LEADER: u64 = 1;
 
 pub(super) fn mark_candidacy(request: Message) -> Message {
     Message { reject_hint: OUTWAITS_FORMER_LEADER, ..request }
 }
 
-/// Whether a message asks for a vote that must wait for an election timeout after the leader has gone, as in etcd.
+/// Whether a message asks for a vote that must wait for an election timeout after the leader has
+/// gone, as in etcd.
 ///
-/// A leader of etcd that is only cut off acknowledges renewals for up to two election timeouts. A successor of etcd covers
-/// that only if its election takes one of them. A transfer of leadership, which has a context, never waits.
+/// An etcd leader that is only cut off acknowledges keep-alives for up to two election timeouts. An
+/// etcd successor covers that only if its election takes one of them. A transfer of leadership,
+/// which has a context, never waits.
 pub(super) fn is_too_early(message: &Message) -> bool {
     matches!(message.msg_type, MessageType::PreVote | MessageType::Vote)
         && message.reject_hint != OUTWAITS_FORMER_LEADER
@@ -54,9 +57,10 @@ impl Replica {
         self.writes.oldest() >= u64::from(self.options.election_ticks)
     }
 
-    /// Transfers the leadership if the other members have committed entries without this member's disk, and so can continue
-    /// without it. A leader only applies, and only answers for, entries that it has stored itself.
-    // DIFF(etcd): there it stays the leader, and clients get no answers.
+    /// Transfers the leadership if the other members have committed entries without this member's
+    /// disk, and so can continue without it. A leader only applies, and only responds for, entries
+    /// that it has stored itself.
+    // DIFF(etcd): in etcd, it stays the leader, and clients get no responses.
     pub(super) fn give_way(&mut self, out: &mut Vec<Effect>) {
         let status = self.node.basic_status();
         let mut stored = u64::MAX;
@@ -78,12 +82,13 @@ impl Replica {
         self.node.transfer_leader(successor);
     }
 
-    /// Handles the end of another member's process. If it was the leader, the remaining voters try to become leader in the
-    /// order of their ids, each for some ticks. Simultaneous candidates would split the votes, and members that have not
-    /// noticed the end yet do not vote.
+    /// Handles the exit of another member's process. If it was the leader, the remaining voters try
+    /// to become leader in the order of their IDs, each for some ticks. Simultaneous candidates
+    /// would split the votes, and members that have not noticed the exit yet do not vote.
     ///
-    /// If so many seem gone that no quorum remains, there is no early election. It could succeed only because they are alive after
-    /// all, as when a proxy before all members restarts, and it would then depose a sound leader.
+    /// If so many seem gone that no quorum remains, there is no early election. It could succeed
+    /// only because they are alive after all, as when a proxy in front of all members restarts, and
+    /// it would then depose a healthy leader.
     pub(super) fn handle_gone(&mut self, id: u64) {
         let status = self.node.basic_status();
         if id == status.id || self.leads() || !self.options.pre_vote {
@@ -117,8 +122,9 @@ impl Replica {
         }
     }
 
-    /// Campaigns if that is due. A later term ends the candidacy, because an election is under way then. Over a long link or on a slow
-    /// disk it takes more than a tick, and another campaign would break it off.
+    /// Campaigns if that is due. A later term ends the candidacy, because an election is in
+    /// progress then. Over a high-latency link or on a slow disk it takes more than a tick, and
+    /// another campaign would disrupt it.
     pub(super) fn try_to_lead(&mut self) {
         let Some(Candidacy { term, ticks }) = &mut self.candidacy else { return };
         let status = self.node.basic_status();
@@ -134,8 +140,8 @@ impl Replica {
         }
     }
 
-    /// After [`Event::Stop`](crate::Event::Stop): whether this member is still the leader and another member could take
-    /// over.
+    /// After [`Event::Stop`](crate::Event::Stop): whether this member is still the leader and
+    /// another member could take over.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         self.is_stopping && self.successor().is_some()
@@ -187,7 +193,7 @@ impl Replica {
         }
     }
 
-    /// Takes over the term and the leader from raft, and reports a change.
+    /// Reads the term and the leader from Raft, and reports a change.
     pub(super) fn update_leadership(&mut self, out: &mut Vec<Effect>) {
         let status = self.node.basic_status();
         let term = status.hard_state.term;

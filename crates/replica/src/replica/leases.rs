@@ -1,4 +1,4 @@
-//! Connects the leader's [`Leases`] with raft.
+//! Connects the leader's [`Leases`] with Raft.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ impl Replica {
         self.leases.as_ref()?.next_due()
     }
 
-    /// Counts the time of leases, if this member leads. Call it right after each [`Replica::flush`], because it needs the
-    /// whole log. `now` must never go back.
+    /// Tracks lease expiry, if this member leads. Call it right after each [`Replica::flush`],
+    /// because it needs the whole log. `now` must be monotonic.
     #[inline]
     pub fn keep_leases(&mut self, now: Duration, out: &mut Vec<Effect>) {
         if self.leases.is_none() && self.leadership.leader == Some(self.options.id) {
@@ -46,9 +46,11 @@ impl Replica {
         self.leases = Some(Box::new(leases));
     }
 
-    /// Stops counting, because the term or the leader has changed.
+    /// Stops tracking lease expiry, because the term or the leader has changed.
     pub(super) fn demote(&mut self, out: &mut Vec<Effect>) {
-        if known_bug!("12528") && self.leadership.leader != Some(self.options.id) {
+        if known_bug!("old-leader-revokes-leases")
+            && self.leadership.leader != Some(self.options.id)
+        {
             return;
         }
         let tokens = self.leases.take().into_iter().flat_map(|leases| leases.into_tokens());
@@ -59,12 +61,15 @@ impl Replica {
     fn advance_leases(&mut self, now: Duration, out: &mut Vec<Effect>) {
         let Some(mut leases) = self.leases.take() else { return };
         leases.advance(self.applied, self.node.basic_status().lead_transferee != raft::NONE, now);
-        // A leader of etcd that is cut off acknowledges renewals for up to two election timeouts, and any voter may be one.
-        // DIFF(etcd): there leases are extended once, and the election itself is expected to take the other timeout.
+        // An etcd leader that is cut off acknowledges keep-alives for up to two election timeouts,
+        // and any voter may be one.
+        // DIFF(etcd): in etcd, leases are extended once, and the election itself is expected to
+        // take the other timeout.
         if leases.take_extension_end(now) && self.has_silent_voter() {
             leases.extend(now + self.options.tick * self.options.election_ticks);
         }
-        // The entries are in the log only after the next flush, so no answer may be decided after them.
+        // The entries are in the log only after the next flush, so no response may be decided after
+        // them.
         answer(leases.take_answers(self.committed, now), out);
         if let Some(entries) = leases.take_entries(self.node.storage().last_index(), now)
             && self.node.propose_entries(entries).is_err()
@@ -102,8 +107,9 @@ impl Replica {
         answer(found.map(|found| (token, found)).into_iter().collect(), out);
     }
 
-    /// Only the leader of their term proposes the requests. A deposed one could revoke a lease that its successor has renewed.
-    // DIFF(etcd): there a revocation counts in any term.
+    /// Only the leader of their term proposes the requests. A deposed one could revoke a lease that
+    /// its successor has renewed.
+    // DIFF(etcd): in etcd, a revocation counts in any term.
     pub(super) fn handle_lease_requests(&mut self, requests: LeaseRequests) {
         if let Some(leases) = &mut self.leases {
             leases.handle_requests(requests);

@@ -1,4 +1,4 @@
-//! The log: what the disk must write, what it has acknowledged, and what may be discarded.
+//! Persistence and compaction of the Raft log.
 
 use known_bugs::known_bug;
 use raft::{EntryId, HardState, Message, MessageType, Snapshot, SnapshotStatus, Storage};
@@ -6,8 +6,8 @@ use raft::{EntryId, HardState, Message, MessageType, Snapshot, SnapshotStatus, S
 use super::Replica;
 use crate::message::{Effect, Persist};
 
-/// The log's files are kept for the receiver of a snapshot until entries of this many bytes have followed it. A receiver that
-/// needs more gets another snapshot.
+/// The WAL segments are kept for the receiver of a snapshot until entries of this many bytes have
+/// followed it. A receiver that needs more gets another snapshot.
 const RECEIVER_BYTES_MAX: u64 = 4 << 30;
 
 /// The disk's acknowledgement of an append.
@@ -47,8 +47,8 @@ impl Replica {
         }
     }
 
-    /// Whether raft needs this response. Every append names the last entry of the log, so
-    /// overlapping appends have the same acknowledgement, and raft needs it only once.
+    /// Whether Raft needs this response. Every append names the last entry of the log, so
+    /// overlapping appends have the same acknowledgement, and Raft needs it only once.
     fn is_news(&mut self, response: &Message) -> bool {
         if response.msg_type != MessageType::StorageAppendResp || response.snapshot.is_some() {
             return true;
@@ -84,8 +84,11 @@ impl Replica {
             HardState { term: message.term, vote: message.vote, commit: message.commit };
         let hard_state = Some(hard_state).filter(|state| !state.is_empty());
         let before = self.node.storage().hard_state();
-        let elects =
+        let mut changes_term_or_vote =
             hard_state.is_some_and(|state| state.term != before.term || state.vote != before.vote);
+        if known_bug!("term-not-fsynced") {
+            changes_term_or_vote = false;
+        }
         if let Some(state) = hard_state {
             self.node.storage_mut().set_hard_state(state);
         }
@@ -95,9 +98,7 @@ impl Replica {
         }
         self.writes.begin(message.responses.len());
         out.push(Effect::Persist(Persist {
-            must_sync: (elects && !known_bug!("R19"))
-                || !message.entries.is_empty()
-                || snapshot.is_some(),
+            must_sync: changes_term_or_vote || !message.entries.is_empty() || snapshot.is_some(),
             snapshot,
             hard_state,
             entries: message.entries,
@@ -105,8 +106,9 @@ impl Replica {
         }));
     }
 
-    /// Leaves out the answer to an append that has only brought a new commit index: the leader has got the same answer before.
-    /// If that was lost, the leader asks again after its next heartbeat, and then the commit index stays as it is.
+    /// Leaves out the response to an append that has only brought a new commit index: the leader
+    /// has got the same response before. If that was lost, the leader asks again after its next
+    /// heartbeat, and then the commit index stays as it is.
     fn drop_repeated_acks(&mut self, responses: &mut Vec<Message>, has_committed: bool) {
         responses.retain(|response| {
             if response.msg_type != MessageType::AppResp || response.reject {
@@ -119,8 +121,9 @@ impl Replica {
         });
     }
 
-    /// The receiver of a snapshot needs all entries that were appended during the transfer. They are kept until it has them, or
-    /// until twice as many have followed. Otherwise a long transfer would only lead to the next one.
+    /// The receiver of a snapshot needs all entries that were appended during the transfer. They
+    /// are kept until it has them, or until twice as many have followed. Otherwise a long transfer
+    /// would only lead to the next one.
     pub(super) fn handle_snapshot_sent(&mut self, to: u64, status: SnapshotStatus) {
         if status == SnapshotStatus::Finish && self.snapshots_in_flight > 0 {
             let last = self.node.storage().last_index();
@@ -131,8 +134,9 @@ impl Replica {
         self.node.report_snapshot(to, status);
     }
 
-    /// Has a snapshot saved, and compacts the log. Some entries before the snapshot stay for followers that are only slightly
-    /// behind. Does nothing if a newer snapshot from the leader has replaced this one.
+    /// Has a snapshot saved, and compacts the log. Some entries before the snapshot stay for
+    /// followers that are only slightly behind. Does nothing if a newer snapshot from the leader
+    /// has replaced this one.
     pub(super) fn cut_log(&mut self, snapshot: Snapshot, out: &mut Vec<Effect>) {
         let index = snapshot.metadata.index;
         // On a full disk, the entries that would end the wait for a receiver may never come.

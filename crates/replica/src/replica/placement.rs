@@ -1,8 +1,10 @@
-//! Moves the leadership of a working cluster: away from a leader that is slow or short of disk space, and to the voter with the highest priority.
+//! Leader placement. Transfers the leadership of a healthy cluster away from a leader that is slow
+//! or short of disk space, and to the voter with the highest priority.
 //!
-//! A follower tells its priority in each answer to a heartbeat, in a field that raft does not read there. Times are counted in
-//! rounds of one election timeout. A transfer holds up writes, so each attempt makes the next one wait longer.
-// DIFF(etcd): there a leader stays until it fails, stops, or is told to hand over.
+//! A follower reports its priority in each heartbeat response, in a field that Raft does not read
+//! there. Time is counted in rounds of one election timeout. A transfer stalls writes, so attempts
+//! back off exponentially.
+// DIFF(etcd): in etcd, a leader stays until it fails, stops, or is told to transfer leadership.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,13 +15,15 @@ use raft::{Level, LogLine, Message, MessageType, Storage};
 use super::{Replica, UNAPPLIED_MAX};
 use crate::log_cache::LogCache;
 use crate::message::Effect;
-use crate::pace::{Pace, Slowness};
+use crate::pace::{Pace, Slowness, Voter};
 
-/// The number of rounds for which a follower with a higher priority must be fit before it gets the leadership.
+/// The number of rounds for which a follower with a higher priority must be fit before it gets the
+/// leadership.
 const FIT_ROUNDS: u32 = 10;
-/// The number of rounds for which a member keeps a leadership that was handed to it, whatever the priorities.
+/// The number of rounds for which a member keeps a leadership that was handed to it, whatever the
+/// priorities.
 const HANDED_ROUNDS: u32 = 300;
-/// The number of rounds for which a member rests after it has first found itself slow.
+/// The cooldown, in rounds, after a member first finds itself slow.
 const REST_ROUNDS: u32 = 60;
 /// How often a wait is doubled at most.
 const DOUBLINGS_MAX: u32 = 5;
@@ -29,16 +33,31 @@ const DOUBLINGS_MAX: u32 = 5;
 pub(super) struct Placement {
     /// Ticks since the round has begun.
     ticks: u32,
-    /// For so many rounds this member neither claims its priority, nor hands over for being slow.
+    /// The remaining cooldown rounds, in which this member neither advertises its priority nor
+    /// transfers leadership for being slow.
     rest: u32,
-    /// How often it has rested.
+    /// The number of cooldowns so far.
     rests: u32,
     /// For so many ticks this member claims no priority, because it is short of disk space.
     short_ticks: u32,
     /// The last leader that has told this member to take over, and its term.
-    handed_by: Option<(u64, u64)>,
+    handed_by: Option<Transfer>,
     /// Set while this member leads other voters.
     tenure: Option<Tenure>,
+}
+
+/// A leadership transfer to this member.
+#[derive(Clone, Copy, Debug)]
+struct Transfer {
+    from: u64,
+    term: u64,
+}
+
+/// The follower that should lead, according to the priorities.
+#[derive(Clone, Copy, Debug)]
+struct Transferee {
+    id: u64,
+    priority: u64,
 }
 
 /// What a leader has learned in its term.
@@ -50,7 +69,7 @@ struct Tenure {
     committed: u64,
     /// For so many rounds priorities cause no transfer.
     wait: u32,
-    /// The member that has handed over to this one, while that is the reason for `wait`.
+    /// The member that has transferred leadership to this one, while that is the reason for `wait`.
     predecessor: Option<u64>,
     /// For so many rounds a lack of disk space causes no transfer.
     space_wait: u32,
@@ -61,20 +80,21 @@ struct Tenure {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Follower {
-    /// The lowest priority that it has told in this round; `None` if it has been silent.
+    /// The lowest priority that it has reported in this round; `None` if it has been silent.
     priority: Option<u64>,
-    /// For how many rounds in a row it has had a higher priority than the leader, and has kept up with the log.
+    /// For how many rounds in a row it has had a higher priority than the leader, and has kept up
+    /// with the log.
     fit_rounds: u32,
 }
 
 impl Placement {
-    /// Notes what a peer's message says about placement. `term` is this member's.
+    /// Records what a peer's message says about placement. `term` is this member's.
     pub(super) fn hear(&mut self, message: &Message, term: u64) {
         if message.term != term {
             return;
         }
         if message.msg_type == MessageType::TimeoutNow {
-            self.handed_by = Some((message.from, term));
+            self.handed_by = Some(Transfer { from: message.from, term });
         } else if let Some(tenure) = &mut self.tenure
             && let Some(follower) = tenure.followers.get_mut(&message.from)
         {
@@ -83,7 +103,8 @@ impl Placement {
         }
     }
 
-    /// Notes that a member cannot be reached. If it has handed over in order to restart, it may have the leadership back.
+    /// Records that a member cannot be reached. If it has transferred leadership in order to
+    /// restart, it may have the leadership back.
     pub(super) fn miss(&mut self, id: u64) {
         let Some(tenure) = &mut self.tenure else { return };
         if let Some(follower) = tenure.followers.get_mut(&id) {
@@ -107,8 +128,8 @@ impl Replica {
         self.placement.tenure.as_ref()?.pace.as_ref()?.due()
     }
 
-    /// Lets a leader measure whether it is much slower than its followers, and hand over if so. Call it before each
-    /// [`Replica::flush`], with the time of a monotonic clock.
+    /// Lets a leader measure whether it is much slower than its followers, and transfer leadership
+    /// if so. Call it before each [`Replica::flush`], with the time of a monotonic clock.
     pub fn check_pace(&mut self, now: Duration, out: &mut Vec<Effect>) {
         let Some(Tenure { pace: Some(pace), .. }) = &mut self.placement.tenure else { return };
         let last_index = self.node.storage().last_index();
@@ -129,19 +150,24 @@ impl Replica {
         self.node.transfer_leader(follower);
     }
 
-    /// Hands over to the one of `successors` that has most of the log, if it has kept up.
+    /// Transfers leadership to the most up-to-date of `successors`, if it has kept up.
     pub(super) fn handle_short_of_space(&mut self, successors: &[u64], out: &mut Vec<Effect>) {
         self.placement.short_ticks = self.options.change_ticks;
-        if !self.may_transfer() || known_bug!("space-full-leader") {
+        if known_bug!("full-leader-keeps-leadership") {
+            return;
+        }
+        if !self.may_transfer() {
             return;
         }
         let Some(tenure) = self.placement.tenure.as_mut().filter(|it| it.space_wait == 0) else {
             return;
         };
         let mut fit = voters(&self.node);
-        fit.retain(|(id, stored)| successors.contains(id) && *stored >= tenure.committed);
-        let Some((id, _)) = fit.into_iter().max_by_key(|(_, stored)| *stored) else { return };
-        tenure.space_wait = tenure.note_attempt();
+        fit.retain(|it| successors.contains(&it.id) && it.match_index >= tenure.committed);
+        let Some(Voter { id, .. }) = fit.into_iter().max_by_key(|it| it.match_index) else {
+            return;
+        };
+        tenure.space_wait = tenure.record_attempt();
         let text = format!(
             "{:x} is short of disk space, and {id:x} has more. Transferring leadership to {id:x}",
             self.options.id
@@ -150,7 +176,8 @@ impl Replica {
         self.node.transfer_leader(id);
     }
 
-    /// The priority that this member tells its leader: its own while it is fit to lead, otherwise the lowest.
+    /// The priority that this member reports to its leader: its own while it is fit to lead,
+    /// otherwise the lowest.
     pub(super) fn claimed_priority(&self) -> u64 {
         let is_behind = self.committed.saturating_sub(self.applied) > UNAPPLIED_MAX;
         let is_resting = self.placement.rest > 0 || self.placement.short_ticks > 0;
@@ -158,7 +185,8 @@ impl Replica {
         if is_unfit { 0 } else { self.options.leader_priority }
     }
 
-    /// At the end of each round, a leader judges its followers, and hands over if one should lead instead.
+    /// At the end of each round, a leader checks its followers, and transfers leadership if one
+    /// should lead instead.
     pub(super) fn tick_placement(&mut self, out: &mut Vec<Effect>) {
         self.placement.short_ticks = self.placement.short_ticks.saturating_sub(1);
         self.placement.ticks += 1;
@@ -168,15 +196,18 @@ impl Replica {
         self.placement.ticks = 0;
         self.placement.rest = self.placement.rest.saturating_sub(1);
         let mut followers = voters(&self.node);
-        followers.retain(|(id, _)| *id != self.options.id);
+        followers.retain(|voter| voter.id != self.options.id);
         if !self.leads() || followers.is_empty() {
             return self.placement.end_tenure();
         }
         let mut tenure = self.placement.tenure.take().unwrap_or_else(|| self.new_tenure());
         let own = self.options.leader_priority;
         let favorite = tenure.end_round(&followers, own, self.committed);
-        if let Some((priority, id)) = favorite.filter(|_| tenure.wait == 0 && self.may_transfer()) {
-            tenure.wait = tenure.note_attempt();
+        if let Some(Transferee { id, priority }) = favorite
+            && tenure.wait == 0
+            && self.may_transfer()
+        {
+            tenure.wait = tenure.record_attempt();
             let text = format!(
                 "{:x} has leader priority {own}, and {id:x} has {priority}. Transferring leadership to {id:x}",
                 self.options.id
@@ -187,7 +218,7 @@ impl Replica {
         self.placement.tenure = Some(tenure);
     }
 
-    /// Begins to follow the other voters, if this member has just become their leader.
+    /// Starts tracking the other voters, if this member has just become their leader.
     pub(super) fn begin_tenure(&mut self) {
         self.placement.tenure = (voters(&self.node).len() > 1).then(|| self.new_tenure());
     }
@@ -195,11 +226,11 @@ impl Replica {
     fn new_tenure(&self) -> Tenure {
         let options = &self.options;
         let term = self.node.basic_status().hard_state.term;
-        let handed_by = self.placement.handed_by.filter(|(_, before)| before + 1 == term);
+        let handed_by = self.placement.handed_by.filter(|transfer| transfer.term + 1 == term);
         let pace = || Pace::new(options.id, options.tick, options.election_ticks);
         Tenure {
             wait: if handed_by.is_some() { HANDED_ROUNDS } else { 0 },
-            predecessor: handed_by.map(|(id, _)| id),
+            predecessor: handed_by.map(|transfer| transfer.from),
             pace: options.hands_over_when_slow.then(pace),
             ..Tenure::default()
         }
@@ -212,23 +243,19 @@ impl Replica {
 
 impl Tenure {
     /// Counts a transfer. Returns the rounds for which the next one waits.
-    fn note_attempt(&mut self) -> u32 {
+    fn record_attempt(&mut self) -> u32 {
         self.attempts += 1;
         (2 * FIT_ROUNDS) << (self.attempts - 1).min(DOUBLINGS_MAX)
     }
 
-    /// Takes each follower's id and last stored index. Returns the priority and id of the one that should lead, if it is fit.
-    fn end_round(
-        &mut self,
-        followers: &[(u64, u64)],
-        own: u64,
-        committed: u64,
-    ) -> Option<(u64, u64)> {
+    /// Returns the follower that should lead, once it has been eligible for long enough.
+    fn end_round(&mut self, followers: &[Voter], own: u64, committed: u64) -> Option<Transferee> {
         let before = std::mem::take(&mut self.followers);
         let mut best = None;
-        for &(id, stored) in followers {
+        for &Voter { id, match_index } in followers {
             let Follower { priority, fit_rounds } = before.get(&id).copied().unwrap_or_default();
-            let priority = priority.filter(|priority| *priority > own && stored >= self.committed);
+            let priority =
+                priority.filter(|priority| *priority > own && match_index >= self.committed);
             let fit_rounds = priority.map_or(0, |_| fit_rounds.saturating_add(1));
             self.followers.insert(id, Follower { priority: None, fit_rounds });
             best = best.max(priority.map(|priority| (priority, fit_rounds, id)));
@@ -236,19 +263,21 @@ impl Tenure {
         self.committed = committed;
         self.wait = self.wait.saturating_sub(1);
         self.space_wait = self.space_wait.saturating_sub(1);
-        self.predecessor = self.predecessor.filter(|_| self.wait > 0);
+        if self.wait == 0 {
+            self.predecessor = None;
+        }
         // The best one is waited for, so that the leadership moves only once.
         let (priority, fit_rounds, id) = best?;
-        (fit_rounds >= FIT_ROUNDS).then_some((priority, id))
+        (fit_rounds >= FIT_ROUNDS).then_some(Transferee { id, priority })
     }
 }
 
-/// Each voter's id, and on a leader the last index that it has stored.
-fn voters(node: &raft::RawNode<LogCache>) -> Vec<(u64, u64)> {
+/// All voters. Their match indexes are meaningful only on a leader.
+fn voters(node: &raft::RawNode<LogCache>) -> Vec<Voter> {
     let mut voters = Vec::new();
     node.with_progress(|id, progress| {
         if !progress.is_learner {
-            voters.push((id, progress.match_index));
+            voters.push(Voter { id, match_index: progress.match_index });
         }
     });
     voters

@@ -5,9 +5,10 @@ use cluster::{Cluster, Member};
 use super::Replica;
 use crate::role::Role;
 
-/// Finds learners that have caught up. It works in rounds of one election timeout: a learner has caught up if it stores,
-/// within a round, all entries that were committed when the round began. As a voter it then delays no commit for longer
-/// than that. etcd's rule of nine tenths of the log would accept a learner that is millions of entries behind.
+/// Finds learners that have caught up. It works in rounds of one election timeout: a learner has
+/// caught up if it stores, within a round, all entries that were committed when the round began. As
+/// a voter it then delays no commit for longer than that. etcd's rule of nine tenths of the log
+/// would accept a learner that is millions of entries behind.
 #[derive(Debug, Default)]
 pub struct Promoter {
     ticks_left: u32,
@@ -16,8 +17,8 @@ pub struct Promoter {
 }
 
 impl Promoter {
-    /// Called at each tick. Returns a learner to promote, at most once in a round and only on the leader. `may_vote` says
-    /// whether a member is known not to be a standby.
+    /// Called at each tick. Returns a learner to promote, at most once in a round and only on the
+    /// leader. `may_vote` says whether a member is known not to be a standby.
     pub fn tick(
         &mut self,
         replica: &Replica,

@@ -6,8 +6,9 @@ use raft::{Entry, Message, MessageType, Storage};
 use super::Replica;
 use crate::message::{ConfProposal, Effect, Proposal};
 
-/// The maximum number of proposals that wait for a leader, unless [`Options::log_bytes`](crate::Options::log_bytes) limits their
-/// memory. Further ones are refused.
+/// The maximum number of proposals that wait for a leader, unless
+/// [`Options::log_bytes`](crate::Options::log_bytes) limits their memory. Further ones are
+/// rejected.
 pub const HELD_PROPOSALS_MAX: usize = 4096;
 
 /// The maximum number of membership changes that wait. Only one can be in progress at a time.
@@ -22,13 +23,13 @@ impl Replica {
         let leads = status.soft_state.lead == status.id && status.hard_state.term == term;
         if leads {
             let entries = data.into_iter().map(|data| Entry { data, ..Entry::default() }).collect();
-            // If raft refuses, the proposer will propose again if it still matters.
+            // If Raft refuses, the proposer will propose again if it still matters.
             let _ = self.node.propose_entries(entries);
         }
     }
 
-    /// Handles a membership change. Like other proposals, it waits for a leader. A promotion does not wait, because only the
-    /// leader knows whether the learner is ready.
+    /// Handles a membership change. Like other proposals, it waits for a leader. A promotion does
+    /// not wait, because only the leader knows whether the learner is ready.
     pub(super) fn propose_conf_change(&mut self, proposal: ConfProposal, out: &mut Vec<Effect>) {
         let id = proposal.change.id;
         let refusal = if self.is_stopping {
@@ -46,7 +47,7 @@ impl Replica {
         }
     }
 
-    /// Proposes a promotion. Returns the reason if it is refused.
+    /// Proposes a promotion. Returns the reason if it is rejected.
     fn promote(&mut self, change: &raft::ConfChange) -> Option<api::Error> {
         if self.node.basic_status().soft_state.lead == 0 {
             return Some(api::Error::NoLeader);
@@ -57,7 +58,7 @@ impl Replica {
         })
     }
 
-    /// Proposes the waiting membership changes. A leader refuses them until it has applied the
+    /// Proposes the waiting membership changes. A leader rejects them until it has applied the
     /// entries that were in its log when it was elected.
     pub(super) fn propose_held_changes(&mut self) {
         if self.held_changes.is_empty() && self.early_change.is_none() {
@@ -67,7 +68,7 @@ impl Replica {
         if !self.leads() {
             self.early_change = None;
         } else if let Some(message) = self.early_change.take_if(|_| !is_settling) {
-            // If raft refuses, the client's request times out.
+            // If Raft refuses, the client's request times out.
             let _ = self.node.step(*message);
         }
         while let Some((_, change)) = self.held_changes.front()
@@ -79,16 +80,19 @@ impl Replica {
         }
     }
 
-    /// Whether membership changes wait because no entry of the current term is applied yet. Writes overtake them meanwhile, and their
-    /// clients may give up. So they wait for only one election timeout, and raft then takes them or drops them for good, as in etcd.
+    /// Whether membership changes wait because no entry of the current term is applied yet. Writes
+    /// overtake them meanwhile, and their clients may give up. So they wait for only one election
+    /// timeout, and Raft then takes them or drops them permanently, as in etcd.
     fn is_settling(&self) -> bool {
         let applied_term = self.node.storage().term(self.applied).ok();
         self.settling_ticks > 0 && applied_term != Some(self.leadership.term)
     }
 
-    /// Whether raft would drop a forwarded membership change only because this leader is new. One that follows an unapplied
-    /// change is still dropped, since its sender may have checked it against the earlier members.
-    // DIFF(etcd): there a change times out if it reaches a new leader before that has applied its log.
+    /// Whether Raft would drop a forwarded membership change only because this leader is new. One
+    /// that follows an unapplied change is still dropped, since its sender may have checked it
+    /// against the earlier members.
+    // DIFF(etcd): in etcd, a change times out if it reaches a new leader before that has applied
+    // its log.
     pub(super) fn is_early_change(&self, message: &Message) -> bool {
         let is_change = |entry: &Entry| entry.entry_type.is_conf_change();
         let first_unapplied = || self.node.storage().first_index().max(self.applied + 1);
@@ -142,13 +146,13 @@ impl Replica {
         refuse(proposals.into_iter().map(|proposal| proposal.id).collect(), refusal, out);
     }
 
-    /// Passes the oldest waiting proposals to the leader. If that is this member, raft accepts all or none; in the latter case
-    /// they are tried again.
+    /// Passes the oldest waiting proposals to the leader. If that is this member, Raft accepts all
+    /// or none; in the latter case they are tried again.
     pub(super) fn propose_held(&mut self, count: usize, out: &mut Vec<Effect>) {
         if count == 0 || self.leadership.leader.is_none() {
             return;
         }
-        // An event since the last flush may have changed the term, so only raft knows its leader.
+        // An event since the last flush may have changed the term, so only Raft knows its leader.
         let status = self.node.basic_status();
         match status.soft_state.lead {
             raft::NONE => return,
@@ -172,8 +176,10 @@ impl Replica {
         }
     }
 
-    /// Sends the oldest waiting proposals to the leader of `term`. Those whose loss can be found out count only in that term.
-    // DIFF(etcd): there they count in any term, so a write that a lost leader has swallowed can only time out.
+    /// Sends the oldest waiting proposals to the leader of `term`. Those whose loss can be detected
+    /// count only in that term.
+    // DIFF(etcd): in etcd, they count in any term, so a write that a lost leader has swallowed can
+    // only time out.
     fn forward(&mut self, count: usize, leader: u64, term: u64, out: &mut Vec<Effect>) {
         let mut followed = Vec::with_capacity(count);
         let mut others = Vec::new();
@@ -195,7 +201,8 @@ impl Replica {
         }
     }
 
-    /// Follows this member's own uncommitted proposals if it has just ceased to lead, before its successor can replace them.
+    /// Tracks this member's own uncommitted proposals if it has just ceased to lead, before its
+    /// successor can replace them.
     #[cold]
     pub(super) fn follow_own_entries(&mut self) {
         if self.leadership.leader == Some(self.options.id) && !self.leads() {

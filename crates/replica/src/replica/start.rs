@@ -31,46 +31,51 @@ const UNCOMMITTED_BYTES_MAX: u64 = 1 << 30;
 /// Options of a [`Replica`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The member's id.
+    /// The member's ID.
     pub id: u64,
     /// The interval of [`Event::Tick`](crate::Event::Tick).
     pub tick: Duration,
     /// The number of ticks in an election timeout.
     pub election_ticks: u32,
-    /// A leader hands over to a voter with a higher priority than its own.
+    /// A leader transfers leadership to a voter with a higher priority than its own.
     pub leader_priority: u64,
-    /// Whether a leader that is much slower than a follower hands over; see [`Replica::check_pace`].
+    /// Whether a leader that is much slower than a follower transfers leadership; see
+    /// [`Replica::check_pace`].
     pub hands_over_when_slow: bool,
     /// Whether to find out with a pre-vote if an election can be won before starting it.
     pub pre_vote: bool,
-    /// The number of entries before a snapshot that slow followers can still get, if the log's files have them.
+    /// The number of entries before a snapshot that slow followers can still get, if the WAL has
+    /// them.
     pub catchup_entries: u64,
-    /// The most bytes of applied entries that stay in memory. Older ones are read with [`Effect::ReadLog`](crate::Effect::ReadLog).
+    /// The maximum number of bytes of applied entries that stay in memory. Older ones are read with
+    /// [`Effect::ReadLog`](crate::Effect::ReadLog).
     pub cache_bytes: usize,
-    /// The most bytes of data in the unacknowledged appends to a follower; `None` means no limit. The limits on entries that are
-    /// not in the database yet are multiples of it. Apply must take a snapshot after at most this many bytes.
+    /// The maximum number of bytes of data in the unacknowledged appends to a follower; `None`
+    /// means no limit. The limits on entries that are not in the database yet are multiples of it.
+    /// Apply must take a snapshot after at most this many bytes.
     pub log_bytes: Option<usize>,
     /// The maximum number of unacknowledged appends to a follower.
     pub inflight_messages_max: usize,
-    /// The number of ticks that a client's request waits for a leader. After this time, a membership change is dropped.
+    /// The number of ticks that a client's request waits for a leader. After this time, a
+    /// membership change is dropped.
     pub change_ticks: u32,
-    /// The leases that apply has, whose time this member counts while it leads.
+    /// The applier's leases, whose expiry this member tracks while it leads.
     pub leases: lease::Reader,
-    /// Whether the leader replicates the remaining time of long leases.
+    /// Whether the leader checkpoints the remaining TTL of long leases.
     pub lease_checkpoint: bool,
     /// Seed for the randomized election timeouts, and the number at which the contexts of reads
     /// begin. The seeds of two starts of a member must be further apart than the number of reads
     /// made in between. Nanoseconds since the epoch are suitable.
     pub seed: u64,
-    /// The lowest level of raft's own messages that are handed out as [`Effect::Log`](crate::Effect::Log); `None` for
-    /// no messages.
+    /// The lowest level of Raft's own messages that are handed out as
+    /// [`Effect::Log`](crate::Effect::Log); `None` for no messages.
     pub log_level: Option<raft::Level>,
 }
 
 /// The state that a member starts with.
 #[derive(Clone, Debug)]
 pub enum Boot {
-    /// A founding member of a new cluster. Contains all founding members in ascending order of id.
+    /// An initial member of a new cluster. Contains all initial members in ascending order of ID.
     New(Vec<raft::Peer>),
     /// A new member of a running cluster. The leader will send it the log.
     Join,
@@ -95,7 +100,7 @@ pub enum BootError {
     /// The parameters contradict each other.
     #[error(transparent)]
     Config(#[from] raft::ConfigError),
-    /// The founding members contradict each other.
+    /// The initial members contradict each other.
     #[error(transparent)]
     Bootstrap(#[from] raft::BootstrapError),
     /// The data read from disk is contradictory.
@@ -132,7 +137,7 @@ impl Replica {
         let mut backlog = options.log_bytes.map(|bytes| Backlog::new(bytes, 0));
         match boot {
             Boot::New(peers) => {
-                // Raft writes one configuration change for each founding member.
+                // Raft writes one configuration change for each initial member.
                 last_change = peers.len() as u64;
                 founders = Some(peers);
             }
@@ -231,7 +236,7 @@ fn restore(
     let metadata =
         raft::SnapshotMetadata { conf_state, index: before_first.index, term: before_first.term };
     storage.replace(Snapshot { metadata, ..Snapshot::default() })?;
-    // The stored commit index may be too low, because it is not always synced. Everything that the
+    // The stored commit index may be too low, because it is not always fsynced. Everything that the
     // backend has on disk was committed.
     hard_state.commit = hard_state.commit.max(applied);
     storage.set_hard_state(hard_state);

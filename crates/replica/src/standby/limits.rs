@@ -1,11 +1,12 @@
-//! The time limits of standbys.
+//! The timeouts of standbys.
 
 use cluster::standby::LookoutLimits;
 
 use crate::TimeLimits;
 
 impl TimeLimits {
-    /// The limits of the lookout for a takeover. A standby gives its leader up after the longest time for which a voter waits.
+    /// The timeouts of failover detection. A standby considers its leader lost after the longest
+    /// time that a voter would wait.
     #[must_use]
     pub fn lookout(self) -> LookoutLimits {
         LookoutLimits {

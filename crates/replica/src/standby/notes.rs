@@ -1,4 +1,5 @@
-//! The small files in which a member keeps what it has learned about a move, about its cluster's successor, and about its clocks.
+//! The small files in which a member keeps what it has learned about a switchover, about its
+//! cluster's successor, and about its clocks.
 
 use std::io;
 use std::time::Duration;
@@ -11,13 +12,14 @@ use super::StandbyFiles;
 
 const ANNOUNCEMENT: &str = "move";
 const SUCCESSOR: &str = "successor";
-/// The file with the readings of two clocks at one moment, in seconds: the time since 1970, and since the start of the machine.
+/// The file with the readings of two clocks at one moment, in seconds: the time since the Unix
+/// epoch, and since the start of the machine.
 const CLOCKS: &str = "standby-clocks";
 /// By how much two clocks may differ because their readings are rounded.
 const ROUNDING: Duration = Duration::from_secs(2);
 
 impl<D: Disk> StandbyFiles<D> {
-    /// Stores the announcement of a move.
+    /// Stores the announcement of a switchover.
     ///
     /// # Errors
     /// If the disk fails.
@@ -26,14 +28,16 @@ impl<D: Disk> StandbyFiles<D> {
         self.0.replace(&self.0.member_dir.join(ANNOUNCEMENT), &json)
     }
 
-    /// The announcement that was [noted](Self::note_announcement) for this cluster, or else the default.
+    /// The announcement that was [recorded](Self::note_announcement) for this cluster, or else the
+    /// default.
     pub fn announcement(&self, cluster_id: u64) -> Announcement {
         let bytes = self.0.read(&self.0.member_dir.join(ANNOUNCEMENT)).ok().flatten();
         let noted = bytes.and_then(|bytes| serde_json::from_slice::<Announcement>(&bytes).ok());
         noted.filter(|it| it.cluster_id == cluster_id).unwrap_or_default()
     }
 
-    /// Stores which cluster has taken over from the member's own. `None` clears the record, after a takeover was undone.
+    /// Stores which cluster has taken over from the member's own. `None` clears the record, after a
+    /// failover was undone.
     ///
     /// # Errors
     /// If the disk fails.
@@ -42,14 +46,15 @@ impl<D: Disk> StandbyFiles<D> {
         self.0.replace(&self.0.member_dir.join(SUCCESSOR), &json)
     }
 
-    /// The successor that was [noted](Self::note_successor) for this cluster, if it can be read.
+    /// The successor that was [recorded](Self::note_successor) for this cluster, if it can be read.
     pub fn successor(&self, cluster_id: u64) -> Option<Successor> {
         let bytes = self.0.read(&self.0.member_dir.join(SUCCESSOR)).ok()??;
         let successor: Successor = serde_json::from_slice(&bytes).ok()?;
         (successor.old_cluster_id == cluster_id).then_some(successor)
     }
 
-    /// Notes the time since 1970 and the machine's uptime, before [`Self::note_current`].
+    /// Records the time since the Unix epoch and the machine's uptime, before
+    /// [`Self::note_current`].
     ///
     /// # Errors
     /// If the disk fails.
@@ -58,10 +63,11 @@ impl<D: Disk> StandbyFiles<D> {
         self.0.replace(&self.0.member_dir.join(CLOCKS), text.as_bytes())
     }
 
-    /// The age of the data that an earlier run has left. It is unknown if the wall clock has advanced less than the uptime proves.
+    /// The age of the data that an earlier run has left. It is unknown if the wall clock has
+    /// advanced less than the uptime proves.
     pub fn age(&self, time: Duration, uptime: Duration) -> Option<Duration> {
         if let Some((noted_time, noted_uptime)) = self.clocks() {
-            // An uptime that has fallen has begun anew since the note.
+            // A lower uptime means that the machine has rebooted since.
             let least = uptime.checked_sub(noted_uptime).unwrap_or(uptime);
             if time.saturating_add(ROUNDING) < noted_time.saturating_add(least) {
                 return None;

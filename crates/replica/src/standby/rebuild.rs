@@ -15,7 +15,7 @@ const PART_BYTES: u64 = 1 << 20;
 
 const _: () = assert!(REVISION_MAX <= mvcc::BUMPED_REVISION_MAX);
 
-/// Makes what a restore of the `old` database would.
+/// Creates the same files as a restore of the `old` database.
 pub(super) fn source<D: Disk>(
     files: &Files<D>,
     old: &D::File,
@@ -45,7 +45,8 @@ pub(super) fn source<D: Disk>(
     Ok(files.disk.sync_dir(&files.snap_dir())?)
 }
 
-/// The files that these alarms are about are not part of the new cluster. One without a member may be about the source, and stays.
+/// The files that these alarms are about are not part of the new cluster. One without a member may
+/// be about the source, and stays.
 fn drop_alarms_of_others(source: u64, backend: &mut Backend) -> Result<(), Error> {
     let mut alarms = Alarms::restore(backend)?;
     for (member, kind) in alarms.get(0) {
@@ -56,7 +57,8 @@ fn drop_alarms_of_others(source: u64, backend: &mut Backend) -> Result<(), Error
     Ok(())
 }
 
-/// Makes an empty database, and a log with nothing but the ids. The member can then vote for the source, which sends it a snapshot.
+/// Makes an empty database, and a WAL with nothing but the IDs. The member can then vote for the
+/// source, which sends it a snapshot.
 pub(super) fn follower<D: Disk>(
     files: &Files<D>,
     node_id: u64,

@@ -1,4 +1,4 @@
-//! Finds out whether the disks of a standby permit a takeover, while it can still refuse one.
+//! Preflight check that a standby's disks permit a failover, while it can still reject one.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -9,20 +9,23 @@ use super::{Error, StandbyFiles};
 use crate::boot::Files;
 use crate::{DIR_MODE, FILE_MODE};
 
-/// The room for a new log and its next segment. Both are reserved at their full size.
+/// The disk space for a new WAL and its next segment. Both are preallocated at their full size.
 const LOG_BYTES: u64 = 2 * wal::SEGMENT_BYTES;
-/// How much larger than the old database the new one may be. The source adds rows to its copy, and the others get that copy.
+/// How much larger than the old database the new one may be. The source adds records to its copy,
+/// and the others get that copy.
 const GROWTH_BYTES: u64 = 32 << 20;
-/// The file that stands for the old ones, and the folder to which it is moved. etcd ignores these names if a crash leaves them.
+/// The file that stands for the old ones, and the directory to which it is moved. etcd ignores
+/// these names if a crash leaves them.
 const PROBE: &str = "tmp-probe.tmp";
 const PROBE_ASIDE: &str = "probe.tmp";
 
 impl<D: Disk> StandbyFiles<D> {
-    /// Checks that the files of the running member can be moved aside, and that the new ones fit beside them. This writes and removes a
-    /// small file in each folder, so two calls must not overlap.
+    /// Checks that the files of the running member can be quarantined, and that the new ones fit
+    /// beside them. This writes and removes a small file in each directory, so two calls must not
+    /// overlap.
     ///
     /// # Errors
-    /// If a takeover would fail, or the disk fails.
+    /// If a failover would fail, or the disk fails.
     pub fn check_room(&self) -> Result<(), Error> {
         let Files { disk, member_dir, wal_dir } = &self.0;
         let snap_dir = &self.0.snap_dir();
@@ -32,27 +35,29 @@ impl<D: Disk> StandbyFiles<D> {
         if file.try_lock()? {
             return Err(Error::OtherDatabase(self.0.database_path()));
         }
-        // The log is charged to both folders, since even two file systems may draw on the same space.
+        // The WAL is charged to both directories, since even two file systems may draw on the same
+        // space.
         let all_bytes = file.len()? + GROWTH_BYTES + LOG_BYTES;
-        for (folder, needed) in [(snap_dir, all_bytes), (wal_dir, LOG_BYTES)] {
-            if disk.free_bytes(folder).is_some_and(|free| free < needed) {
-                return Err(Error::NoRoom(folder.clone(), needed));
+        for (dir, needed) in [(snap_dir, all_bytes), (wal_dir, LOG_BYTES)] {
+            if disk.free_bytes(dir).is_some_and(|free| free < needed) {
+                return Err(Error::NoRoom(dir.clone(), needed));
             }
         }
         let log_keeper = if wal_dir.starts_with(member_dir) { member_dir } else { wal_dir };
         try_move(disk, wal_dir, log_keeper)?;
         try_move(disk, snap_dir, member_dir)?;
-        // A start refuses a data directory that it cannot write to.
+        // Startup rejects a data directory that it cannot write to.
         member_dir.parent().map_or(Ok(()), |data_dir| try_move(disk, data_dir, data_dir))
     }
 }
 
-/// Writes a file in `folder`, and moves it to a new folder in `keeper`, as a takeover does with the old files.
-fn try_move<D: Disk>(disk: &D, folder: &Path, keeper: &Path) -> Result<(), Error> {
-    let probe = folder.join(PROBE);
+/// Writes a file in `dir`, and moves it to a new directory in `keeper`, as a failover does with the
+/// old files.
+fn try_move<D: Disk>(disk: &D, dir: &Path, keeper: &Path) -> Result<(), Error> {
+    let probe = dir.join(PROBE);
     let aside = keeper.join(PROBE_ASIDE);
     let failed = |path: &Path, error: io::Error| match error.kind() {
-        ErrorKind::CrossesDevices => Error::OtherDisk(folder.to_owned()),
+        ErrorKind::CrossesDevices => Error::OtherDisk(dir.to_owned()),
         _ => Error::Unwritable(path.to_owned(), error),
     };
     disk.create_dir_all(&aside, DIR_MODE).map_err(|error| failed(keeper, error))?;
@@ -66,6 +71,6 @@ fn try_move<D: Disk>(disk: &D, folder: &Path, keeper: &Path) -> Result<(), Error
         let _ = disk.remove(&probe);
     }
     let removed = disk.remove_dir_all(&aside);
-    moved.map_err(|error| failed(folder, error))?;
+    moved.map_err(|error| failed(dir, error))?;
     removed.map_err(|error| failed(keeper, error))
 }

@@ -1,4 +1,4 @@
-//! The state that a member starts with, restored from files of this program or of etcd.
+//! The state that a member starts with, restored from files of quorate or of etcd.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -60,7 +60,8 @@ fn open(disk: &MemDisk) -> Opened<MemDisk> {
 }
 
 impl Fixture {
-    /// A database of the current release in which `applied` entries are applied, and a log without entries.
+    /// A database of the current release in which `applied` entries are applied, and a WAL without
+    /// entries.
     fn new(members: &[Member], applied: u64) -> Self {
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new(SNAP_DIR), 0o700).expect("no fault");
@@ -97,7 +98,8 @@ fn restart(mut opened: Opened<MemDisk>, start: &Start) -> Result<Loaded<MemDisk>
     opened.resume(state, start)
 }
 
-/// The disk of a member that was killed before the log with a leader's snapshot at index 5 was synced.
+/// The disk of a member that was killed before the WAL with a leader's snapshot at index 5 was
+/// fsynced.
 fn killed_at_snapshot() -> MemDisk {
     let mut fixture = Fixture::new(&[member(1)], 5);
     fixture.entries(&[entry(1, None)], 1);
@@ -134,7 +136,8 @@ fn a_power_failure_during_a_restart_never_leaves_the_database_ahead_of_the_log()
     }
 }
 
-/// If a backup was restored with etcd, the database still contains the configuration of the cluster that was backed up.
+/// If a backup was restored with etcd, the database still contains the configuration of the cluster
+/// that was backed up.
 #[test]
 fn a_restored_backup_votes_with_its_own_members() {
     let mut fixture = Fixture::new(&[member(1), member(2), member(3)], 4);
@@ -176,7 +179,7 @@ fn a_log_that_begins_later_needs_no_file() {
     assert_eq!((before_first, entries.len()), (EntryId { term: 1, index: 5 }, 2));
 }
 
-/// In a directory of 3.5, the members are taken from the log, with or without the `.snap` file.
+/// In a directory of 3.5, the members are taken from the WAL, with or without the `.snap` file.
 #[test]
 fn members_of_old_releases_are_corrected() {
     for has_file in [true, false] {
@@ -240,7 +243,8 @@ fn learner(id: u64) -> Member {
     Member { is_learner: true, ..member(id) }
 }
 
-/// The disk of a member that has applied the first of three entries. The second may be a change about itself.
+/// The disk of a member that has applied the first of three entries. The second may be a change
+/// about itself.
 fn survivor(members: &[Member], change: Option<ConfChangeType>, commit: u64) -> MemDisk {
     let context = member(LOCAL).to_json().into();
     let change =

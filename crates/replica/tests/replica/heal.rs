@@ -1,5 +1,5 @@
-//! Decisions of self-healing, given the answers of other members. Member 1 is the local one, and the others run etcd, so they
-//! give no testimony.
+//! Decisions of self-healing, given the responses of other members. Member 1 is the local one, and
+//! the others run etcd, so they give no status report.
 
 mod full_disk;
 mod sites;
@@ -41,7 +41,7 @@ fn empty_files() -> Files<MemDisk> {
     Files { disk, member_dir: "/data/member".into(), wal_dir: "/data/member/wal".into() }
 }
 
-/// The files of a member with a log and a database that has stopped for this loss.
+/// The files of a member with a WAL and a database that has stopped for this loss.
 fn stopped_files(loss: Option<Loss>) -> Files<MemDisk> {
     let files = empty_files();
     let ids = wal::Metadata { node_id: 1, cluster_id: 7 };
@@ -74,7 +74,8 @@ fn clearance_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> 
     Clearance::new(files, applicant).expect("a clearance")
 }
 
-/// The second in which a clearance starts its member, if only member 3 answers, and with this list.
+/// The second in which startup recovery starts its member, if only member 3 answers, and with this
+/// list.
 fn start_time(mut clearance: Clearance<MemDisk>, list: Option<Cluster>) -> Option<u64> {
     (0..60).find(|second| {
         let answers = list.iter().map(|list| (url(3), Answer::Stale(list.clone()))).collect();
@@ -316,15 +317,17 @@ impl Running {
         self.with_facts(Monitor::poll).expect("a poll");
     }
 
-    /// Audits in a term. Each witness is current or not, and has a hash. Returns whether the member stops.
+    /// Runs a hash check in a term. Each peer is current or not, and has a hash. Returns whether
+    /// the member stops.
     fn audit(&mut self, term: u64, witnesses: [(bool, u32); 2]) -> bool {
-        // The damage is in a later revision. A change in the confirmed one would show that the others are wrong.
+        // The corruption is in a later revision. A change in the confirmed one would show that the
+        // others are wrong.
         let revision = if witnesses == [(true, 5); 2] { 9 } else { 10 };
         let hash = |hash| KvHash { hash, compact_revision: 0, revision };
         let mut own = Testimony { index: 20, ..Testimony::default() };
         own.history.start_at(EntryId { term, index: 20 }, 9);
         let witnesses = witnesses.map(|(is_current, theirs)| {
-            // Only a testimony can show that a member lags although it has the revision.
+            // Only a status report can show that a member lags although it has the revision.
             let testimony = (!is_current).then(|| Testimony { index: 19, ..Testimony::default() });
             Witness { testimony, ..witness(is_current, PeerHash::Known(hash(theirs))) }
         });
@@ -467,7 +470,7 @@ fn proposed(step: &Step) -> ConfChange {
     ConfChange::decode(message.entries[0].data.clone()).expect("a change")
 }
 
-/// The cluster after a member has added itself at a mistyped URL, and the id of that learner.
+/// The cluster after a member has added itself at a mistyped URL, and the ID of that learner.
 fn cluster_after_typo(files: &Files<MemDisk>) -> (Cluster, u64) {
     let id = proposed(&join(files, 9, false, None, &cluster())).node_id;
     let learner = Member { id, peer_urls: vec![url(9)], is_learner: true, ..Member::default() };

@@ -1,4 +1,5 @@
-//! Plants a violation of each of etcd's assumptions in a sound data directory, and sees it reported.
+//! Plants a violation of each of etcd's assumptions in an intact data directory, and sees it
+//! reported.
 
 use std::path::{Path, PathBuf};
 
@@ -26,15 +27,15 @@ const SNAP_FILE: &str = "0000000000000001-0000000000000005.snap";
 type Rows = Vec<(Bucket, Vec<u8>, Vec<u8>)>;
 type Plant = fn(&mut Files);
 
-/// The content of a data directory. A later row replaces an earlier one with its key.
+/// The content of a data directory. A later record replaces an earlier one with its key.
 struct Files {
     rows: Rows,
-    /// The rows of a database that was received with the snapshot.
+    /// The records of a database that was received with the snapshot.
     received: Option<Rows>,
     member_id: u64,
     snapshot: Snapshot,
     has_snap_file: bool,
-    /// Whether the log has the entries before the snapshot.
+    /// Whether the WAL has the entries before the snapshot.
     has_whole_log: bool,
     /// The entries after the snapshot.
     entries: Vec<Entry>,
@@ -62,7 +63,7 @@ fn publish(member_id: u64) -> Vec<u8> {
         .encode_to_vec()
 }
 
-/// A request of the API v2 that deletes `/1/a`.
+/// A request of the v2 API that deletes `/1/a`.
 const V2_REQUEST: &[u8] = b"\x08\x01\x12\x06DELETE\x1a\x04/1/a\x22\x00";
 const USER_WITH_BINARY_ROLE: &[u8] = b"\x1a\x01\xff";
 
@@ -377,7 +378,8 @@ fn a_row_in_place_of_a_bucket_is_reported() {
     let file = disk.open(&in_snap_dir("db"), Open::ReadWrite).expect("the file");
     let mut bytes = vec![0; file.len().expect("a length") as usize];
     file.read_exact_at(&mut bytes, 0).expect("read");
-    // All buckets are small enough to lie in the page of their list. The flags of its first row follow the page's header.
+    // All buckets are small enough to lie in the page of their list. The flags of its first record
+    // follow the page's header.
     let is_list = |page: &[u8]| page.windows(b"cluster".len()).any(|it| it == b"cluster");
     let page = bytes.chunks(4096).position(is_list).expect("the list of buckets");
     file.write_all_at(&[0], page as u64 * 4096 + 16).expect("written");

@@ -180,7 +180,8 @@ fn contexts_of_reads_are_of_one_member_and_one_start() {
     assert_ne!(context(1, 7), context(3, 7), "another member");
 }
 
-/// A founder elects itself as soon as the founding entry is applied, and raft logs no warnings.
+/// An initial member elects itself as soon as the bootstrap entry is applied, and Raft logs no
+/// warnings.
 #[test]
 fn a_first_start_has_no_warnings() {
     let founder = vec![raft::Peer { id: 1, context: Bytes::new() }];
@@ -300,8 +301,8 @@ fn sent(effects: &[Effect]) -> Vec<(MessageType, u64)> {
     effects.iter().filter_map(message).collect()
 }
 
-/// All messages that a leader sends in this number of ticks while its disk does not finish writing an entry that some
-/// followers have stored. If `stores` is set, the disk works.
+/// All messages that a leader sends in this number of ticks while its disk does not finish writing
+/// an entry that some followers have stored. If `stores` is set, the disk works.
 fn stall(stored_by: &[u64], ticks: u32, stores: bool) -> Vec<(MessageType, u64)> {
     let mut replica = leader(7);
     let stored = |id, index| {

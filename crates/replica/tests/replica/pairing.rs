@@ -30,7 +30,7 @@ fn options() -> boot::Options {
 struct History {
     entries: Vec<Entry>,
     term: u64,
-    /// The id of the next requests.
+    /// The ID of the next requests.
     request_id: u64,
 }
 
@@ -40,7 +40,7 @@ impl History {
         ids.iter().fold(empty, |it, id| it.change(ConfChangeType::AddNode, *id)).in_term(2)
     }
 
-    /// Another cluster that was founded with the same flags.
+    /// Another cluster that was bootstrapped with the same flags.
     fn twin(ids: &[u64]) -> Self {
         Self { request_id: 2, ..Self::founded(ids) }
     }
@@ -179,7 +179,7 @@ fn start(disk: &MemDisk) -> Result<Started, Error> {
     })
 }
 
-/// Checks that the start is refused, and changes no file.
+/// Checks that the start is rejected, and changes no file.
 #[track_caller]
 fn refusal(disk: &MemDisk) -> Error {
     let read = |(path, len): (PathBuf, u64)| {
@@ -341,7 +341,7 @@ fn without_the_last_request_rows_contradict_only_if_damage_cannot_explain_them()
         (one().txn("1").txn("2"), one().txn("3").txn("4"), true),
         (one().puts("abc", "1"), one().puts("aBC", "1"), true),
         (three().txn("1"), three().puts("a", "other"), true),
-        // Some rows are damaged, lost or added.
+        // Some records are corrupted, lost or added.
         (one().puts("a", "1"), one().puts("A", "2"), false),
         (one().puts("abcd", "1"), one().puts("abCD", "1"), false),
         (one().puts("a", "1").txn("2"), idle(one().puts("a", "1")), false),

@@ -1,4 +1,5 @@
-//! Tests what a member gives up when its disk runs short, and what it finds out about a limit that the system hides.
+//! Tests what a member deletes when its disk runs short, and what it finds out about a limit that
+//! the system hides.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,7 +15,7 @@ const WAL: &str = "/member/wal";
 const SNAP: &str = "/member/snap";
 const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// The files of a member whose log has three released segments and a current one.
+/// The files of a member whose WAL has three released segments and a current one.
 struct Member {
     disk: MemDisk,
     log: Wal<MemDisk>,
@@ -48,7 +49,8 @@ impl Member {
         self.reserve.measure(Duration::from_secs(second), wanted, self.log.snapshot_index())
     }
 
-    /// Adds an eighth of a segment to the database, as the server would. Returns whether there was room.
+    /// Adds an eighth of a segment to the database, as the server would. Returns whether there was
+    /// space.
     fn grow(&mut self, second: u64) -> bool {
         let len = self.database.len().expect("a length") + SEGMENT / 8;
         self.database.set_len(len).is_ok()

@@ -1,4 +1,4 @@
-//! What a standby finds out about its disks before it accepts a takeover.
+//! What a standby finds out about its disks before it accepts a failover.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -10,7 +10,7 @@ use replica::standby::StandbyFiles;
 const MB: u64 = 1_000_000;
 const INSIDE: &str = "/data/member/wal";
 
-/// A disk on which one folder is the mount point of another.
+/// A disk on which one directory is the mount point of another.
 #[derive(Clone, Debug)]
 struct Mounted {
     disk: MemDisk,

@@ -1,15 +1,16 @@
-//! What a takeover names before it loses it.
+//! The data loss that a failover reports before it proceeds.
 
 use std::fmt;
 
 /// Writes that the new cluster will or may lack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// All after this revision of the cluster that is left.
+    /// All writes after this revision of the old cluster.
     After(i64),
-    /// The cluster that is left comes from a takeover, and is not known to have served. This is what that takeover has lost.
+    /// The old cluster itself comes from a failover, and is not known to have served. This is what
+    /// that failover has lost.
     Earlier {
-        /// The id of the cluster from which it has taken over.
+        /// The ID of the cluster from which it has taken over.
         cluster_id: u64,
         /// The last revision that it has kept.
         revision: i64,
@@ -23,16 +24,18 @@ pub enum Loss {
         /// The last of them so far.
         last: i64,
     },
-    /// What the member of the old cluster with this name has and takes, which answers.
+    /// The writes that this member of the old cluster has or still accepts. It is still responding.
     Answers(String),
-    /// What only the standby with this name has, which is left out.
+    /// The writes that only this excluded standby has.
     LeftOut(String),
-    /// What the cluster with this id has, which has taken over before, and seems never to have had a majority.
+    /// The writes of the cluster with this ID, which came from an earlier failover and seems never
+    /// to have had a majority.
     Abandoned(u64),
 }
 
 impl Loss {
-    /// Whether a confirmation of this holds for `other`, too. A follower gets further revisions for as long as the first site runs.
+    /// Whether a confirmation of this holds for `other`, too. A follower gets further revisions for
+    /// as long as the primary site runs.
     pub(super) fn covers(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Newer { name, .. }, Self::Newer { name: other, .. }) => name == other,

@@ -1,4 +1,5 @@
-//! The command's side of a takeover. Each step follows from a new survey, so a new and a resumed takeover pass the same checks.
+//! The command's side of a failover. Each step follows from a new survey, so a new and a resumed
+//! failover pass the same checks.
 
 use known_bugs::known_bug;
 
@@ -10,14 +11,16 @@ use crate::standby::{Refusal, Report, Seat, Survey};
 #[derive(Clone, Debug)]
 pub struct Takeover {
     plan: Plan,
-    /// The takeover that has made the cluster which this one leaves, if that is not known to have served.
+    /// The failover that has made the cluster which this one leaves, if that is not known to have
+    /// served.
     earlier: Option<Plan>,
     without: Vec<String>,
     seed: u64,
     stage: Stage,
     /// What the operator has been asked about.
     named: Vec<Loss>,
-    /// How often followers were chosen. They take turns, so that one which refuses does not hold up the others.
+    /// How often followers were chosen. They are chosen round robin, so that one that rejects the
+    /// plan does not block the others.
     offers: usize,
 }
 
@@ -27,24 +30,24 @@ enum Stage {
     Planned,
     /// The source may have it.
     Offered,
-    /// A member has answered for the new cluster.
+    /// A member has responded for the new cluster.
     Founded,
 }
 
 /// What the command does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Show these losses, and end unless the operator confirms them.
+    /// Show these losses, and exit unless the operator confirms them.
     Confirm(Vec<Loss>),
-    /// Give the plan to the member with this id. See [`Takeover::ends_with`] for its refusal.
+    /// Give the plan to the member with this ID. See [`Takeover::ends_with`] for its refusal.
     Offer(u64),
-    /// Ask again, since members are restarting or receiving the data.
+    /// Poll again, since members are restarting or receiving the data.
     Wait,
     /// All given members serve in the new cluster. Clients may use them, and no others.
     Done(Ending),
 }
 
-/// What is left to the operator after a takeover.
+/// What is left to the operator after a failover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ending {
     /// The voters of the new cluster that were left out.
@@ -56,11 +59,11 @@ pub struct Ending {
 }
 
 impl Takeover {
-    /// Plans a takeover, or finds the one that has begun. `without` has the names or ids of the standbys that are left out, and `seed`
-    /// must differ for each command.
+    /// Plans a failover, or finds the one that has begun. `without` has the names or IDs of the
+    /// standbys that are left out, and `seed` must differ for each command.
     ///
     /// # Errors
-    /// If a takeover is not needed, or may lose more than it has to.
+    /// If a failover is not needed, or may lose more than it has to.
     pub fn begin(survey: &Survey, without: &[String], seed: u64) -> Result<Self, Refusal> {
         let (plan, earlier, stage) = match plan_to_resume(survey) {
             Some(plan) => {
@@ -82,7 +85,8 @@ impl Takeover {
         &self.plan
     }
 
-    /// The plan that has left the last cluster that is known to have served. The lost writes are there.
+    /// The plan that has left the last cluster that is known to have served. The lost writes are
+    /// there.
     #[must_use]
     pub fn origin(&self) -> &Plan {
         self.earlier.as_ref().unwrap_or(&self.plan)
@@ -94,7 +98,8 @@ impl Takeover {
         self.stage == Stage::Founded
     }
 
-    /// The next step. `survey` must be newer than the last step, unless that was a confirmation which took no time.
+    /// The next step. `survey` must be newer than the last step, unless that was a confirmation
+    /// which took no time.
     ///
     /// # Errors
     /// If the command must end.
@@ -125,19 +130,19 @@ impl Takeover {
         Ok(step)
     }
 
-    /// Whether the command ends if this member refuses the plan. Otherwise it asks again.
+    /// Whether the command fails if this member rejects the plan. Otherwise it retries.
     #[must_use]
     pub fn ends_with(&self, id: u64, refusal: &Refusal) -> bool {
         id == self.plan.source || refusal.abandons_takeover()
     }
 
-    /// The step while no member answers for the new cluster.
+    /// The step while no member responds for the new cluster.
     fn found(&mut self, survey: &Survey) -> Result<Step, Refusal> {
         if survey.gaps > 0 && self.stage != Stage::Planned {
             return Ok(Step::Wait);
         }
         if self.stage == Stage::Founded {
-            // A second founding would give one id to two histories.
+            // A second bootstrap would give one ID to two histories.
             return Err(Refusal::Outdated(self.plan.source_name()));
         }
         let now = Plan::new(survey, &self.without, self.seed)?;
@@ -145,7 +150,8 @@ impl Takeover {
             return Err(Refusal::Changed(now.source_name()));
         }
         if self.stage == Stage::Planned {
-            // The operator may have taken any time, and the revision must rise for it.
+            // The operator may have taken arbitrarily long, and the revision bump must cover that
+            // time.
             self.plan = now;
         }
         Ok(Step::Offer(self.plan.source))
@@ -175,8 +181,9 @@ impl Takeover {
                 Step::Wait
             });
         };
-        // A follower may have been in the new cluster before, and have returned with its old directory. It then forgets what it has
-        // acknowledged there, so a majority must have all of that without it.
+        // A follower may have been in the new cluster before, and have returned with its old
+        // directory. It then forgets what it has acknowledged there, so a majority must have all of
+        // that without it.
         let current = moved.iter().filter(|report| report.has_quorum && votes(report));
         if is_majority(current.count(), voters.len()) {
             return Ok(Step::Offer(follower.id));
@@ -200,7 +207,8 @@ impl Takeover {
         }
     }
 
-    /// Checks the voters of the new cluster that have not reported: those that `--without` names, and the others.
+    /// Checks the voters of the new cluster that have not reported: those that `--without` names,
+    /// and the others.
     fn check_absent(
         &self,
         survey: &Survey,
@@ -218,7 +226,8 @@ impl Takeover {
         }
     }
 
-    /// Why a cluster that has never served must not get its majority. After the next follower it would be too late.
+    /// Why a cluster that has never served must not get its majority. After the next follower it
+    /// would be too late.
     fn reason_to_abandon(&self, survey: &Survey, remaining: &[&Report]) -> Option<Refusal> {
         let source = self.plan.source_name();
         if let Some(seat) = self.answering(survey).first() {
@@ -241,8 +250,11 @@ impl Takeover {
 
     /// Those of them that answer a standby or the command.
     fn answering(&self, survey: &Survey) -> Vec<Seat> {
+        if known_bug!("failover-ignores-live-primary") {
+            return Vec::new();
+        }
         let mut seats = self.left_behind(survey);
-        seats.retain(|seat| survey.answers(seat) && !known_bug!("standby-resumed"));
+        seats.retain(|seat| survey.answers(seat));
         seats
     }
 
@@ -282,7 +294,8 @@ impl Takeover {
     }
 }
 
-/// The takeover that all given members belong to, unless they are in the cluster that it has made, and too few for that.
+/// The failover that all given members belong to, unless they are in the cluster that it has made,
+/// and too few for that.
 fn plan_to_resume(survey: &Survey) -> Option<&Plan> {
     let mut plans = survey.reports.iter().filter_map(Report::founding);
     let plan = plans.find(|plan| survey.reports.iter().all(|report| plan.covers(report)))?;
@@ -290,8 +303,8 @@ fn plan_to_resume(survey: &Survey) -> Option<&Plan> {
     (is_unfinished || survey.gaps > 0 || survey.is_quorum()).then_some(plan)
 }
 
-/// Checks that `without` names no given member, and no unknown one. If the plan does not record the members that it has left behind,
-/// any name may be theirs.
+/// Checks that `without` names no given member, and no unknown one. If the plan does not record the
+/// members that it has left behind, any name may be theirs.
 fn check_names(plan: &Plan, survey: &Survey, without: &[String]) -> Result<(), Refusal> {
     let listed = survey.reports.iter().flat_map(|report| &report.members);
     let seats: Vec<&Seat> = listed.chain(&plan.members).chain(&plan.left_behind).collect();

@@ -1,4 +1,4 @@
-//! What `etcdctl standby lost` may claim. The takeover has kept the revision 10 of the standby 4.
+//! What `etcdctl standby lost` may claim. The failover has kept the revision 10 of the standby 4.
 
 use cluster::standby::lost::{Doubt, Verdict, Witness};
 

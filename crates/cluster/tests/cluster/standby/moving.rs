@@ -1,4 +1,5 @@
-//! The decisions of `etcdctl standby move` and `etcdctl standby status`. The voter is 1, and the standbys are 2 and 3.
+//! The decisions of `etcdctl standby move` and `etcdctl standby status`. The voter is 1, and the
+//! standbys are 2 and 3.
 
 use cluster::standby::relocation::{Move, Step, View};
 use cluster::standby::{Announcement, Concern, ReportPage, Shortage};
@@ -103,7 +104,7 @@ fn a_move_promotes_no_standby_until_all_have_its_announcement() {
     assert!(matches!(plan.next_step(&survey, &view), Ok(Some(Step::Promote(_)))));
 }
 
-/// The report of the member 2, after a move has promoted it and the member 3, which is down.
+/// The report of the member 2, after a switchover has promoted it and the member 3, which is down.
 fn promoted(has_quorum: bool) -> Survey {
     let staying = vec![seat(2), seat(3)];
     let announcement = Some(Announcement { cluster_id: CLUSTER, staying, leaving: vec![seat(1)] });

@@ -1,4 +1,5 @@
-//! The decisions of `etcdctl standby takeover`. The standbys are 2, 3 and 4, of which 4 is the source.
+//! The decisions of `etcdctl standby takeover`. The standbys are 2, 3 and 4, of which 4 is the
+//! source.
 
 use cluster::standby::succession::{succeeds, successor_id};
 use cluster::standby::takeover::{Loss, Step};
@@ -9,7 +10,8 @@ fn standbys() -> Survey {
     survey([2, 3, 4].map(|id| report_among(id, 4)))
 }
 
-/// The plan of a takeover, and the survey when the members in `moved` have carried it out, and those in `down` have stopped.
+/// The plan of a failover, and the survey when the members in `moved` have carried it out, and
+/// those in `down` have stopped.
 fn interrupted(moved: &[u64], down: &[u64]) -> (Plan, Survey) {
     let plan = plan_for(standbys().reports);
     let mut survey = standbys();
@@ -154,7 +156,8 @@ fn a_member_that_may_have_returned_with_an_earlier_directory_is_never_needed_for
 #[test]
 fn a_known_successor_is_given_up_only_if_it_cannot_have_had_a_majority() {
     let id = successor_id(CLUSTER, u64::MAX);
-    // The voters of the successor, as far as they are known, then the standbys that are down, and whether the others may take over.
+    // The voters of the successor, as far as they are known, then the standbys that are down, and
+    // whether the others may take over.
     let cases: [(&[u64], &[u64], bool); 6] = [
         (&[2, 3, 4], &[4], true),
         (&[2, 3, 4], &[3, 4], false),

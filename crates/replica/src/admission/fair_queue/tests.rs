@@ -4,7 +4,7 @@ fn flow(client: u32, connection: u32) -> Flow {
     Flow { client, connection }
 }
 
-/// Queues `count` items whose id is `id`, and whose cost and memory are `cost`.
+/// Queues `count` items whose ID is `id`, and whose cost and memory are `cost`.
 fn push(queue: &mut FairQueue, flow: Flow, id: u64, cost: u64, count: usize) -> Vec<Ticket> {
     (0..count).map(|_| queue.push(flow, Queued { id, cost, bytes: cost as usize })).collect()
 }
@@ -13,7 +13,7 @@ fn pop(queue: &mut FairQueue) -> Queued {
     queue.pop().expect("an item")
 }
 
-/// The sums of the costs of the next `count` items, by id.
+/// The sums of the costs of the next `count` items, by ID.
 fn served(queue: &mut FairQueue, count: usize) -> [u64; 4] {
     let mut sums = [0; 4];
     for item in (0..count).map(|_| pop(queue)) {

@@ -1,4 +1,4 @@
-//! Plays writes through a path with a delay and a bandwidth, in steps of a millisecond.
+//! Simulates writes through a path with a delay and a bandwidth, in steps of a millisecond.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use super::*;
 const MS: Duration = Duration::from_millis(1);
 const MB: usize = 1_000_000;
 
-/// The way from the hand-over to the result, and the door before it.
+/// The path from proposal to result, with admission control in front.
 struct Path {
     door: Door,
     delay: Duration,
@@ -53,7 +53,8 @@ impl Path {
         self.last_id
     }
 
-    /// Hands over what may go, lets a millisecond pass, and returns the writes that are applied.
+    /// Proposes the admitted writes, lets a millisecond pass, and returns the writes that are
+    /// applied.
     fn step(&mut self) -> Vec<Put> {
         for id in self.door.end_turn() {
             let call = self.door.admission.get(id).expect("it waits");
@@ -93,8 +94,8 @@ impl Path {
         self.door.now - begun
     }
 
-    /// Connection 1 keeps `count` writes open, and connection 0 one small write, for this time. Returns the number of the
-    /// former that were applied, and the longest time of a small write.
+    /// Connection 1 keeps `count` writes open, and connection 0 one small write, for this time.
+    /// Returns the number of the former that were applied, and the longest time of a small write.
     fn saturate(
         &mut self,
         count: usize,

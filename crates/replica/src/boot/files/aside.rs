@@ -1,4 +1,4 @@
-//! Moves the data of a member aside or deletes it, so that the member can start on other data.
+//! Quarantines or deletes a member's data, so that the member can start on other data.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,28 +7,28 @@ use platform::Disk;
 
 use super::{Files, JOURNAL};
 
-/// A folder with data.
-pub(crate) struct DataFolder {
+/// A directory with data, and its quarantine directory.
+pub(crate) struct DirPair {
     path: PathBuf,
-    /// Where its files are kept aside, on the same file system.
+    /// The quarantine directory, on the same file system.
     pub(crate) aside: PathBuf,
 }
 
 impl<D: Disk> Files<D> {
-    /// Moves the WAL, the database and the snapshots into a folder with this name. Their own folders
-    /// stay, because they may be mount points.
+    /// Moves the WAL, the database and the snapshots into a directory with this name. Their own
+    /// directories stay, because they may be mount points.
     pub(crate) fn move_data(&self, aside_name: &str) -> io::Result<()> {
-        for DataFolder { path: folder, aside } in self.folders(aside_name) {
-            let names = self.data_in(&folder)?;
+        for DirPair { path: dir, aside } in self.data_dirs(aside_name) {
+            let names = self.data_in(&dir)?;
             if names.is_empty() {
                 continue;
             }
             self.make_dir(&aside)?;
             for name in names {
-                self.disk.rename(&folder.join(&name), &aside.join(&name))?;
+                self.disk.rename(&dir.join(&name), &aside.join(&name))?;
             }
             self.disk.sync_dir(&aside)?;
-            self.disk.sync_dir(&folder)?;
+            self.disk.sync_dir(&dir)?;
         }
         Ok(())
     }
@@ -40,10 +40,10 @@ impl<D: Disk> Files<D> {
         if self.disk.exists(&self.journal_path())? {
             self.disk.rename(&self.journal_path(), &aside.join(JOURNAL))?;
         }
-        // An earlier attempt may have ended between its last rename and the syncs.
-        for folder in self.folders(name) {
-            self.disk.sync_dir(&folder.aside)?;
-            self.disk.sync_dir(&folder.path)?;
+        // An earlier attempt may have ended between its last rename and the fsyncs.
+        for dir in self.data_dirs(name) {
+            self.disk.sync_dir(&dir.aside)?;
+            self.disk.sync_dir(&dir.path)?;
         }
         self.disk.sync_dir(&aside)?;
         self.disk.sync_dir(&self.member_dir)
@@ -51,41 +51,40 @@ impl<D: Disk> Files<D> {
 
     /// Deletes the WAL, the database and the snapshots.
     pub(crate) fn discard_data(&self) -> io::Result<()> {
-        for folder in [self.wal_dir.clone(), self.snap_dir()] {
-            for name in self.data_in(&folder)? {
-                self.disk.remove(&folder.join(&name))?;
+        for dir in [self.wal_dir.clone(), self.snap_dir()] {
+            for name in self.data_in(&dir)? {
+                self.disk.remove(&dir.join(&name))?;
             }
-            if self.disk.exists(&folder)? {
-                self.disk.sync_dir(&folder)?;
+            if self.disk.exists(&dir)? {
+                self.disk.sync_dir(&dir)?;
             }
         }
         Ok(())
     }
 
-    fn data_in(&self, folder: &Path) -> io::Result<Vec<String>> {
-        let mut names =
-            if self.disk.exists(folder)? { self.disk.list(folder)? } else { Vec::new() };
+    fn data_in(&self, dir: &Path) -> io::Result<Vec<String>> {
+        let mut names = if self.disk.exists(dir)? { self.disk.list(dir)? } else { Vec::new() };
         names.retain(|name| {
             matches!(name.rsplit('.').next(), Some("wal" | "snap" | "db" | "broken"))
         });
         Ok(names)
     }
 
-    pub(crate) fn folders(&self, aside_name: &str) -> [DataFolder; 2] {
-        [self.log_folder(aside_name), self.snap_folder(aside_name)]
+    pub(crate) fn data_dirs(&self, aside_name: &str) -> [DirPair; 2] {
+        [self.wal_dir_pair(aside_name), self.snap_dir_pair(aside_name)]
     }
 
-    fn log_folder(&self, aside_name: &str) -> DataFolder {
+    fn wal_dir_pair(&self, aside_name: &str) -> DirPair {
         let is_inside = self.wal_dir.starts_with(&self.member_dir);
         let aside = if is_inside {
             self.member_dir.join(aside_name).join("wal")
         } else {
             self.wal_dir.join(aside_name)
         };
-        DataFolder { path: self.wal_dir.clone(), aside }
+        DirPair { path: self.wal_dir.clone(), aside }
     }
 
-    pub(crate) fn snap_folder(&self, aside_name: &str) -> DataFolder {
-        DataFolder { path: self.snap_dir(), aside: self.member_dir.join(aside_name).join("snap") }
+    pub(crate) fn snap_dir_pair(&self, aside_name: &str) -> DirPair {
+        DirPair { path: self.snap_dir(), aside: self.member_dir.join(aside_name).join("snap") }
     }
 }

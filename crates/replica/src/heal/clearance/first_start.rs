@@ -1,4 +1,4 @@
-//! Tells the first start of a member from one on an emptied disk.
+//! Distinguishes a member's first start from a start on a wiped disk.
 
 use std::io;
 
@@ -11,26 +11,32 @@ use crate::heal::Obstacle;
 use crate::role::Role;
 
 impl<D: Disk> Clearance<D> {
-    /// A new cluster has no quorum yet, and neither has one that grows to two voters. Then every other member must confirm
-    /// that this one has never run. A majority is not enough, because it may consist of emptied members.
+    /// A new cluster has no quorum yet, and neither has one that grows to two voters. Then every
+    /// other member must confirm that this one has never run. A majority is not enough, because it
+    /// may consist of wiped members.
     ///
-    /// A member that an operator has added to a cluster that has served waits for all only for a while, since the quorum may
-    /// need it.
+    /// A member that an operator has added to a cluster that has served waits for all only for a
+    /// while, since the quorum may need it.
     pub(super) fn first_start_without_quorum(&mut self, round: &Round) -> io::Result<Step> {
         let answers = &round.answers;
         let lists: Vec<&Cluster> = answers.values().filter_map(|it| self.list_in(it)).collect();
         let (local, others): (Vec<&Member>, Vec<&Member>) =
             lists.iter().flat_map(|list| list.members()).partition(|member| self.is_local(member));
-        let restored = answers.values().find(|answer| matches!(answer, Answer::Restored(_)));
-        let restored = restored.filter(|_| !known_bug!("heal-founders"));
-        let wait = |obstacle| Step::Wait(restored.map_or(obstacle, |_| Obstacle::BesideRestored));
+        let mut restored = answers.values().find(|answer| matches!(answer, Answer::Restored(_)));
+        if known_bug!("heal-bootstraps-second-cluster") {
+            restored = None;
+        }
+        let wait = |obstacle| {
+            Step::Wait(if restored.is_some() { Obstacle::BesideRestored } else { obstacle })
+        };
         let shows_earlier_run =
             |list: &&Cluster| local.iter().any(|member| may_have_run(member, list));
         if lists.iter().any(shows_earlier_run) {
             return Ok(wait(Obstacle::NoQuorum));
         }
         let is_valid = |it: &Answer| matches!(it, Answer::Empty) || self.list_in(it).is_some();
-        // A member with `--initial-cluster-state=existing` founds no empty cluster, but waits for the restored data, too.
+        // A member with `--initial-cluster-state=existing` bootstraps no empty cluster, but waits
+        // for the restored data, too.
         let awaits_backup = |url: &String| restored.is_some() && round.waiting_urls.contains(url);
         let has_answered = |member: &Member| {
             member
@@ -56,7 +62,8 @@ impl<D: Disk> Clearance<D> {
         }
         Ok(match (local.first(), restored.and_then(|answer| self.list_in(answer))) {
             _ if !is_unanimous => wait(Obstacle::Unanswered),
-            // A founder would have the same log as the restored member, but not its data. Without a log it gets a snapshot.
+            // An initial member would have the same log as the restored member, but not its data.
+            // Without a log it gets a snapshot.
             (Some(member), Some(cluster)) => self.take_data_from(cluster, member.id, None)?,
             (Some(member), None) => Step::Start(Start::First(member.id)),
             (None, _) if self.applicant.is_founder => Step::Start(Start::Founder),
@@ -65,9 +72,9 @@ impl<D: Disk> Clearance<D> {
     }
 }
 
-/// Whether a member may have voted or stored entries, which it does before it publishes its URLs. So this holds for every
-/// founder once any member has served, and for a successor, which starts as soon as it is added. A member that an operator has
-/// added has no name until it has run.
+/// Whether a member may have voted or stored entries, which it does before it publishes its URLs.
+/// So this holds for every initial member once any member has served, and for a successor, which
+/// starts as soon as it is added. A member that an operator has added has no name until it has run.
 pub(super) fn may_have_run(member: &Member, cluster: &Cluster) -> bool {
     let has_served = cluster.members().any(Member::is_published);
     (member.is_started() && has_served) || Role::of(member.id).is_some()

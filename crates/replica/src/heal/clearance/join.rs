@@ -1,4 +1,5 @@
-//! `--join`: a member that the cluster does not know adds itself, as a successor without a predecessor.
+//! `--join`: a member that the cluster does not know adds itself, as a successor without a
+//! predecessor.
 
 use std::io;
 
@@ -11,20 +12,22 @@ use crate::heal::journal::Stage;
 use crate::heal::{Obstacle, Refusal, successor};
 use crate::role::Role;
 
-/// The old id in [`Stage::Replacing`] for a member that joins. No member has it.
+/// The old ID in [`Stage::Replacing`] for a member that joins. No member has it.
 const NO_PREDECESSOR: u64 = 0;
-/// The founders are looked for among this many members.
+/// The initial members are looked for among this many members.
 const CANDIDATES_MAX: usize = 9;
 
 /// What a member needs to add itself to a cluster.
 #[derive(Clone, Debug)]
 pub struct Join {
-    /// A text that stays the same while a supervisor only restarts the member. A removed member stays out until it changes.
-    /// Otherwise it would return between its removal and the end of its pod, and the quorum would count on it.
+    /// A string that stays the same while a supervisor only restarts the member. A removed member
+    /// stays out until it changes. Otherwise it would return between its removal and the end of its
+    /// pod, and the quorum would count on it.
     pub incarnation: String,
     /// Whether the initial cluster names the member. One that was dropped from there does not join.
     pub is_wanted: bool,
-    /// A number that differs at each start. The cluster never takes an id twice, and does not show the removed ones.
+    /// A number that differs at each start. The cluster never takes an ID twice, and does not show
+    /// the removed ones.
     pub seed: u64,
     /// Its `--initial-cluster-token`, unless that is the default.
     pub token: Option<String>,
@@ -39,14 +42,18 @@ impl<D: Disk> Clearance<D> {
 
     /// The incarnation in which the member has learned of its removal.
     fn removed_in(&self) -> Option<&String> {
-        self.journal.notes.removed_in.as_ref().filter(|_| self.journal.stage == Stage::Removed)
+        if self.journal.stage != Stage::Removed {
+            return None;
+        }
+        self.journal.notes.removed_in.as_ref()
     }
 
     pub(super) fn stays_removed(&self) -> bool {
         self.join.as_ref().is_some_and(|join| self.removed_in() == Some(&join.incarnation))
     }
 
-    /// Whether the member may add itself: it has no data, or that of a member which was removed in an earlier incarnation.
+    /// Whether the member may add itself: it has no data, or that of a member which was removed in
+    /// an earlier incarnation.
     pub(super) fn may_join(&self) -> bool {
         let is_empty = self.holdings.is_none() && self.unverified_copy.is_none();
         self.join.as_ref().is_some_and(|join| join.is_wanted)
@@ -66,8 +73,8 @@ impl<D: Disk> Clearance<D> {
             && !members().any(|member| self.is_local(member))
     }
 
-    /// Removes the learner that this member has added under other peer URLs, and has never run as. It would count against
-    /// `--max-learners`.
+    /// Removes the learner that this member has added under other peer URLs, and has never run as.
+    /// It would count against `--max-learners`.
     pub(super) fn withdraw(&self, contact: &Contact<'_>, round: &Round) -> Option<Step> {
         let Stage::Replacing { old: NO_PREDECESSOR, new } = self.journal.stage else { return None };
         let learner = contact.cluster.member(new).filter(|it| it.is_learner && !it.is_started())?;
@@ -82,8 +89,9 @@ impl<D: Disk> Clearance<D> {
         Some(contact.propose(new, &change, purpose))
     }
 
-    /// Whether the cluster seems to have another token. A token shows only in the ids of founders, which may have been replaced.
-    /// So a member that is meant to join an existing cluster stays out only if all founders are still members, and none has it.
+    /// Whether the cluster seems to have another token. A token shows only in the IDs of initial
+    /// members, which may have been replaced. So a member that is meant to join an existing cluster
+    /// stays out only if all initial members are still members, and none has it.
     fn has_other_token(&self, cluster: &Cluster) -> bool {
         let Some(token) = self.join.as_ref().and_then(|join| join.token.as_ref()) else {
             return false;
@@ -93,7 +101,8 @@ impl<D: Disk> Clearance<D> {
             && (self.applicant.is_founder || !founders(cluster).is_empty())
     }
 
-    /// Adds the member as a learner. The caller has checked that the voters have a quorum, all of the member's data, and room.
+    /// Adds the member as a learner. The caller has checked that the voters have a quorum, all of
+    /// the member's data, and a free learner slot.
     pub(super) fn join(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
         let cluster = contact.cluster;
         let Some(&Join { seed, .. }) = self.join.as_ref().filter(|join| join.is_wanted) else {
@@ -105,13 +114,14 @@ impl<D: Disk> Clearance<D> {
         if self.has_other_token(cluster) {
             return Ok(Step::Refuse(Refusal::OtherToken(contact.url.to_owned())));
         }
-        // Only the witnesses show whether a place is kept for this member.
+        // Only the peers' status responses show whether a vacancy is reserved for this member.
         let is_heard = |_: &Member, url: &str| round.witnesses.contains_key(url);
         if !self.is_joining() && !self.has_quorum(cluster, round, is_heard) {
             return Ok(Step::Wait(Obstacle::Unlisted));
         }
         let role = if self.applicant.is_standby { Role::Learner } else { Role::Voter };
-        // The id of an earlier start is not tried again, because an operator may have removed it since.
+        // The ID of an earlier start is not tried again, because an operator may have removed it
+        // since.
         let new = successor::id_to_join(&self.applicant.peer_urls, seed, role);
         let stage = Stage::Replacing { old: NO_PREDECESSOR, new };
         if self.journal.stage != stage {
@@ -123,7 +133,8 @@ impl<D: Disk> Clearance<D> {
     }
 }
 
-/// The members from whose ids that of the cluster follows. It is empty unless all founders are still members.
+/// The initial members, from whose IDs the cluster ID is derived. Empty unless all of them are
+/// still members.
 pub(super) fn founders(cluster: &Cluster) -> Vec<u64> {
     let ids: Vec<u64> = cluster.members().map(|member| member.id).take(CANDIDATES_MAX).collect();
     let mut subsets = (1..1_u32 << ids.len()).map(|subset| {

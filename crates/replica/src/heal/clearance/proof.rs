@@ -1,4 +1,5 @@
-//! Compares what a stopped member holds with what the others hold. A replacement needs the proof that they have all of it.
+//! Compares a stopped member's data with that of its peers. A replacement requires proof that they
+//! have all of it.
 
 use std::io;
 
@@ -11,7 +12,8 @@ use crate::heal::witness::{Claim, Relation};
 use crate::heal::{Obstacle, PeerHash, Witness};
 
 impl<D: Disk> Clearance<D> {
-    /// Replaces the compaction hash of this member's data by its ordinary hash in all answers. Both stand for the same data.
+    /// Replaces the compaction hash of this member's data by its ordinary hash in all responses.
+    /// Both stand for the same data.
     pub(super) fn normalize_hashes(&self, round: &mut Round) {
         let Some(holdings) = self.holdings.as_ref().or(self.unverified_copy.as_ref()) else {
             return;
@@ -24,8 +26,8 @@ impl<D: Disk> Clearance<D> {
         }
     }
 
-    /// Sets `is_proven` if the others have all that this member holds. Returns a step if they have another history, or if a
-    /// member that has stayed away from one may run again.
+    /// Sets `is_proven` if the others have all that this member holds. Returns a step if they have
+    /// another history, or if a member that has stayed away from one may run again.
     pub(super) fn compare_histories(
         &mut self,
         round: &Round,
@@ -44,12 +46,13 @@ impl<D: Disk> Clearance<D> {
         let differs =
             !is_proven && own_cluster().any(|(url, _)| relation(url) == Some(Relation::Differs));
         let has_heard_all = own_cluster().all(|(url, _)| round.witnesses.contains_key(url));
-        // A cluster that has overtaken this member and compacted no longer shows the difference, and would overwrite its data.
+        // A cluster that has overtaken this member and compacted no longer shows the difference,
+        // and would overwrite its data.
         let is_unrelated =
             contact.is_some_and(|it| !self.shares_a_term_with_quorum(it.cluster, round));
         self.was_ahead = !is_proven && (is_ahead || self.was_ahead);
         if is_ahead && self.journal.notes.has_known_origin {
-            // The others may overtake this member, and it would then look merely damaged.
+            // The others may overtake this member, and it would then look merely corrupted.
             self.journal.notes.has_known_origin = false;
             self.files.save(&self.journal)?;
         }
@@ -68,7 +71,8 @@ impl<D: Disk> Clearance<D> {
         let is_apart = self.is_kept_apart(round);
         let may_rejoin = has_heard_all && !is_apart && !is_unrelated;
         match self.journal.stage {
-            // The others have come to the same data by another history. The member loses nothing, but its log is of no use.
+            // The others have come to the same data by another history. The member loses nothing,
+            // but its log is of no use.
             Stage::Foreign if is_proven && is_apart => {
                 self.set_stage(Stage::Lost)?;
                 self.is_proven = true;
@@ -93,8 +97,8 @@ impl<D: Disk> Clearance<D> {
         })
     }
 
-    /// Whether the member must not run beside those of another history: they are a majority, or one of them would let raft mix
-    /// the two.
+    /// Whether the member must not run beside those of another history: they are a majority, or one
+    /// of them would let Raft mix the two.
     fn is_kept_apart(&self, round: &Round) -> bool {
         let Some(holdings) = &self.holdings else { return false };
         let foreign = |url: &String| {
@@ -111,8 +115,8 @@ impl<D: Disk> Clearance<D> {
         })
     }
 
-    /// The member's id, and the list of a running member that holds its restored backup and has gone on from there. `None` if
-    /// there is no such member, or if another one runs on any backup.
+    /// The member's ID, and the list of a running member that holds its restored backup and has
+    /// gone on from there. `None` if there is no such member, or if another one runs on any backup.
     fn overtaken_in<'a>(&self, round: &'a Round) -> Option<(u64, &'a Cluster)> {
         let holdings = self.holdings.as_ref().filter(|it| it.is_restored())?;
         let ids = holdings.log.as_ref()?.ids;
@@ -134,7 +138,8 @@ impl<D: Disk> Clearance<D> {
         })
     }
 
-    /// Moves the restored backup aside, and starts without data. The restore has cost the member its log already.
+    /// Quarantines the restored backup, and starts without data. The restore has already discarded
+    /// the member's WAL.
     pub(super) fn yield_backup(&mut self, id: u64) -> io::Result<Step> {
         self.files.set_aside()?;
         let cluster = Cluster::from_members(self.journal.cluster_id, self.journal.members.clone());

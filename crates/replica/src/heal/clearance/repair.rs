@@ -1,4 +1,4 @@
-//! Repairs the database of a member that keeps its log, and with it its id.
+//! Repairs the database of a member that keeps its WAL, and with it its ID.
 
 use std::io;
 use std::time::Duration;
@@ -14,9 +14,10 @@ use crate::heal::holdings::IntactLog;
 use crate::heal::journal::Stage;
 use crate::heal::{Obstacle, Witness};
 
-/// After this many copies that have not helped, the cause is not in the database, and the member is replaced.
+/// After this many copies that have not helped, the cause is not in the database, and the member is
+/// replaced.
 const COPIES_MAX: u32 = 3;
-/// The pause after a copy that was of no use, which doubles up to four minutes.
+/// The backoff after an unusable copy. It doubles up to four minutes.
 const COPY_PAUSE: Duration = Duration::from_millis(250);
 const DOUBLINGS_MAX: u32 = 10;
 
@@ -25,7 +26,7 @@ const DOUBLINGS_MAX: u32 = 10;
 pub(super) struct Repair {
     /// The database, if it opens. It is locked.
     rows: Option<backend::Reader>,
-    /// Set if the member has stopped for damage, and pages are the cause.
+    /// Set if the member has stopped because of corrupted pages.
     mender: Option<Mender>,
     failed_copies: u32,
     copy_at: Duration,
@@ -33,7 +34,7 @@ pub(super) struct Repair {
 
 impl Repair {
     pub(super) fn new(file: Option<bolt::ReadTx>, may_mend: bool) -> Self {
-        let mender = file.clone().filter(|_| may_mend).map(Mender::new);
+        let mender = if may_mend { file.clone().map(Mender::new) } else { None };
         Self {
             rows: file.map(backend::Reader::of_file),
             mender: mender.filter(|mender| !mender.holes().is_empty()),
@@ -47,23 +48,24 @@ impl Repair {
 }
 
 impl<D: Disk> Clearance<D> {
-    /// The rows that this member gives to other damaged ones while it waits. It cannot start until they are dropped.
+    /// A reader from which this member serves other corrupted members while it waits. It cannot
+    /// start until the reader is dropped.
     pub fn rows(&self) -> Option<backend::Reader> {
         self.repair.rows.clone()
     }
 
-    /// The id of the member's cluster; 0 if it is unknown.
+    /// The ID of the member's cluster; 0 if it is unknown.
     pub fn cluster_id(&self) -> u64 {
         self.intact_log().map_or(self.journal.cluster_id, |log| log.ids.cluster_id)
     }
 
-    /// The pages that are still damaged.
+    /// The pages that are still corrupted.
     pub fn holes(&self) -> &[Hole] {
         self.repair.mender.as_ref().map_or(&[], Mender::holes)
     }
 
-    /// Mends pages with the rows of the other members, and returns them. `ask` takes a URL and a question, as in
-    /// [`Mender::mend`]. The owner calls this before each round.
+    /// Repairs pages with the records of the other members, and returns them. `ask` takes a URL and
+    /// a request, as in [`Mender::mend`]. The owner calls this before each round.
     ///
     /// # Errors
     /// If the disk fails.
@@ -78,10 +80,10 @@ impl<D: Disk> Clearance<D> {
         urls.sort_by_key(|url| {
             members.iter().any(|it| it.is_learner && it.peer_urls.contains(url))
         });
-        let is_due = self.journal.stage == Stage::Damaged;
-        let Some(mender) = self.repair.mender.as_mut().filter(|_| is_due) else {
+        if self.journal.stage != Stage::Damaged {
             return Ok(Vec::new());
-        };
+        }
+        let Some(mender) = &mut self.repair.mender else { return Ok(Vec::new()) };
         let mut mended = Vec::new();
         for url in urls {
             let holes = mender.mend(|question| ask(&url, question)).map_err(io::Error::other)?;
@@ -96,7 +98,8 @@ impl<D: Disk> Clearance<D> {
         self.holdings.as_ref()?.log.as_ref()
     }
 
-    /// The step towards a copy; `None` if the member has to be replaced. The others have proved that they hold all of its data.
+    /// The step towards a copy; `None` if the member has to be replaced. The others have proved
+    /// that they hold all of its data.
     pub(super) fn plan_copy(
         &self,
         listed: &Member,
@@ -125,8 +128,9 @@ impl<D: Disk> Clearance<D> {
         })
     }
 
-    /// Takes the file of [`Files::receive_copy`](crate::heal::Files::receive_copy), whether it is complete or not, and returns
-    /// the next step. The witnesses of `round` have hashed the revision that the donor has named.
+    /// Takes the file of [`Files::receive_copy`](crate::heal::Files::receive_copy), whether it is
+    /// complete or not, and returns the next step. The peers in `round` have hashed the revision
+    /// that the donor has named.
     ///
     /// # Errors
     /// If the disk fails.
@@ -154,8 +158,9 @@ impl<D: Disk> Clearance<D> {
         self.start_repaired()
     }
 
-    /// Whether a majority has the copy's hash. An unverified copy could give the donor's damage a majority. In a tie, it is
-    /// enough that the others have found themselves damaged, since they wait for this member's vote.
+    /// Whether a majority has the copy's hash. An unverified copy could give the donor's corruption
+    /// a majority. In a tie, it is enough that the others have found themselves corrupted, since
+    /// they wait for this member's vote.
     fn is_confirmed(&self, copy: &DatabaseCopy, round: &Round) -> bool {
         let Some(Contact { cluster, .. }) = self.contact(round) else { return false };
         let witness = |url: &str| round.witnesses.get(url);

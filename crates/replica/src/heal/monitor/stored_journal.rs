@@ -1,10 +1,13 @@
 //! Keeps the journal of a running member up to date, as far as the disk allows.
 //!
-//! A journal that lags is safe: a crash, or a run without self-healing, leaves the same, and a start completes the history from the
-//! WAL. So a failed write is only retried. Two notes are exceptions, since their old values would let a later start give data up:
+//! A stale journal is safe: a crash, or a run without self-healing, leaves one too, and startup
+//! completes the history from the WAL. So a failed write is only retried. Two flags are exceptions,
+//! since their old values would let a later startup discard data:
 //!
-//! - Data that the journal calls provisional may be deleted, so it is not served until that note is gone from the disk.
-//! - A known origin counts as proof that the others have this member's data, so it is revoked in place.
+//! - Data that the journal calls provisional may be deleted, so it is not served until that flag is
+//!   cleared on disk.
+//! - A known origin counts as proof that the others have this member's data, so it is revoked in
+//!   place.
 
 use std::io;
 use std::time::Duration;
@@ -21,7 +24,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct StoredJournal {
     /// The journal that was last read, or written successfully.
     journal: Journal,
-    /// Whether the disk may have a journal with a known origin. A write that has failed may have taken effect.
+    /// Whether the disk may have a journal with a known origin. A write that has failed may have
+    /// taken effect.
     may_claim_origin: bool,
     /// The error of the last write, if that has failed.
     error: Option<io::Error>,
@@ -42,7 +46,8 @@ impl StoredJournal {
         self.error.as_ref()
     }
 
-    /// Writes `wanted` if it has changed, or if a retry is due. Fails only if a known origin cannot be revoked.
+    /// Writes `wanted` if it has changed, or if a retry is due. Fails only if a known origin cannot
+    /// be revoked.
     pub(super) fn update<D: Disk>(
         &mut self,
         files: &Files<D>,

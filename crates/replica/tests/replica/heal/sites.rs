@@ -1,4 +1,5 @@
-//! Healing with two sites. The members 1 to 3 are the first, and the others have `--standby`.
+//! Healing with two sites. The members 1 to 3 are the primary site, and the others have
+//! `--standby`.
 
 use cluster::standby::succession::successor_id;
 
@@ -48,8 +49,8 @@ fn emptied(id: u64, named: &[u64]) -> Clearance<MemDisk> {
     Clearance::new(empty_files(), applicant(id, named)).expect("a clearance")
 }
 
-/// The cluster to which the member `local` makes its first proposal, or else what it waits for. All members of `sides` dial it, and
-/// answer if they are asked.
+/// The cluster to which the member `local` makes its first proposal, or else what it waits for. All
+/// members of `sides` dial it, and answer if they are asked.
 fn outcome(
     mut clearance: Clearance<MemDisk>,
     local: u64,
@@ -125,11 +126,11 @@ fn an_emptied_standby_waits_for_all_with_which_it_may_have_taken_over() {
     let cases: [(Ids<'_>, Ids<'_>, Ids<'_>, bool); 6] = [
         (&[1, 2, 3], &[4, 5, 6], &[1, 2, 3, 5, 6], true),
         (&[1, 2, 3], &[4, 5, 6], &[1, 2, 3, 5], false),
-        // A move has promoted it, the other standbys, or all of them.
+        // A switchover has promoted it, the other standbys, or all of them.
         (&[1, 2, 3, 4], &[5, 6], &[1, 2, 3], false),
         (&[1, 2, 3, 5, 6], &[4], &[1, 2, 3], false),
         (&[1, 2, 3, 4, 5, 6], &[], &[1, 2, 3, 5], false),
-        // The move is complete, and the new standbys are down.
+        // The switchover is complete, and the new standbys are down.
         (&[4, 5, 6], &[1, 2, 3], &[5, 6], true),
     ];
     for (voters, learners, running, heals) in cases {
@@ -206,7 +207,7 @@ fn a_member_heals_when_all_that_its_flags_name_have_left() {
 
 #[test]
 fn callers_do_not_lead_a_member_away_from_flags_that_may_be_right() {
-    // The flags name the cluster of a takeover, which is down. The old voters go on dialing.
+    // The flags name the cluster of a failover, which is down. The old voters go on dialing.
     let namesake = Member { name: "other".to_owned(), ..member(4) };
     let lists = [
         old(),

@@ -1,5 +1,6 @@
-//! As in etcd, a store without keys has two hashes for the same revisions: one before a compaction at its last revision, and
-//! one that this compaction records. Neither is evidence against the other.
+//! As in etcd, a store without keys has two hashes for the same revisions: one before a compaction
+//! at its last revision, and one that this compaction records. Neither is evidence against the
+//! other.
 
 use backend::{Backend, Committer};
 use mvcc::{CompactionProgress, Store};

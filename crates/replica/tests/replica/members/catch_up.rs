@@ -1,4 +1,4 @@
-//! A leader whose follower needs entries that are only in the log's files.
+//! A leader whose follower needs entries that are only in the WAL segments.
 
 use std::path::Path;
 
@@ -10,7 +10,8 @@ use super::*;
 const LAST: u64 = 200;
 const CACHE_BYTES: usize = 10_000;
 
-/// Member 1 with a real log. It has committed and applied [`LAST`] entries with member 2, while member 3 was away.
+/// Member 1 with a real log. It has committed and applied [`LAST`] entries with member 2, while
+/// member 3 was away.
 struct Leader {
     replica: Replica,
     disk: MemDisk,
@@ -73,7 +74,8 @@ impl Leader {
         messages
     }
 
-    /// Lets member 3 come back without any entries. Returns what it is sent when the leader knows that.
+    /// Lets member 3 come back without any entries. Returns what it is sent when the leader knows
+    /// that.
     fn meet_follower(&mut self) -> Vec<Message> {
         let probes = self.run(Event::Peer(from(3, MessageType::HeartbeatResp, 2)));
         assert!(matches!(&probes[..], [probe] if probe.entries.is_empty()), "{probes:?}");

@@ -1,4 +1,5 @@
-//! A follower's membership change that reaches a leader which has not applied the log of its predecessor.
+//! A follower's membership change that reaches a leader which has not applied the log of its
+//! predecessor.
 
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use replica::{ConfProposal, Effect, Event, Replica};
@@ -10,7 +11,8 @@ fn change(change_type: ConfChangeType) -> Entry {
     Entry { entry_type: EntryType::ConfChange, data: data.into(), ..Entry::default() }
 }
 
-/// A leader that has inherited an entry at index 2, and has committed its own first one. It has applied neither.
+/// A leader that has inherited an entry at index 2, and has committed its own first one. It has
+/// applied neither.
 fn new_leader(inherited: Entry) -> Replica {
     let mut replica = member(1, 7);
     let entries = vec![Entry { term: 1, index: 2, ..inherited }];

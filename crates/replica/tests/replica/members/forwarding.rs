@@ -23,7 +23,7 @@ fn forwarded(effects: &[Effect]) -> Vec<(u64, u64, usize)> {
     effects.iter().filter_map(message).collect()
 }
 
-/// Handles an event with its writes, and returns the ids that are reported as lost.
+/// Handles an event with its writes, and returns the IDs that are reported as lost.
 fn lost_after(replica: &mut Replica, event: Event) -> Vec<u64> {
     let effects = step(replica, event);
     let ids = |effect| if let Effect::Lost(ids) = effect { ids } else { Vec::new() };
@@ -38,7 +38,8 @@ fn follower() -> Replica {
     follower
 }
 
-/// The entries from index 2 on, as terms and request ids, which member 3 sends as the leader of term 3.
+/// The entries from index 2 on, as terms and request IDs, which member 3 sends as the leader of
+/// term 3.
 fn takeover(entries: &[(u64, u64)], commit: u64) -> Event {
     let entry = |(&(term, id), index)| Entry { term, index, data: request(id), ..Entry::default() };
     let entries = entries.iter().zip(2..).map(entry).collect();
@@ -82,7 +83,8 @@ fn a_proposal_is_forgotten_when_its_client_has_given_up() {
     }
 }
 
-/// etcd panics if it has to pass on a proposal with a term. That is never so for one that goes to the leader of this term.
+/// etcd panics if it has to pass on a proposal with a term. That is never so for one that goes to
+/// the leader of this term.
 #[test]
 fn only_proposals_that_can_be_recognized_get_a_term_and_go_to_its_leader() {
     let mut follower = follower();
@@ -119,7 +121,8 @@ fn a_proposal_with_a_term_enters_the_log_in_that_term_or_not_at_all() {
     }
 }
 
-/// Handles an event with its writes. Returns the ids that are reported as in doubt, and the request for a read index, if any.
+/// Handles an event with its writes. Returns the IDs that are reported as in doubt, and the request
+/// for a read index, if any.
 fn doubts_after(replica: &mut Replica, event: Event) -> (Vec<u64>, Option<Message>) {
     let effects = step(replica, event);
     let mut doubted = Vec::new();
@@ -205,7 +208,7 @@ fn a_snapshot_puts_all_proposals_in_doubt() {
     assert_eq!(doubts_after(&mut leader_with_entries(), event()).0, [OWN + 1, OWN + 2]);
 }
 
-/// The ids of member 1 begin here.
+/// The IDs of member 1 begin here.
 const OWN: u64 = 1 << 48;
 
 /// The leader of term 2 with three uncommitted requests, of which the last is another member's.

@@ -1,4 +1,4 @@
-//! The time of leases on a leader, with a real applier that runs only when a test lets it.
+//! Lease expiry on a leader, with a real applier that runs only when a test lets it.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -234,7 +234,7 @@ fn a_lease_lasts_for_its_ttl_after_the_last_renewal() {
     assert_eq!(leader.remaining(1), 4);
     assert_eq!(leader.ask(LeaseQuestion::Sort(vec![1, 2])), Some(LeaseAnswer::Sorted(vec![2, 1])));
     leader.wait(3.0);
-    // A refused grant is no renewal.
+    // A refused grant is no keep-alive.
     leader.propose([grant(1, 5)]);
     assert_eq!(leader.remaining(1), 1);
     assert_eq!(leader.renew(1), renewed(5));
@@ -278,7 +278,8 @@ fn an_answer_waits_for_the_entries_about_its_lease() {
         (vec![revoke(1)], 1, Some(LeaseAnswer::NotFound)),
         (vec![revoke(1), grant(1, 9)], 1, renewed(9)),
         (vec![grant(2, 9)], 2, renewed(9)),
-        // The second attempt of apply reads this grant, whose field 2 also comes with another wire type.
+        // The second attempt of apply reads this grant, whose field 2 also comes with another wire
+        // type.
         (vec![request(OpRef::LeaseGrant(b"\x08\x09\x10\x02\x15\x01\x00\x00\x00"))], 2, renewed(9)),
     ];
     for (requests, id, expected) in cases {
@@ -328,7 +329,8 @@ fn only_a_lease_that_lasts_is_vouched_for_without_a_round_trip() {
     }
 }
 
-/// The successor is elected just after the last confirmation, and its clock may leap before the former leader's last answer.
+/// The successor is elected just after the last confirmation, and its clock may leap before the
+/// former leader's last response.
 #[test]
 fn a_successor_honours_what_a_leader_that_is_cut_off_acknowledges() {
     for leap in [Duration::ZERO, Duration::from_secs(60)] {
@@ -392,7 +394,7 @@ fn a_lease_that_changes_while_apply_encodes_its_revocation_stays() {
     }
 }
 
-/// A renewal has waited for an entry for so long that its lease has expired meanwhile.
+/// A keep-alive has waited for an entry for so long that its lease has expired meanwhile.
 #[test]
 fn no_renewal_is_acknowledged_behind_a_revocation() {
     let mut leader = Leader::new();
@@ -404,7 +406,7 @@ fn no_renewal_is_acknowledged_behind_a_revocation() {
         let message = pb::AlarmRequest { action: action.into(), member_id: 2, alarm };
         request(OpRef::Alarm(&message.encode_to_vec()))
     };
-    // Apply refuses this revocation.
+    // Apply rejects this revocation.
     leader.propose([alarm(AlarmAction::Activate), revoke(1), alarm(AlarmAction::Deactivate)]);
     assert_eq!(leader.renew(1), None);
     leader.wait(3.0);
@@ -423,7 +425,8 @@ fn a_suspended_leader_first_reads_the_renewals_that_have_waited() {
     assert!(leader.lease(1).is_some() && leader.lease(2).is_none());
 }
 
-/// A silent voter may be a former leader of etcd, which acknowledges renewals for up to two election timeouts.
+/// A silent voter may be a former etcd leader, which acknowledges keep-alives for up to two
+/// election timeouts.
 #[test]
 fn a_new_leader_outwaits_the_former_one() {
     for (followers, extension) in [(&[2, 3][..], 10), (&[2], 20)] {

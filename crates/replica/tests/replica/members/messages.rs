@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// What a leader with committed entries of its term sends for a request of member `sender` with this term.
+/// What a leader with committed entries of its term sends for a request of member `sender` with
+/// this term.
 fn answer_to_read(mut replica: Replica, sender: u64, term: u64) -> Vec<MessageType> {
     let entries = vec![Entry { data: "context".into(), ..Entry::default() }];
     let request = Message { entries, ..from(sender, MessageType::ReadIndex, term) };

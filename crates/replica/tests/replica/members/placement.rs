@@ -9,7 +9,8 @@ fn messages_after(replica: &mut Replica, event: Event) -> Vec<Message> {
     settle(replica, effects).into_iter().filter_map(message).collect()
 }
 
-/// Member 1 with priority 5 as the leader of term 2. If `is_handed`, member 2 has told it to take over.
+/// Member 1 with priority 5 as the leader of term 2. If `is_handed`, member 2 has told it to take
+/// over.
 fn leader_of_five(is_handed: bool) -> Replica {
     let mut replica = member_with(Options { leader_priority: 5, ..options(1, 7) });
     if is_handed {
@@ -25,8 +26,8 @@ fn leader_of_five(is_handed: bool) -> Replica {
     replica
 }
 
-/// Plays rounds in which members 2 and 3 answer with the priorities that `told` gives for the round, but never take over.
-/// Returns each round in which one is told to, and which.
+/// Plays rounds in which members 2 and 3 answer with the priorities that `told` gives for the
+/// round, but never take over. Returns each round in which one is told to, and which.
 fn transfers(
     replica: &mut Replica,
     rounds: u32,
