@@ -40,8 +40,8 @@ pub(crate) struct Change<'a> {
 impl Change<'_> {
     /// Applies a request about users, roles or authentication.
     ///
-    /// The outer error means that the entry is corrupted. The inner one is the refusal that the
-    /// client gets, such as for a user that does not exist.
+    /// The outer error means that the entry is corrupted. The inner one is returned to the client,
+    /// such as for a user that does not exist.
     pub(crate) fn apply(
         mut self,
         op: OpRef<'_>,
@@ -355,14 +355,14 @@ impl Change<'_> {
 
 /// Rejects a name that cannot be the key of a record.
 ///
-/// DIFF(etcd): in etcd, such a name stops every member, and stops it again at each start.
+/// DIFF(etcd): in etcd, such a name puts every member into a crash loop.
 fn check_length(name: &[u8]) -> Result<()> {
     if name.len() > NAME_BYTES_MAX { Err(api::Error::InvalidAuthMgmt) } else { Ok(()) }
 }
 
 /// A name for a response or for the log, with U+FFFD in place of bytes that are not UTF-8.
 ///
-/// DIFF(etcd): 3.5 and 3.6 answer with the bytes, which most clients cannot decode.
+/// DIFF(etcd): 3.5 and 3.6 respond with the bytes, which most clients cannot decode.
 fn text(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }

@@ -132,7 +132,7 @@ impl Store {
     ///
     /// # Errors
     /// The outer error if the request cannot be decoded; nothing has changed then. The inner one is
-    /// the refusal that the client gets.
+    /// returned to the client.
     ///
     /// # Panics
     /// If the request is of another kind.

@@ -1,5 +1,5 @@
-//! Compares the hashes of members' keys: which revision to ask for, which answers are comparable,
-//! and who has the majority.
+//! Compares members' KV hashes: which revision to request, which responses are comparable, and who
+//! has the majority.
 //!
 //! The corruption checks, self-healing, the doctor, the migration and the backups all follow these
 //! rules. Each of them decides whose votes count, and what follows from a difference.

@@ -8,8 +8,8 @@ const FAMILY_BITS: u32 = 32;
 const FAMILY_MASK: u64 = (1 << FAMILY_BITS) - 1;
 const ENTROPY_SHIFT: u32 = FAMILY_BITS + u8::BITS;
 
-/// The ID of the cluster that takes over from `old_cluster_id`. It is never 0. The highest 24 bits
-/// of `entropy` are used.
+/// The ID of the cluster created by a failover from `old_cluster_id`. It is never 0. The highest 24
+/// bits of `entropy` are used.
 #[must_use]
 pub fn successor_id(old_cluster_id: u64, entropy: u64) -> u64 {
     let generation = u64::from(generation(old_cluster_id).wrapping_add(1));

@@ -29,7 +29,7 @@ const WARNING_TICKS: u32 = 600;
 #[derive(Debug)]
 pub(crate) struct Backlog {
     log_bytes: usize,
-    /// The index of the snapshot, or the one that was applied at the start.
+    /// The index of the snapshot, or the one that was applied at startup.
     base: u64,
     /// For `base` and each later index, a running total of the bytes of data. Invariant: not empty.
     totals: VecDeque<u64>,

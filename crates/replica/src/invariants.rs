@@ -85,7 +85,7 @@ pub enum Finding {
         /// The index of the snapshot.
         snapshot: u64,
     },
-    /// The database is older than the newest snapshot, but a start replays this many entries from
+    /// The database is older than the newest snapshot, but startup replays this many entries from
     /// the WAL.
     #[error("the database lacks {0} entries before the newest snapshot, so etcd does not start")]
     NeedsReplay(usize),

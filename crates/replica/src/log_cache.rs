@@ -36,7 +36,7 @@ pub(crate) struct LogCache {
     /// The sum over `groups`.
     bytes: usize,
     bytes_max: usize,
-    /// The memory of all entries that have been committed since the start.
+    /// The memory of all entries that have been committed since startup.
     committed_bytes: u64,
     opening: Opening,
     /// What has been read for each follower; `None` while a lookup is in flight.

@@ -139,7 +139,7 @@ pub enum Effect {
     Fatal(raft::Error),
     /// These reads may be served: everything that was committed when they arrived is applied.
     ReadReady(Vec<u64>),
-    /// Answers to [`Event::Lease`], with their tokens.
+    /// Responses to [`Event::Lease`], with their tokens.
     LeaseAnswers(Vec<(u64, LeaseAnswer)>),
     /// Have apply encode these requests. [`Event::LeaseRequests`] must follow.
     LeasesDue(apply::LeasesDue),
@@ -225,7 +225,7 @@ pub enum ReadDelay {
         /// The number of the last read index request, which has no response yet; 0 before the
         /// first.
         request: u64,
-        /// The time that the leader had to answer: half an election timeout.
+        /// The time that the leader had to respond: half an election timeout.
         ticks: u32,
     },
     /// The leader has not responded for as long as clients wait. Reported once, until there is a
@@ -234,7 +234,7 @@ pub enum ReadDelay {
         /// The time that clients wait.
         ticks: u32,
     },
-    /// There is a new leader, which is asked now.
+    /// There is a new leader, to which the request is resent.
     LeaderChanged,
 }
 

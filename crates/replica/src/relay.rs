@@ -39,7 +39,7 @@ const SAMPLE_TIME: Duration = Duration::from_millis(500);
 /// missing leases take a round trip.
 const OWN_UNANSWERED_MAX: usize = 8192;
 
-/// What the leader is asked about a lease.
+/// A lease operation for the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Renew it.
@@ -62,7 +62,7 @@ pub struct Question {
     pub client: u64,
     /// When its RPC times out.
     pub deadline: Duration,
-    /// What it asks.
+    /// The operation.
     pub request: Request,
 }
 
@@ -72,7 +72,7 @@ pub struct Question {
 pub struct Attempt {
     /// Identifies it in these reports.
     pub id: u64,
-    /// The member to ask, which may be this one.
+    /// The target member, which may be this one.
     pub leader: u64,
     /// Which of the leader's URLs to use. The index wraps around.
     pub url_index: usize,

@@ -70,7 +70,7 @@ pub struct Replica {
     /// The last acknowledgement of entries for a leader.
     leader_ack: LeaderAck,
     applied: u64,
-    /// Index of the last configuration change that was committed before the start. Until it is
+    /// Index of the last configuration change that was committed before startup. Until it is
     /// applied, Raft rejects an election and logs a warning.
     last_change: u64,
     /// Index of the last snapshot that apply was asked to install.

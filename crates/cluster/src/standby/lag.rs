@@ -24,7 +24,7 @@ pub struct Lag {
     bound: Duration,
     /// How long a leader may be silent.
     silence_max: Duration,
-    /// The age of the data at the start, by the wall clock.
+    /// The age of the data at startup, by the wall clock.
     first_age: Option<Duration>,
     /// When the last read began that has succeeded.
     confirmed_at: Option<Duration>,

@@ -46,7 +46,7 @@ pub struct LookoutLimits {
 /// A request for `/members`. Each needs one call of [`Lookout::on_answer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// The peer URL to ask.
+    /// The peer URL to query.
     pub url: String,
     /// How long to wait for the response.
     pub limit: Duration,
@@ -68,7 +68,7 @@ enum Hold {
     /// It has heard no leader yet.
     Unheard,
     /// It has heard one, and needs a round. After a silence its connections may be dead, so all
-    /// members are asked.
+    /// members are queried.
     RoundDue { asks_all: bool },
     /// That round is in progress.
     InRound,
@@ -166,7 +166,7 @@ impl Lookout {
         self.successor.as_ref()
     }
 
-    /// The ID of the cluster that has taken over, as this member has seen or a voter has told it.
+    /// The ID of the successor cluster, as observed by this member or reported by a voter.
     #[must_use]
     pub fn successor_id(&self) -> Option<u64> {
         let told = self.witness.as_ref().map(|witness| witness.successor_id);

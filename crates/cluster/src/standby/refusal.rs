@@ -21,7 +21,7 @@ pub enum Refusal {
         "{0} answers for another cluster, {1:x}, as after a takeover. Run `etcdctl standby status` at both to see which has old data, and stop only that one"
     )]
     Elsewhere(String, u64),
-    /// A given member knows that the cluster with this ID has taken over.
+    /// A given member knows of a failover to the cluster with this ID.
     #[error(
         "{0} has old data, since the cluster {1:x} has taken over from its own. Start and use the members of that cluster. If they are lost for good, see 'If something goes wrong' in docs/tasks/standby.md"
     )]
@@ -95,7 +95,7 @@ pub enum Refusal {
         "the first site is back, and the cluster that {0} has founded has never served. To abandon it, stop {0}, move its data directory away, and remove and add it anew at the first site. Do the same for any standby that has followed it"
     )]
     SiteIsBack(String),
-    /// Like [`Refusal::SiteIsBack`], with the member that answers before the source.
+    /// Like [`Refusal::SiteIsBack`]. The fields are the responding member and the source.
     #[error(
         "{0} answers again, and may have newer data. The cluster that {1} has founded has never served. To abandon it, stop {1}, move its data directory away, and remove and add it anew at the first site. Do the same for any standby that has followed it. To give up the newer data instead, stop {0}, and run this command again"
     )]

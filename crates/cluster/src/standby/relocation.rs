@@ -181,8 +181,8 @@ impl Move {
     }
 }
 
-/// Checks that all members are in this cluster, that no other has taken over from it, and that it
-/// needs no repair.
+/// Checks that all members are in this cluster, that no failover has fenced it, and that it needs
+/// no repair.
 fn check_cluster(survey: &Survey, cluster_id: u64) -> Result<(), Refusal> {
     survey.check_cluster_of(&survey.members(&[]), &[cluster_id])?;
     for report in &survey.reports {

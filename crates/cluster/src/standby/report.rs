@@ -46,14 +46,14 @@ pub struct Report {
     pub is_damaged: bool,
     /// Whether any member has an alarm.
     pub has_alarm: bool,
-    /// The members, and how each has just answered it.
+    /// The members, each with the result of the latest probe.
     pub members: Vec<Seat>,
     /// The failover that has made its cluster, if it took part.
     pub takeover: Option<Plan>,
     /// What the other members have just shown it on their peer endpoint `/members`.
     #[serde(default)]
     pub listings: Vec<Listing>,
-    /// The cluster that has taken over from its own, if it has learned of one.
+    /// The cluster that replaced its own in a failover, if it knows of one.
     #[serde(default)]
     pub successor: Option<KnownSuccessor>,
     /// Why its disks would not permit a failover. It looks only while it has no quorum.
@@ -91,7 +91,7 @@ impl Report {
         self.members.iter().any(|seat| announcement.is_leaving(seat.id)).then_some(announcement)
     }
 
-    /// The ID of the cluster for which a member has answered this one, if the response shows it.
+    /// The cluster ID that a member has reported to this one, if any.
     pub(super) fn cluster_of(&self, seat: &Seat) -> Option<u64> {
         match seat.contact {
             Contact::Standby(id) => Some(id),
@@ -148,7 +148,7 @@ impl Listing {
     }
 }
 
-/// What a member knows of a cluster that has taken over from its own.
+/// What a member knows of the cluster that replaced its own in a failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownSuccessor {
     /// The ID of that cluster.

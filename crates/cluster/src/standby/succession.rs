@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::lineage::{succeeds, successor_id};
 use crate::{Cluster, Member, hex_id, is_majority};
 
-/// A cluster that has taken over from a member's own, as that member stores it.
+/// A member's persistent record of the cluster that replaced its own in a failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successor {
     /// The ID of the member's own cluster. The record means nothing in any other.
@@ -74,7 +74,7 @@ impl Successor {
     }
 
     /// Whether members of `own` are in the places of a majority of its voters, so that it has no
-    /// quorum. `present` has the URLs at which they have just answered.
+    /// quorum. `present` has the URLs at which they have just responded.
     pub(super) fn is_undone(&self, own: &Cluster, present: &BTreeSet<String>) -> bool {
         let is_taken = |url: &String| present.contains(url) || is_local(own, url);
         let taken = self.voters.values().filter(|urls| urls.iter().any(is_taken));

@@ -30,7 +30,7 @@ pub struct Survey {
 pub struct Heard {
     /// The URL.
     pub url: String,
-    /// The ID of the member that has answered; `None` if it requires authentication.
+    /// The ID of the member that has responded; `None` if it requires authentication.
     pub member_id: Option<u64>,
     /// The ID of its cluster, likewise.
     pub cluster_id: Option<u64>,
@@ -43,8 +43,8 @@ impl Survey {
         self.reports.iter().find(|report| report.id == id)
     }
 
-    /// The client URLs of the members that are not given. The command asks them itself, because
-    /// they may be cut off from the standbys, and still serve clients.
+    /// The client URLs of the members that are not given. The command queries them itself, because
+    /// they may be partitioned from the standbys, and still serve clients.
     #[must_use]
     pub fn urls_to_ask(&self) -> Vec<String> {
         let listed = self.reports.iter().flat_map(|report| &report.members);
@@ -60,7 +60,7 @@ impl Survey {
 
     /// The members on any list and those in `earlier`, each as the newest list has it.
     pub(super) fn members(&self, earlier: &[Seat]) -> Vec<Seat> {
-        // The log of a cluster that has taken over begins anew, so its indexes are lower.
+        // A failover starts a new Raft log, so its indexes are lower.
         let has_left = |report: &Report| {
             let old = report.founding().map(|plan| plan.old_cluster_id);
             self.reports.iter().any(|other| Some(other.cluster_id) == old)
@@ -124,7 +124,7 @@ impl Survey {
         })
     }
 
-    /// Checks that all given members answer, are in one cluster, and have not been replaced.
+    /// Checks that all given members respond, are in one cluster, and have not been replaced.
     /// Returns the report of the one that has applied the most.
     pub(super) fn check(&self) -> Result<&Report, Refusal> {
         if self.gaps > 0 {
@@ -152,7 +152,7 @@ impl Survey {
         }
     }
 
-    /// Checks that none of these members answers for another cluster than those in `expected`.
+    /// Checks that none of these members reports a cluster ID outside `expected`.
     pub(super) fn check_cluster_of(&self, seats: &[Seat], expected: &[u64]) -> Result<(), Refusal> {
         seats.iter().try_for_each(|seat| {
             let mut ids = self.answers_of(seat).into_iter().flatten();

@@ -6,8 +6,8 @@
 //! each leaves the old cluster only once, so two plans with the same members cannot both get a
 //! quorum (split brain).
 //!
-//! A member responds as [`Contact::Busy`] before it asks the others. Of two sources, at least one
-//! therefore sees the other, and refuses.
+//! A member responds as [`Contact::Busy`] before it queries the others. Of two sources, at least
+//! one therefore sees the other, and refuses.
 
 mod loss;
 mod steps;
@@ -106,8 +106,8 @@ impl Plan {
         }
     }
 
-    /// Checks that no given member knows of a cluster, other than `own`, that has taken over and
-    /// may have served.
+    /// Checks that no given member knows of a successor cluster, other than `own`, that may have
+    /// served.
     fn check_successors(survey: &Survey, own: Option<u64>) -> Result<(), Refusal> {
         let members = survey.members(&[]);
         for report in &survey.reports {
@@ -149,7 +149,7 @@ impl Plan {
         moved.any(|report| report.has_quorum || report.applied > self.members.len() as u64)
     }
 
-    /// The members that a member asks for [`Plan::accept`]: those of this plan, those that it
+    /// The members that a member queries for [`Plan::accept`]: those of this plan, those that it
     /// knows, and those that the others know.
     #[must_use]
     pub fn members_to_ask(&self, known: &Cluster) -> Vec<Seat> {
@@ -158,7 +158,7 @@ impl Plan {
     }
 
     /// Decides whether a member leaves its cluster for this plan. It must have made `own` while it
-    /// answered as [`Contact::Busy`].
+    /// responded as [`Contact::Busy`].
     ///
     /// # Errors
     /// If it stays.
@@ -177,7 +177,7 @@ impl Plan {
         }
     }
 
-    /// Whether a member knows of another cluster that has taken over, and may have served.
+    /// Whether a member knows of another successor cluster that may have served.
     fn has_rival(&self, own: &Report) -> bool {
         let contacts = [self.old_cluster_id, self.cluster_id].map(Contact::Standby);
         let stayed_out = |seat: &Seat| seat.id == own.id || contacts.contains(&seat.contact);

@@ -157,7 +157,7 @@ pub struct Clearance<D> {
     dialed_ids: BTreeMap<u64, u64>,
     /// The first peer URL of each of these members.
     caller_urls: BTreeMap<u64, String>,
-    /// The URLs that are asked only because their members have dialed this process.
+    /// The URLs that are queried only because their members have dialed this process.
     stranger_urls: BTreeSet<String>,
     /// The cluster IDs in all responses so far.
     seen_cluster_ids: BTreeSet<u64>,
@@ -280,7 +280,7 @@ impl<D: Disk> Clearance<D> {
         self.named_urls().iter().any(|url| !self.applicant.peer_urls.contains(url))
     }
 
-    /// The peer URLs to ask. The member's own are among them, since another process may run under
+    /// The peer URLs to query. The member's own are among them, since another process may run under
     /// its name.
     pub fn urls(&self) -> BTreeSet<String> {
         &self.named_urls() | &self.stranger_urls

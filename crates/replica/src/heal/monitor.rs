@@ -87,7 +87,7 @@ pub enum Action {
     Audit(Vec<i64>),
     /// Pass this event to the replica.
     Consensus(Event),
-    /// Send the snapshot that was held back.
+    /// Send the deferred snapshot.
     SendSnapshot(Message),
     /// Propose to disarm this member's CORRUPT alarm.
     ClearAlarm(u64),

@@ -3,7 +3,7 @@
 
 use cluster::{ProposalError, Version, learner_limit};
 
-/// Why a member has to wait, or goes on with corrupted data.
+/// Why a member has to wait, or keeps running with corrupted data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     /// It is unknown whether the member has run before.
@@ -13,7 +13,7 @@ pub enum Obstacle {
          without some of them, start once without --self-heal"
     )]
     Unanswered,
-    /// Only members that the flags do not name answer, and their cluster may be fenced by a
+    /// Only members that the flags do not name respond, and their cluster may be fenced by a
     /// failover.
     #[error(
         "this member has no data, and none of the members in its --initial-cluster answers. Other members call it, but it cannot \
@@ -108,7 +108,7 @@ pub enum Obstacle {
          add them again"
     )]
     TakenOver,
-    /// A member that may have taken over together with this one does not respond.
+    /// A member that may have failed over together with this one does not respond.
     #[error(
         "this member has no data, and cannot tell whether it has taken over together with the members that do not answer. Start \
          them, or remove them with `etcdctl member remove` if they are gone for good. If there was a takeover, correct \

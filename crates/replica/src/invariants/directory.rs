@@ -107,7 +107,7 @@ impl<D: Disk> Directory<'_, D> {
         }
     }
 
-    /// The database with which a start continues after the snapshot at `snapshot`: `file`, or else
+    /// The database with which startup continues after the snapshot at `snapshot`: `file`, or else
     /// a received one.
     fn database_at(
         &self,

@@ -27,7 +27,7 @@ pub(super) struct Confirmations {
     election_timeout: Duration,
     /// The number of the last one that has come.
     last: u64,
-    /// When those after it were asked for.
+    /// When the later ones were requested.
     asked_at: VecDeque<Duration>,
     recent_until: Duration,
     refresh_at: Duration,
@@ -45,7 +45,7 @@ impl Confirmations {
         }
     }
 
-    /// The number of the next one that is asked for.
+    /// The number of the next request.
     #[inline]
     pub(super) fn next_number(&self) -> u64 {
         self.last + self.asked_at.len() as u64 + 1

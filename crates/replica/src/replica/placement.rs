@@ -40,7 +40,7 @@ pub(super) struct Placement {
     rests: u32,
     /// For so many ticks this member claims no priority, because it is short of disk space.
     short_ticks: u32,
-    /// The last leader that has told this member to take over, and its term.
+    /// The last leadership transfer to this member.
     handed_by: Option<Transfer>,
     /// Set while this member leads other voters.
     tenure: Option<Tenure>,

@@ -10,7 +10,7 @@ pub enum Loss {
     /// The old cluster itself comes from a failover, and is not known to have served. This is what
     /// that failover has lost.
     Earlier {
-        /// The ID of the cluster from which it has taken over.
+        /// The ID of the cluster before that failover.
         cluster_id: u64,
         /// The last revision that it has kept.
         revision: i64,

@@ -54,7 +54,7 @@ pub struct Ending {
     pub left_out: Vec<Seat>,
     /// The members that only the old cluster has.
     pub left_behind: Vec<Seat>,
-    /// What is lost because some of those answer.
+    /// What is lost because some of those still respond.
     pub losses: Vec<Loss>,
 }
 
@@ -188,7 +188,7 @@ impl Takeover {
         if is_majority(current.count(), voters.len()) {
             return Ok(Step::Offer(follower.id));
         }
-        // A follower that waits for its data answers only the other members.
+        // A follower that waits for its data responds only to the other members.
         let has_moved = |seat: &&Seat| survey.answers_of(seat).contains(&Some(plan.cluster_id));
         let present = moved.iter().filter(|report| votes(report)).count() + missing.len();
         if !missing.iter().all(has_moved) || is_majority(present, voters.len()) {
@@ -248,7 +248,7 @@ impl Takeover {
         seats
     }
 
-    /// Those of them that answer a standby or the command.
+    /// Those of them that respond to a standby or the command.
     fn answering(&self, survey: &Survey) -> Vec<Seat> {
         if known_bug!("failover-ignores-live-primary") {
             return Vec::new();

@@ -64,7 +64,7 @@ impl<D: Disk> Clearance<D> {
         matches!(self.journal.stage, Stage::Replacing { old: NO_PREDECESSOR, .. })
     }
 
-    /// Whether a cluster that has served answers, and does not count on this member.
+    /// Whether a cluster that has served responds, and does not count on this member.
     pub(super) fn waits_to_join(&self, round: &Round) -> bool {
         let lists = || round.answers.values().filter_map(|answer| self.list_in(answer));
         let members = || lists().flat_map(|list| list.members());
