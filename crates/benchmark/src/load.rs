@@ -36,9 +36,9 @@ impl Pace {
         Self { begun: Instant::now(), rate }
     }
 
-    /// Waits until the request is due. Returns the time from which its latency is measured: when it was due, even if no
-    /// client was free then. Otherwise, a stalled server would receive fewer requests during the stall, and look better
-    /// than it is.
+    /// Waits until the request is due. Returns the time from which its latency is measured: when it
+    /// was due, even if no client was free then. This avoids coordinated omission: a stalled server
+    /// would otherwise receive fewer requests during the stall, and look better than it is.
     pub(crate) async fn wait(&self, number: u64) -> Instant {
         if self.rate == 0 {
             return Instant::now();

@@ -148,11 +148,11 @@ impl Session {
                 }
             },
         };
-        // As in etcd's tool, there is no login without a name and a password.
+        // As in etcd's tool, authentication requires both a name and a password.
         Ok((!name.is_empty() && !password.is_empty()).then_some((name, password)))
     }
 
-    /// Makes `count` connections, to the endpoints in turn or all to the leader.
+    /// Makes `count` connections, to the endpoints round robin or all to the leader.
     pub(crate) async fn connections(&self, count: u64) -> Result<Vec<Client>, Failure> {
         let endpoints = self.input.list("endpoints");
         if endpoints.is_empty() {

@@ -54,7 +54,7 @@ pub struct Command<A: 'static> {
     pub extra: bool,
     /// Whether long flags may also have one dash, as in Go's `flag`.
     pub single_dash: bool,
-    /// The exit code if its flags or arguments are refused.
+    /// The exit code if its flags or arguments are rejected.
     pub refusal_code: u8,
     /// The action; `None` if the command only has subcommands.
     pub action: Option<A>,
@@ -132,7 +132,8 @@ impl<A: Copy> Command<A> {
         Self { extra: true, ..self }
     }
 
-    /// Sets the exit code for refused flags or arguments, for a command that gives cobra's 1 another meaning.
+    /// Sets the exit code for rejected flags or arguments, for a command that gives cobra's 1
+    /// another meaning.
     #[must_use]
     pub const fn refusal_code(self, refusal_code: u8) -> Self {
         Self { refusal_code, ..self }
@@ -197,7 +198,7 @@ pub struct Text {
     pub stderr: String,
     /// The exit code.
     pub code: u8,
-    /// The reason, if the command line was refused. It is also part of `stderr`.
+    /// The reason, if the command line was rejected. It is also part of `stderr`.
     pub error: Option<String>,
 }
 

@@ -10,7 +10,7 @@ use crate::usage;
 /// Descends from the root as long as a word names a subcommand.
 ///
 /// # Errors
-/// If the first word is not a command: the error text, with suggestions.
+/// If the first word is not a command: the error message, with suggestions.
 pub(crate) fn find<'p, A: Copy>(
     root: &'p Node<A>,
     words: &[Vec<u8>],

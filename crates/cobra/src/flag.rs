@@ -13,7 +13,7 @@ pub enum Kind {
     Int,
     /// An unsigned number.
     Uint,
-    /// A number with a fraction.
+    /// A floating-point number.
     Float,
     /// A duration in Go's form.
     Duration,
@@ -141,7 +141,7 @@ pub enum Value {
     Int(i64),
     /// An unsigned number.
     Uint(u64),
-    /// A number with a fraction.
+    /// A floating-point number.
     Float(f64),
     /// In nanoseconds.
     Duration(i64),
@@ -269,7 +269,7 @@ pub struct Input {
     pub args: Vec<Vec<u8>>,
 }
 
-/// Why a command line is refused, in pflag's words.
+/// Why a command line is rejected, in pflag's words.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlagError(pub String);
 
@@ -465,7 +465,7 @@ impl Input {
         value
     }
 
-    /// The value of a number with a fraction.
+    /// The value of a floating-point number.
     #[must_use]
     pub fn float(&self, name: &str) -> f64 {
         let Value::Float(value) = self.slot(name).value else {
@@ -483,14 +483,14 @@ impl Input {
         value
     }
 
-    /// The bytes of a text flag.
+    /// The bytes of a string flag.
     #[must_use]
     pub fn bytes(&self, name: &str) -> &[u8] {
         let Value::Text(value) = &self.slot(name).value else { panic!("--{name} is not a string") };
         value
     }
 
-    /// The value of a text flag; invalid UTF-8 is replaced.
+    /// The value of a string flag; invalid UTF-8 is replaced.
     #[must_use]
     pub fn text(&self, name: &str) -> String {
         String::from_utf8_lossy(self.bytes(name)).into_owned()

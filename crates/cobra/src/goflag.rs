@@ -1,5 +1,6 @@
-//! Parses command lines like Go's `flag` package, which etcd's server and its raft example use: one dash or two,
-//! `-name=value` or `-name value`, and booleans without a value. Flags end at the first argument that is not a flag.
+//! Parses command lines like Go's `flag` package, which etcd's server and its Raft example use: one
+//! dash or two, `-name=value` or `-name value`, and booleans without a value. Flags end at the
+//! first argument that is not a flag.
 
 use crate::go;
 
@@ -37,7 +38,7 @@ impl Parsed {
     }
 }
 
-/// Why a command line is refused.
+/// Why a command line is rejected.
 #[derive(Debug, PartialEq, Eq)]
 pub enum UsageError {
     /// `-h` or `-help` was given.
@@ -93,7 +94,7 @@ pub fn parse<F: Flag>(
     Ok(parsed)
 }
 
-/// Go's error text for an invalid value.
+/// Go's error message for an invalid value.
 #[must_use]
 pub fn refusal(flag: &impl Flag, value: &str, why: &str) -> String {
     if flag.is_bool() {

@@ -5,11 +5,12 @@
 //! returns an [`Outcome`], which is text to print or an action. The crate itself prints nothing, runs nothing and reads
 //! no environment variables. `cargo xtask conformance ctl` compares the tools with etcd's.
 //!
-//! Commands and flags are data. The parser, the help, the exact error texts, the completion candidates (`__complete`,
-//! the protocol of cobra's scripts) and the scripts for four shells are all derived from them. A general command-line
-//! parser would need as much code to behave like cobra: commands can be abbreviated as long as they are unique, flags
-//! can come before, between and after the commands, and the usage goes to standard error after an error, but to
-//! standard output on request.
+//! Commands and flags are data. The parser, the help, the exact error messages, the completion
+//! candidates (`__complete`, the protocol of cobra's scripts) and the scripts for four shells are
+//! all derived from them. A general command-line parser would need as much code to behave like
+//! cobra: commands can be abbreviated as long as they are unique, flags can come before, between
+//! and after the commands, and the usage goes to standard error after an error, but to standard
+//! output on request.
 //!
 //! Values are read with the crate `gotext`, which is also here as [`go`]; [`goflag`] parses command lines like Go's `flag`.
 //!

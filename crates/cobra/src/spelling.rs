@@ -1,6 +1,6 @@
 //! Finds the name that a user has misspelt.
 
-/// The most mistakes in a name that is still recognised.
+/// The maximum edit distance at which a name is still suggested.
 const MISTAKES_MAX: usize = 3;
 /// A name may have one mistake for each so many bytes. With more, short names would resemble each other.
 const BYTES_PER_MISTAKE: usize = 4;
@@ -25,7 +25,7 @@ pub fn closest<N: AsRef<str>, T>(
     best.map(|(_, candidate)| candidate)
 }
 
-/// Whether the texts differ only in the order of two neighbouring bytes.
+/// Whether the strings differ only by a transposition of adjacent bytes.
 fn has_swap(left: &str, right: &str) -> bool {
     let same = left.bytes().zip(right.bytes()).take_while(|(a, b)| a == b).count();
     match (&left.as_bytes()[same..], &right.as_bytes()[same..]) {

@@ -3,11 +3,11 @@
 /// One aspect of a cluster that the doctor examines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Check {
-    /// Each member answers at the URLs that it advertises.
+    /// Each member responds at the URLs that it advertises.
     Reachability,
     /// Each member has a leader, and can confirm a read with it.
     Quorum,
-    /// The members agree on who they are, and their number makes sense.
+    /// The members agree on the membership, and the cluster size is sensible.
     Members,
     /// The releases of the members, and the version of the cluster.
     Versions,
@@ -23,15 +23,15 @@ pub enum Check {
     Fragmentation,
     /// Old revisions are removed.
     Compaction,
-    /// No disk is full, and syncs of the log and commits of the database are fast.
+    /// No disk is full, and WAL fsync and backend commit latencies are low.
     Disk,
-    /// Round trips between members are short.
+    /// The RTT between members is low.
     Network,
     /// The leader seldom changes.
     Elections,
     /// Each member applies what is committed.
     Lag,
-    /// Each member can open more files and connections.
+    /// No member is near its file descriptor limit.
     Descriptors,
     /// The certificates at the client ports, and all that a member reports, stay valid.
     Certificates,

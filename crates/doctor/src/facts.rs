@@ -12,23 +12,23 @@ use metrics::Readings;
 pub(crate) struct Facts {
     /// The endpoints that the user has given.
     pub(crate) endpoints: Vec<Endpoint>,
-    /// The cluster of the first endpoint that has answered. Only this one is examined.
+    /// The cluster of the first endpoint that has responded. Only this one is examined.
     pub(crate) cluster_id: u64,
     /// The members in the most recent list, or why no endpoint has given one.
     pub(crate) members: Result<Vec<Member>, Failure>,
     pub(crate) hashes: Hashes,
     pub(crate) ports: Vec<Port>,
-    /// A sentence about each member that has keys of the API v2.
+    /// A message about each member that has keys of the v2 API.
     pub(crate) v2_keys: Vec<String>,
-    /// The answer of [`crate::ask_for_users`].
+    /// The result of [`crate::ask_for_users`].
     pub(crate) users: Result<Option<Condition>, String>,
 }
 
-/// Why a request has no answer.
+/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) text: String,
-    /// Whether the member has answered, and refused this user.
+    /// Whether the member has responded, and rejected this user.
     pub(crate) is_denied: bool,
 }
 
@@ -42,10 +42,11 @@ impl Failure {
 pub(crate) struct Endpoint {
     pub(crate) url: String,
     pub(crate) identity: Result<Identity, Failure>,
-    /// Whether the metrics show no leader. They need no login, and count only if the status was refused.
+    /// Whether the metrics show no leader. They need no authentication, and count only if the
+    /// status was rejected.
     pub(crate) lacks_leader: bool,
-    /// Whether the metrics show a successor of its cluster. They are also read for this if the status has errors, because a member that
-    /// is superseded gives no list of members.
+    /// Whether the metrics show a successor of its cluster. They are also read for this if the
+    /// status has errors, because a member that is fenced does not serve the member list.
     pub(crate) knows_successor: bool,
 }
 
@@ -58,7 +59,7 @@ pub(crate) fn knows_successor(metrics: &Readings) -> bool {
     metrics.number("etcd_server_standby_successor_known") == Some(1)
 }
 
-/// Reads `memberID:7 alarm:NOSPACE`. etcd varies the spaces, and leaves out an id of 0.
+/// Reads `memberID:7 alarm:NOSPACE`. etcd varies the spaces, and leaves out an ID of 0.
 #[must_use]
 pub fn parse_alarm(error: &str) -> Option<(&str, u64)> {
     let words: Vec<&str> = error.split_whitespace().collect();
@@ -87,18 +88,19 @@ impl Identity {
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) entry: Entry,
-    /// Its client URLs at which another member has answered.
+    /// Its client URLs at which another member has responded.
     pub(crate) wrong_urls: Vec<(String, Identity)>,
     pub(crate) observation: Result<Observation, Failure>,
 }
 
 impl Member {
-    /// A member publishes its client URLs at its first start. A shadow has none, and never counts as started.
+    /// A member publishes its client URLs at its first startup. A shadow has none, and never counts
+    /// as started.
     pub(crate) fn has_started(&self) -> bool {
         !self.entry.client_urls.is_empty() || self.observation.is_ok()
     }
 
-    /// Its name, or its id while it has none.
+    /// Its name, or its ID while it has none.
     pub(crate) fn name(&self) -> String {
         match self.entry.name.as_str() {
             "" => format!("{:x}", self.entry.id),
@@ -107,10 +109,10 @@ impl Member {
     }
 }
 
-/// Two looks at a member. The first looks at all members end before any last one begins.
+/// Two samples of a member. All members' first samples complete before any second sample begins.
 #[derive(Clone, Debug)]
 pub(crate) struct Observation {
-    /// Where the member has answered.
+    /// Where the member has responded.
     pub(crate) url: String,
     pub(crate) first: Look,
     pub(crate) last: Look,
@@ -122,7 +124,7 @@ pub(crate) struct Observation {
 pub(crate) struct Look {
     pub(crate) status: StatusResponse,
     pub(crate) metrics: Result<Readings, Failure>,
-    /// The members as this one knows them. `None` for a learner, which does not tell.
+    /// This member's view of the membership. `None` for a learner, which does not serve it.
     pub(crate) list: Option<Result<Vec<Entry>, Failure>>,
     /// The result of a linearizable read. `None` for a learner, and for a member without a leader.
     pub(crate) read: Option<Result<(), Failure>>,
@@ -138,7 +140,7 @@ impl Look {
 pub(crate) enum Hashes {
     /// Why none was asked for.
     Skipped(String),
-    /// The answer of each voter and each current standby, by its id.
+    /// The response of each voter and each current standby, by its ID.
     Asked(Vec<(u64, Result<Hash, Failure>)>),
 }
 
@@ -147,7 +149,7 @@ pub(crate) enum Hashes {
 pub(crate) struct Port {
     pub(crate) url: String,
     pub(crate) is_for_peers: bool,
-    /// The certificates that it shows, its own first.
+    /// The certificate chain that it presents, leaf first.
     pub(crate) chain: Result<Vec<Certificate>, Failure>,
 }
 

@@ -1,5 +1,5 @@
-//! Asks the members for the facts. Only [`crate::ask_for_users`] can add an entry to the log: alarms are taken from the status,
-//! because the call that lists them needs a quorum.
+//! Collects facts from the members. Only [`crate::ask_for_users`] can append to the Raft log:
+//! alarms are read from the status, because the `Alarm` RPC needs a quorum.
 
 pub(crate) mod certificates;
 mod hashes;
@@ -52,7 +52,8 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> Facts {
     Facts { endpoints, cluster_id, members, hashes, ports, v2_keys, users }
 }
 
-/// Asks a voter that has answered a linearizable read. Without one there is no quorum, which another check reports.
+/// Asks a voter that has served a linearizable read. Without one there is no quorum, which another
+/// check reports.
 async fn users(client: &Client, members: &[Member]) -> Result<Option<Condition>, String> {
     let mut releases = Vec::new();
     let mut url = None;
@@ -135,7 +136,7 @@ async fn newest_list(
         .filter(|(_, status)| Identity::of(status).cluster_id == cluster_id)
         .max_by_key(|(_, status)| (!status.is_learner, status.raft_applied_index));
     match newest {
-        // Only a standby answers this.
+        // Only a standby serves this request.
         Some((url, status)) if status.is_learner => {
             let text = "a learner does not list the members; give the endpoint of a voter";
             list(&client.with_endpoint(url)?).await.map_err(|_| Failure::new(text))
@@ -162,7 +163,7 @@ fn client_urls(client: &Client, entry: &Entry) -> Vec<String> {
     client.urls_of(entry).into_iter().take(URLS_MAX).collect()
 }
 
-/// A member, and where it answers.
+/// A member, and where it responds.
 struct Found {
     entry: Entry,
     wrong_urls: Vec<(String, Identity)>,
@@ -188,7 +189,7 @@ fn find(client: &Client, entry: Entry, cluster_id: u64, statuses: &Statuses) -> 
     Found { entry, wrong_urls, url }
 }
 
-/// Looks at all members, waits, and looks again.
+/// Samples all members, waits, and samples them again.
 async fn observe(client: &Client, found: Vec<Found>, options: &Options) -> Vec<Member> {
     let firsts = join_all(found.iter().map(|it| look(client, it.entry.id, it.url.clone()))).await;
     tokio::time::sleep(options.observation).await;
@@ -204,7 +205,7 @@ async fn observe(client: &Client, found: Vec<Found>, options: &Options) -> Vec<M
     join_all(found.into_iter().zip(firsts).map(finish)).await
 }
 
-/// Looks at a member once. Also returns the time of its status.
+/// Samples a member once. Also returns the time of its status.
 async fn look(
     client: &Client,
     id: u64,

@@ -1,4 +1,4 @@
-//! Draws conclusions from the facts. Each check is a function that writes on a [`Sheet`].
+//! Evaluates the collected facts. Each check is a function that records its results in a [`Sheet`].
 
 mod availability;
 mod certificates;
@@ -82,7 +82,7 @@ struct Cluster<'a> {
     options: &'a Options,
     now: i64,
     members: &'a [Member],
-    /// The members that have answered.
+    /// The members that have responded.
     seen: Vec<Seen<'a>>,
 }
 
@@ -115,7 +115,7 @@ impl<'a> Cluster<'a> {
         self.newest().map_or_else(|| format!("etcdctl {words}"), |seen| seen.command(words))
     }
 
-    /// Like [`Self::command`], for a time when the members with these ids have been removed.
+    /// Like [`Self::command`], for a time when the members with these IDs have been removed.
     fn command_without(&self, ids: &BTreeSet<u64>, words: &str) -> String {
         let mut voters = self.seen.iter().filter(|seen| !seen.member.entry.is_learner);
         let other = voters.find(|seen| !ids.contains(&seen.member.entry.id));
@@ -173,8 +173,8 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// An `etcdctl` command for these endpoints. It has variables instead of global flags, because `etcdctl` refuses a flag whose
-/// variable the operator has exported.
+/// An `etcdctl` command for these endpoints. It has variables instead of global flags, because
+/// `etcdctl` rejects a flag whose variable the operator has exported.
 #[must_use]
 pub fn command_at(endpoints: &str, variables: &[String], words: &str) -> String {
     let mut variables = variables.to_vec();
@@ -182,7 +182,7 @@ pub fn command_at(endpoints: &str, variables: &[String], words: &str) -> String 
     format!("{} etcdctl {words}", variables.join(" "))
 }
 
-/// A member that has answered.
+/// A member that has responded.
 #[derive(Clone, Copy)]
 struct Seen<'a> {
     member: &'a Member,
@@ -213,13 +213,15 @@ impl<'a> Seen<'a> {
         format!("ETCDCTL_COMMAND_TIMEOUT=10m {}", self.command(words))
     }
 
-    /// Returns the metrics of the second look at this member. Without them, notes on `sheet` that the check could not be made.
+    /// Returns the metrics of the second sample of this member. Without them, records on `sheet`
+    /// that the check could not run.
     fn metrics(self, sheet: &mut Sheet) -> Option<&'a Readings> {
         let metrics = self.observation.last.metrics.as_ref();
         metrics.inspect_err(|failure| sheet.fail_for(self.member, &failure.text)).ok()
     }
 
-    /// Reads a metric from the second look at this member. If it is missing, notes on `sheet` that the check could not be made.
+    /// Reads a metric from the second sample of this member. If it is missing, records on `sheet`
+    /// that the check could not run.
     fn number(self, name: &str, sheet: &mut Sheet) -> Option<i64> {
         let number = self.metrics(sheet)?.number(name);
         if number.is_none() {
@@ -228,7 +230,7 @@ impl<'a> Seen<'a> {
         number
     }
 
-    /// The seconds since its start.
+    /// Its uptime in seconds.
     fn uptime(self, now: i64, sheet: &mut Sheet) -> Option<i64> {
         Some(now.saturating_sub(self.number("process_start_time_seconds", sheet)?).max(0))
     }

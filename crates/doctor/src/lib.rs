@@ -1,4 +1,5 @@
-//! Examines a cluster of etcd 3.4 to 3.7 or of this server, for `etcdctl doctor` and the web page. It only reads.
+//! Read-only diagnostics for an etcd 3.4 to 3.7 or quorate cluster, used by `etcdctl doctor` and
+//! the web UI.
 //!
 //! [`examine`] has two steps. `gather` asks the members and returns `facts`, without drawing conclusions. `judge` turns
 //! the facts into a [`Report`], without a network or a clock. `docs/reference/doctor.md` lists the checks with their thresholds.
@@ -26,7 +27,7 @@ pub use report::{Finding, NotChecked, Report, Severity};
 pub use text::{comment, member_line};
 pub use v2::v2_keys;
 
-/// What to examine, and how patiently.
+/// The checks to run, and their timeouts.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The checks to leave out.
@@ -34,13 +35,15 @@ pub struct Options {
     /// Hashes are compared only if no database has more bytes in use. To compute one, a member reads all its keys, and
     /// etcd applies no writes meanwhile.
     pub hash_bytes_max: u64,
-    /// The time between the two looks at each member, from which growth and lag follow.
+    /// The interval between the two samples of each member, from which growth and lag are computed.
     pub observation: Duration,
-    /// How long a request may take. A hash may take a minute at least.
+    /// The request timeout. `HashKV` gets at least a minute.
     pub timeout: Duration,
-    /// Whether a release of etcd that is unsafe beside quorate, or unknown, is only worth knowing.
+    /// Whether a release of etcd that is unsafe in a mixed cluster with quorate, or unknown, is
+    /// reported only as information.
     pub allow_unsafe_release: bool,
-    /// What each `etcdctl` command in a remedy needs for TLS and the login, as quoted assignments such as `ETCDCTL_CACERT=ca.crt`.
+    /// What each `etcdctl` command in a remedy needs for TLS and authentication, as quoted
+    /// assignments such as `ETCDCTL_CACERT=ca.crt`.
     pub variables: Vec<String>,
 }
 
@@ -57,8 +60,8 @@ impl Default for Options {
     }
 }
 
-/// Examines the cluster of `client`: the members at its endpoints, and all others at the URLs that they advertise. What
-/// fails becomes part of the report. The future can be dropped at any time.
+/// Examines the cluster of `client`: the members at its endpoints, and all others at the URLs that
+/// they advertise. What fails becomes part of the report. This function is cancel safe.
 pub async fn examine(client: &client::Client, options: &Options) -> Report {
     // Boxed, so that the future of each caller stays small.
     let facts = Box::pin(gather::gather(client, options)).await;

@@ -14,7 +14,7 @@ use crate::text::{prefix_usage, size};
 
 /// The most members, and the most prefixes of each member, that are named.
 const NAMED_MAX: usize = 7;
-/// From this percentage of its quota on, a database may have no room for a write.
+/// From this percentage of its quota on, a database may have no space for a write.
 const FULL_PERCENT: i64 = 95;
 
 /// Whether a member's database and its disk are full.
@@ -44,7 +44,8 @@ impl Fullness {
     }
 }
 
-/// Says why the member `name` has the alarm NOSPACE. `status` and `metrics` are that member's own, if it has answered.
+/// Says why the member `name` has the alarm NOSPACE. `status` and `metrics` are that member's own,
+/// if it has responded.
 #[must_use]
 pub fn alarm_cause(
     name: &str,
@@ -86,7 +87,8 @@ fn prefix_causes(name: &str, metrics: &Readings) -> Vec<String> {
     prefixes.iter().take(NAMED_MAX).map(describe).collect()
 }
 
-/// What a member has answered at a URL. The metrics need no login, so a user may get them without the status.
+/// A member's responses at a URL. The metrics need no authentication, so a user may get them
+/// without the status.
 struct Answer {
     url: String,
     status: Option<StatusResponse>,

@@ -1,4 +1,5 @@
-//! Says which members run a release of etcd that is not safe beside quorate, given what the cluster does.
+//! Says which members run a release of etcd that is not safe in a mixed cluster with quorate, given
+//! what the cluster does.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +14,14 @@ const DISABLE: &str = "If authentication was turned on by mistake, `etcdctl auth
 const STOP_ALL: &str =
     "With all members stopped, any release from 3.4 on will do: see docs/tasks/move-stopped.md.";
 
-/// The verdicts on the members' releases. Each line about a release begins with the names of its members. No line is escaped.
+/// The results of checking the members' releases. Each line about a release begins with the names
+/// of its members. No line is escaped.
 #[derive(Debug, Default)]
 pub struct Releases {
-    /// A line for each release that is refused, and after it one for each of its old rules that can show.
+    /// A line for each release that is rejected, and after it one for each of its old rules that
+    /// can show.
     pub refused: Vec<String>,
-    /// The ways on from a refusal, other than an upgrade.
+    /// Remedies for a rejected release, other than an upgrade.
     pub alternatives: Vec<&'static str>,
     /// A line for each patch release that is newer than the known ones.
     pub unknown: Vec<String>,
@@ -27,7 +30,8 @@ pub struct Releases {
 }
 
 impl Releases {
-    /// Judges members by their names and the versions in their statuses, in a cluster that meets the conditions `met`.
+    /// Checks members by their names and the versions in their statuses, in a cluster that meets
+    /// the conditions `met`.
     pub fn judge<'a>(
         members: impl IntoIterator<Item = (String, &'a str)>,
         met: &[Condition],
@@ -85,25 +89,27 @@ fn parse(release: &str) -> Option<Version> {
     Version::parse(release).filter(|version| version.patch > 0 || !release.contains('-'))
 }
 
-/// Returns [`Condition::Users`] if authentication is on at the `voter`, and the verdict on one of the `releases` depends on that.
-/// The question is an entry in the log, which changes nothing, so it is asked only then. The `releases` must include the cluster's
-/// version, which tells of members that are down.
+/// Returns [`Condition::Users`] if authentication is on at the `voter`, and the result for one of
+/// the `releases` depends on that. The request is an entry in the Raft log, which changes nothing,
+/// so it is sent only then. The `releases` must include the cluster's version, which accounts for
+/// members that are down.
 ///
 /// # Errors
-/// A sentence, if the voter does not tell.
+/// A message, if the voter does not tell.
 pub async fn ask_for_users(voter: &Client, releases: &[&str]) -> Result<Option<Condition>, String> {
     if !may_ask_for_users(releases)? {
         return Ok(None);
     }
     match voter.auth_status().await.map_err(Failure::from) {
         Ok(status) => Ok(status.enabled.then_some(Condition::Users)),
-        // Without authentication, no user is refused.
+        // Without authentication, no user is rejected.
         Err(failure) if failure.is_denied => Ok(Some(Condition::Users)),
         Err(failure) => Err(format!("cannot read whether authentication is on: {}", failure.text)),
     }
 }
 
-/// Whether the question about users is needed. Fails if it is, and a member may run etcd 3.4, which would stop at its entry.
+/// Whether the auth status request is needed. Fails if it is, and a member may run etcd 3.4, which
+/// would stop at its entry.
 fn may_ask_for_users(releases: &[&str]) -> Result<bool, String> {
     let matters = |release: &&str| {
         parse(release).is_some_and(|version| Verdict::depends_on(version, Condition::Users))
@@ -119,7 +125,8 @@ fn may_ask_for_users(releases: &[&str]) -> Result<bool, String> {
     Ok(true)
 }
 
-/// The conditions for which the member with these metrics finds another one unsafe. Only quorate sees them, in the log.
+/// The conditions for which the member with these metrics finds another one unsafe. Only quorate
+/// sees them, in the Raft log.
 #[must_use]
 pub fn noticed_conditions(metrics: &Readings) -> Vec<Condition> {
     let is_noticed = |condition: &Condition| {

@@ -4,12 +4,12 @@ use serde::Serialize;
 
 /// What the doctor found. Each check is in `passed`, or else in `findings`, in `not_checked` or in both.
 ///
-/// Texts contain names and messages from the members, with control characters escaped.
+/// Strings contain names and messages from the members, with control characters escaped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
     /// The most severe first.
     pub findings: Vec<Finding>,
-    /// The checks that could not be made, or not for all members.
+    /// The checks that could not run, or not for all members.
     pub not_checked: Vec<NotChecked>,
     /// The checks that were made for all members, and found nothing.
     pub passed: Vec<&'static str>,
@@ -34,7 +34,7 @@ pub struct Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Worth knowing.
+    /// Informational.
     Info,
     /// The cluster works, but needs attention.
     Warning,
@@ -42,7 +42,7 @@ pub enum Severity {
     Critical,
 }
 
-/// A check that could not be made.
+/// A check that could not run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NotChecked {
     /// The name of the check.

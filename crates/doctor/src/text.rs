@@ -1,4 +1,4 @@
-//! The forms in which findings show texts, members, sizes and times.
+//! The forms in which findings show strings, members, sizes and times.
 
 use client::cluster::Member;
 use metrics::quotas::PrefixQuota;
@@ -20,7 +20,7 @@ pub fn comment(text: &str) -> String {
     }
 }
 
-/// What raft needs of a member. Two lists of members agree if they have the same lines.
+/// What Raft needs of a member. Two lists of members agree if they have the same lines.
 #[must_use]
 pub fn member_line(member: &Member) -> String {
     let role = if member.is_learner { "learner" } else { "voter" };

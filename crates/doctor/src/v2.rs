@@ -1,4 +1,4 @@
-//! Looks for keys of etcd's API v2, which quorate does not keep.
+//! Looks for keys of etcd's v2 API, which quorate does not keep.
 
 use client::Client;
 use cluster::Version;
@@ -6,12 +6,13 @@ use cluster::Version;
 /// The first release without that API.
 const REMOVED_IN: Version = Version::new(3, 6, 0);
 
-/// A sentence about the member at `url`, if it serves the API v2 and has or may have keys there. `release` is that of its status.
+/// A message about the member at `url`, if it serves the v2 API and has or may have keys there.
+/// `release` is that of its status.
 pub async fn v2_keys(client: &Client, name: &str, url: &str, release: &str) -> Option<String> {
     Version::parse(release).filter(|release| *release < REMOVED_IN)?;
     let root = client.http(url, "/v2/keys/", None).await.ok()?;
     match root.status {
-        // Only a folder with children has this field.
+        // Only a directory with children has this field.
         200 if String::from_utf8_lossy(&root.body).contains("\"nodes\":") => {
             Some(format!("{name} has keys at {url}/v2/keys/"))
         }

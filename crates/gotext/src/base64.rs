@@ -18,8 +18,8 @@ pub fn encode(bytes: &[u8], out: &mut String) {
     BASE64.encode_append(bytes, out);
 }
 
-/// Decodes a text, and appends its bytes to `out`. Like Go, it ignores line ends and unused bits. Padding is required or
-/// forbidden.
+/// Decodes a string, and appends its bytes to `out`. Like Go, it ignores line ends and unused bits.
+/// Padding is required or forbidden.
 ///
 /// # Errors
 /// The offset that Go reports as `illegal base64 data at input byte`. Some bytes may have been appended.
@@ -55,7 +55,7 @@ pub fn decode(
     rest.next().map_or(Ok(()), |(at, _)| Err(at))
 }
 
-/// Appends the bytes of a text without padding, and returns how many there are.
+/// Appends the bytes of a string without padding, and returns how many there are.
 fn append(digits: &[u8], alphabet: Alphabet, out: &mut Vec<u8>) -> Option<usize> {
     let encoding = match alphabet {
         Alphabet::Standard => &*STANDARD,

@@ -68,7 +68,7 @@ impl Formatter for Style {
     }
 }
 
-/// Appends to a text what a serializer writes, which is always UTF-8.
+/// Appends to a string what a serializer writes, which is always UTF-8.
 struct Writer<'a>(&'a mut String);
 
 impl io::Write for Writer<'_> {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::quote;
 
-/// Why Go's `strconv` refuses a number.
+/// Why Go's `strconv` rejects a number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NumberError {
     function: &'static str,

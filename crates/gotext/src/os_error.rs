@@ -1,4 +1,4 @@
-//! The texts of the operating system's errors.
+//! The operating system's error messages.
 
 use std::io;
 

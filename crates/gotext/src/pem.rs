@@ -22,7 +22,7 @@ pub struct Block {
     pub bytes: Vec<u8>,
 }
 
-/// Returns the well-formed blocks of a text, in their order.
+/// Returns the well-formed blocks of a string, in their order.
 // DIFF(etcd): a UTF-8 byte order mark at the start is ignored. In Go it hides a block that begins on the first line.
 pub fn blocks(text: &[u8]) -> impl Iterator<Item = Block> {
     let mut rest = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
@@ -52,7 +52,8 @@ pub fn blocks(text: &[u8]) -> impl Iterator<Item = Block> {
     })
 }
 
-/// Counts the blocks that begin in a text, but that [`blocks`] skips because they are malformed or cut off.
+/// Counts the blocks that begin in a string, but that [`blocks`] skips because they are malformed
+/// or cut off.
 #[must_use]
 pub fn count_damaged(text: &[u8]) -> usize {
     let begun = text.windows(BEGIN.len()).filter(|bytes| *bytes == BEGIN).count();

@@ -26,8 +26,8 @@ pub fn quote_char(c: char) -> String {
     out
 }
 
-/// Writes each character that is not printable as Go does in a string: `\n`, `\x1b`, `\u202e`. Backslashes stay as
-/// they are, so that a text that is already escaped does not change.
+/// Writes each character that is not printable as Go does in a string: `\n`, `\x1b`, `\u202e`.
+/// Backslashes stay as they are, so that a string that is already escaped does not change.
 #[must_use]
 pub fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());

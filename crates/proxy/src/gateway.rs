@@ -19,11 +19,12 @@ use tracing::{debug, info, warn};
 use crate::listen::{self, Listener};
 use crate::{discover, flags};
 
-/// How long a client waits for a member to accept its connection before the next member is tried, too.
+/// How long a connection attempt runs before the next member is tried in parallel, as in Happy
+/// Eyeballs.
 const HEAD_START: Duration = Duration::from_secs(2);
-/// The limit of an attempt to connect. The system gives up earlier.
+/// The connect timeout. The kernel gives up earlier.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long the lookup of an endpoint may take at the start.
+/// The DNS timeout for an endpoint at startup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// What `--retry-delay=0` stands for.
 const RETRY_DELAY_FOR_ZERO: Duration = Duration::from_secs(300);
@@ -64,7 +65,8 @@ async fn remotes(input: &Input) -> Result<Vec<Remote>, String> {
     }
 }
 
-/// Refuses an endpoint that is the gateway itself, since one client would then use up all descriptors.
+/// Rejects an endpoint that is the gateway itself, since one client would then use up all
+/// descriptors.
 async fn check_target(endpoint: &str, own: SocketAddr) -> Result<(), String> {
     let found = dial::resolve(endpoint, LOOKUP_TIMEOUT).await;
     let found =
@@ -121,7 +123,7 @@ impl Remote {
         }
     }
 
-    /// Waits for an attempt to connect, and notes how the member has done.
+    /// Waits for a connection attempt, and records its outcome.
     async fn attempt<T>(&self, connecting: impl Future<Output = io::Result<T>>) -> Option<T> {
         let address = self.address.as_str();
         let mut connecting = pin!(connecting);
@@ -149,7 +151,7 @@ struct Gateway {
 }
 
 impl Gateway {
-    /// If no endpoint answers, the client's connection is closed.
+    /// If no endpoint responds, the client's connection is closed.
     async fn forward(self: Rc<Self>, mut client: TcpStream) {
         if let Some(mut member) = self.connect().await {
             let address = member.peer_addr().ok();
@@ -181,7 +183,7 @@ impl Gateway {
     async fn retry_inactive(self: Rc<Self>, delay: Duration) {
         loop {
             tokio::time::sleep(delay).await;
-            // An attempt is still under way at a slow one.
+            // An attempt is still in flight at a slow one.
             let is_due = |remote: &&Rc<Remote>| !remote.is_active.get() && !remote.is_slow.get();
             for remote in self.remotes.iter().filter(is_due) {
                 spawn_local(Rc::clone(remote).retry());
@@ -190,8 +192,8 @@ impl Gateway {
     }
 }
 
-/// Chooses among the active endpoints of the best priority: by weight, or in turn if they have none. Slow ones come
-/// after the others.
+/// Chooses among the active endpoints of the best priority: by weight, or round robin if they have
+/// none. Slow ones come after the others.
 ///
 /// DIFF(etcd): if none is active, the inactive ones are tried. etcd turns clients away until `--retry-delay` is over.
 fn pick<R: Deref<Target = Remote>>(remotes: &[R], number: usize) -> Option<&R> {

@@ -1,4 +1,4 @@
-//! `etcd grpc-proxy start`: serves etcd's API with the help of the members.
+//! `etcd grpc-proxy start`: a reverse proxy for etcd's gRPC API.
 //!
 //! ```text
 //! client -> port -> connection -> call -> service -+-> kv (cache, leasing) ----+-> members -> client::relay
@@ -6,8 +6,9 @@
 //!                       +-> pages                  +-> streams, other calls ---+
 //! ```
 //!
-//! A connection has a task, and so has each call. Messages pass through as bytes unless an option needs to change
-//! them. The proxy has no credentials of its own: each request goes to a member with its client's token.
+//! A connection has a task, and so has each RPC. Messages pass through as bytes unless an option
+//! needs to change them. The proxy has no credentials of its own: each request goes to a member
+//! with its client's token.
 
 mod cache;
 mod call;

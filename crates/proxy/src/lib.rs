@@ -1,7 +1,7 @@
 //! etcd's gRPC proxy and TCP gateway: `etcd grpc-proxy start` and `etcd gateway start`.
 //!
-//! Each runs on one thread, in a [`LocalRuntime`], so that its tasks share state without locks. [`main`] is the whole
-//! program; [`start`] adds a proxy to the caller's runtime.
+//! Each runs on one thread, in a [`LocalRuntime`], so that its tasks share state without locks.
+//! [`main`] runs a standalone proxy; [`start`] adds a proxy to the caller's runtime.
 
 mod discover;
 mod flags;

@@ -8,9 +8,9 @@ use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
-/// The pause after a failed accept, which usually means that no descriptor is free.
+/// The delay after a failed accept, which usually means that no descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
-/// The silence after which the kernel checks that the other side still exists.
+/// The idle time before TCP keep-alive probes start.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// An open port.

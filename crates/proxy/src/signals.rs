@@ -1,11 +1,11 @@
-//! The signals that end a proxy.
+//! The signals that terminate a proxy.
 
 use std::io;
 
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::info;
 
-/// Waits for SIGTERM or SIGINT. Without a handler, the first process of a container would ignore them.
+/// Waits for SIGTERM or SIGINT. Without a handler, PID 1 in a container would ignore them.
 pub(crate) async fn end_signal() -> io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -1,12 +1,13 @@
-//! Writes to standard output and standard error. If the reader has closed the pipe, the program ends with SIGPIPE, like
-//! other programs. Windows has no such signal, so the exit code is 1 there.
+//! Writes to standard output and standard error. If the reader has closed the pipe, the process
+//! terminates with SIGPIPE, like other programs. Windows has no such signal, so the exit code is 1
+//! there.
 
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 
 /// Writes all bytes to standard output, and flushes it.
 pub fn stdout(bytes: &[u8]) {
     let _unmixed = io::stdout().lock();
-    // A broken pipe has ended the program, and other errors cannot be reported.
+    // A broken pipe has terminated the process, and other errors cannot be reported.
     let _ = Stdout.write_all(bytes).and_then(|()| Stdout.flush());
 }
 
@@ -31,7 +32,7 @@ struct Stdout;
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if cfg!(windows) && io::stdout().is_terminal() {
-            // The console refuses bytes that are not UTF-8, which keys and values may have.
+            // The console rejects bytes that are not UTF-8, which keys and values may have.
             let text = String::from_utf8_lossy(bytes);
             return io::stdout().write_all(text.as_bytes()).map(|()| bytes.len());
         }

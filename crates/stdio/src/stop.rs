@@ -1,4 +1,4 @@
-//! Waits until the user or the system asks the program to end.
+//! Waits until the user or the system asks the process to exit.
 
 use std::io;
 #[cfg(unix)]
@@ -15,14 +15,15 @@ use tokio::signal::windows::{self, CtrlBreak, CtrlC, CtrlClose, CtrlShutdown};
 #[cfg(unix)]
 static IS_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
-/// Whether this is the first process of a container, to which the kernel does not apply the default action of a signal.
+/// Whether this is PID 1 in a container, to which the kernel does not apply the default action of a
+/// signal.
 #[must_use]
 pub fn is_first_process() -> bool {
     std::process::id() == 1
 }
 
-/// Lets Ctrl-C and SIGTERM end the first process of a container, until a [`Stop`] catches them. The kernel ends any other
-/// process by itself. The exit code is 128 plus the signal's number.
+/// Lets Ctrl-C and SIGTERM end PID 1 in a container, until a [`Stop`] catches them. The kernel ends
+/// any other process by itself. The exit code is 128 plus the signal's number.
 pub fn end_first_process_on_signal() {
     #[cfg(unix)]
     if is_first_process() {

@@ -1,5 +1,5 @@
-//! The routes about the cluster itself: members, database size, rates, upkeep, hot spots, leases, users and
-//! roles, and the findings of the doctor.
+//! The routes about the cluster itself: members, database size, rates, maintenance, hot spots,
+//! leases, users and roles, and the findings of the doctor.
 
 mod auth;
 mod busy;
@@ -20,5 +20,6 @@ pub(crate) use sampler::sample;
 pub(crate) use traffic::{Traffic, record};
 pub(crate) use upkeep::{compact, defragment, disarm};
 
-/// The most calls that a request has in flight when it reads many leases, users or roles.
+/// The maximum number of RPCs that a request has in flight when it reads many leases, users or
+/// roles.
 const CALLS_MAX: usize = 32;

@@ -1,4 +1,4 @@
-//! The errors that the page receives.
+//! The errors that the web UI receives.
 
 use client::{Code as GrpcCode, EtcdError};
 use hyper::StatusCode;
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The kind of an error, by which the page decides what to do.
+/// The kind of an error, by which the web UI decides what to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Code {
@@ -84,7 +84,7 @@ impl Error {
         error
     }
 
-    /// The error of a call that the cluster did not answer in time.
+    /// The error for an RPC that timed out.
     pub(crate) fn timed_out() -> Self {
         client::Error::DeadlineExceeded { connection: None }.into()
     }

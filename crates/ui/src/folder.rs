@@ -1,4 +1,5 @@
-//! Copies, renames, deletes, exports and imports folders.
+//! Copies, renames, deletes, exports and imports folders. A *folder* is how the web UI shows a key
+//! prefix that ends in a slash.
 //!
 //! A [`Plan`] says what to do. `walk` turns it into batches of keys with an action each. `preview` counts the actions at
 //! one revision, and `apply` walks the plan again to check and to write. A plan holds no keys of the cluster, so a
@@ -27,7 +28,7 @@ pub(crate) use preview::preview;
 const NAMED_MAX: usize = 50;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Tells the page how far a phase of an operation has come.
+/// Reports the progress of an operation's phase to the web UI.
 struct Progress<'a> {
     sink: &'a Sink,
     phase: &'static str,

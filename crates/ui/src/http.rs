@@ -26,12 +26,13 @@ pub(crate) use reply::Sink;
 pub(crate) use routes::App;
 
 const CONNECTIONS_MAX: usize = 128;
-/// The time that a connection has to send the head of its next request.
+/// The timeout for reading the next request's headers.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a failure to accept, such as a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The headers of every response. The page may load only its own files, and no other page may embed it.
+/// The headers of every response. The web UI may load only its own files, and no other page may
+/// embed it.
 const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",

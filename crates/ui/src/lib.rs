@@ -1,10 +1,12 @@
-//! The web page of `etcdctl ui`, and the server on loopback that answers its requests through a client of the cluster.
+//! The web UI of `etcdctl ui`, and the loopback HTTP server that serves its requests through an
+//! etcd client.
 //!
 //! [`Server::bind`] opens the port, [`Server::link`] is the address to open in a browser, and [`Server::run`] serves
 //! it. The server uses only etcd's public API, so it works with any etcd. The README describes the requests.
 //!
-//! A request passes `http`, which checks it and picks its route, and is answered by `keys`, `folder`, [`usage`] or
-//! `cluster`. These read the cluster through `store`. `readable` turns values into text.
+//! A request passes `http`, which checks it and picks its route, and is handled by `keys`,
+//! `folder`, [`usage`] or `cluster`. These read the cluster through `store`. `readable` turns
+//! values into text.
 
 mod cluster;
 mod error;
@@ -33,19 +35,22 @@ use crate::store::Store;
 pub struct Options {
     /// The port on 127.0.0.1; 0 picks a free one.
     pub port: u16,
-    /// Whether the page may change keys, revoke leases, compact, defragment and disarm.
+    /// Whether the web UI may change keys, revoke leases, compact, defragment and disarm.
     pub write: bool,
-    /// Whether it may also change users and roles. This is apart from `write`, because a new user outlasts the page's token.
+    /// Whether it may also change users and roles. This is apart from `write`, because a new user
+    /// outlasts the web UI's token.
     pub manage_users: bool,
-    /// The user of the client's login, token or certificate. With it, the page can list the keys of a user who may read only some.
+    /// The user of the client's password, token or certificate. With it, the web UI can list the
+    /// keys of a user who may read only some.
     pub user: Option<String>,
-    /// The time that the cluster has for each call.
+    /// The timeout for each RPC.
     pub timeout: Duration,
-    /// Receives a sentence about the outcome of each folder operation, which the page misses if it is closed.
+    /// Receives a message about the outcome of each folder operation, which the web UI misses if it
+    /// is closed.
     pub report: fn(&str),
 }
 
-/// The server of the page, with its port open.
+/// The server of the web UI, with its port open.
 pub struct Server {
     listener: TcpListener,
     guard: Guard,
@@ -60,7 +65,7 @@ impl fmt::Debug for Server {
 }
 
 impl Server {
-    /// Opens the port and draws the token.
+    /// Binds the port and generates the token.
     ///
     /// # Errors
     /// The port is in use, or the system has no random numbers.
@@ -70,13 +75,14 @@ impl Server {
         Ok(Self { listener, guard, client, options })
     }
 
-    /// The address of the page. It contains the token, which gives access to the cluster.
+    /// The address of the web UI. It contains the token, which gives access to the cluster.
     #[must_use]
     pub fn link(&self) -> String {
         self.guard.link()
     }
 
-    /// Serves the page until `stop` is ready. A running folder operation then ends after its current transaction.
+    /// Serves the web UI until `stop` is ready. A running folder operation then ends after its
+    /// current transaction.
     pub async fn run(self, stop: impl Future<Output = ()>) {
         let Self { listener, guard, client, options } = self;
         let client = client.with_timeout(options.timeout);

@@ -21,14 +21,15 @@ pub(crate) use span::Span;
 const STREAM_INTERVAL: Duration = Duration::from_micros(2500);
 const STREAM_BURST: Duration = Duration::from_secs(8);
 
-/// The cluster, as the page's user sees it.
+/// The cluster, as the web UI's user sees it.
 pub(crate) struct Store {
     pub(crate) client: Client,
     pub(crate) timeout: Duration,
     pub(crate) user: Option<String>,
     /// False once a server has said that it does not implement `RangeStream`.
     has_range_stream: AtomicBool,
-    /// The time until which the streams opened so far have used up the allowed rate.
+    /// The rate limiter's state: the time up to which the streams opened so far have consumed the
+    /// allowed rate.
     streams_paid_until: Mutex<Instant>,
 }
 
@@ -43,7 +44,7 @@ impl Store {
         }
     }
 
-    /// The cluster's id and current revision, by a read of a key that the user may read.
+    /// The cluster's ID and current revision, by a read of a key that the user may read.
     pub(crate) async fn header(&self, key: &[u8]) -> Result<ResponseHeader> {
         Ok(self.client.get(key).count_only().await?.header.unwrap_or_default())
     }

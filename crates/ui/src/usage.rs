@@ -1,4 +1,4 @@
-//! What fills the database: the largest folders and keys, for the page and for `etcdctl usage`.
+//! Database space usage: the largest prefixes and keys, for the web UI and `etcdctl usage`.
 //!
 //! [`measure`] reads every key with its value, at one revision, and keeps only sums.
 
@@ -25,7 +25,7 @@ pub const DEPTH_MAX: usize = 16;
 /// The most rows of a ranking.
 pub const ROWS_MAX: usize = 1000;
 
-/// The rows of a ranking, unless the page asks for another number.
+/// The rows of a ranking, unless the web UI asks for another number.
 const ROWS: usize = 20;
 
 /// What to measure.
@@ -59,7 +59,7 @@ pub struct Row {
     pub folder: bool,
     /// How many rows of the ranking contain this one.
     pub level: usize,
-    /// The figures of the row.
+    /// The statistics of the row.
     #[serde(flatten)]
     pub sums: Sums,
 }
@@ -75,7 +75,7 @@ impl Row {
 /// The database file of one member.
 #[derive(Clone, Debug, Serialize)]
 pub struct File {
-    /// Where the member answered.
+    /// The member's endpoint.
     pub endpoint: String,
     /// The bytes of the file, which count against the quota.
     pub size: u64,
@@ -99,7 +99,8 @@ pub struct Usage {
     pub total: Sums,
     /// `None` if no member has reported its status.
     pub file: Option<File>,
-    /// The fullest quotas by prefix that concern these keys; `None` if the member has none, or does not give its metrics.
+    /// The fullest per-prefix quotas that concern these keys; `None` if the member has none, or
+    /// does not give its metrics.
     pub quotas: Option<Quotas>,
     /// The folders and keys with the most bytes.
     pub by_bytes: Vec<Row>,
@@ -113,7 +114,8 @@ pub struct Usage {
 /// the number of keys that were read, and the number of all.
 ///
 /// # Errors
-/// A sentence for the user, if the cluster does not answer, denies the keys, or compacts the revision meanwhile.
+/// A message for the user, if the cluster does not respond, denies access to the keys, or compacts
+/// the revision meanwhile.
 pub async fn measure(
     client: &Client,
     timeout: Duration,
@@ -132,7 +134,7 @@ pub(crate) struct UsageRequest {
     limit: Option<usize>,
 }
 
-/// Answers the route `usage`.
+/// Handles the `usage` route.
 pub(crate) async fn stream(store: &Store, request: UsageRequest, sink: &Sink) -> Result<()> {
     let request = Request {
         prefix: request.prefix.0,
@@ -211,7 +213,7 @@ where
     Some(select_ok(calls).await.ok()?.0)
 }
 
-/// The file of the member that answers first.
+/// The file of the member that responds first.
 async fn file(store: &Store) -> Option<File> {
     let ask = |endpoint: String| async move {
         store.client.status(&endpoint).await.map(|status| (endpoint, status))
@@ -227,7 +229,7 @@ async fn file(store: &Store) -> Option<File> {
     })
 }
 
-/// The quotas of the member that answers first, as far as they overlap `spans`.
+/// The quotas of the member that responds first, as far as they overlap `spans`.
 async fn quotas(store: &Store, spans: &[Span], rows: usize) -> Option<Quotas> {
     let ask =
         |endpoint: String| async move { store.client.http(&endpoint, "/metrics", None).await };

@@ -1,4 +1,4 @@
-//! The forms that keys, bytes and ids have in JSON.
+//! The forms that keys, bytes and IDs have in JSON.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize, Serializer};
 /// The most bytes of a key that its display text shows.
 const SHOWN_BYTES_MAX: usize = 1024;
 
-/// Bytes, which travel as base64.
+/// Bytes, serialised as base64.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Base64(pub(crate) Bytes);
@@ -30,7 +30,7 @@ impl Serialize for Base64 {
     }
 }
 
-/// A key, which travels as base64 beside its display text.
+/// A key, serialised as base64 together with its display string.
 #[derive(Clone, Debug)]
 pub(crate) struct Key(pub(crate) Bytes);
 
@@ -43,7 +43,8 @@ impl Serialize for Key {
     }
 }
 
-/// The id of a member, cluster or lease. It travels as hexadecimal text, because JavaScript's numbers have 53 bits.
+/// The ID of a member, cluster or lease. It is serialised as a hexadecimal string, because
+/// JavaScript's numbers have 53 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Id(pub(crate) u64);

@@ -1,6 +1,6 @@
-//! The error of lists of URLs, which is also that of the first members of a cluster.
+//! The error of lists of URLs, which is also that of the initial members of a cluster.
 
-/// Why an initial cluster cannot be used. The texts are etcd's.
+/// Why an initial cluster cannot be used. The messages are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InitialError {
     /// A member has no URL.
@@ -50,10 +50,10 @@ pub enum InitialError {
         /// How the addresses differ, or why a name could not be resolved.
         reason: String,
     },
-    /// Two members would get the same id.
+    /// Two members would get the same ID.
     #[error("member exists with identical ID {0:x}")]
     IdenticalId(u64),
-    /// A member would get the id 0, which raft uses for "none".
+    /// A member would get the ID 0, which Raft uses for "none".
     #[error("cannot use 0 as member id")]
     NoId,
     /// The running cluster has another number of members.

@@ -1,7 +1,7 @@
 //! The type of all URLs in flags, configuration files, members and requests.
 //!
-//! URLs are parsed and written exactly like in Go's `net/url`, with etcd's checks, because all members of a cluster store
-//! them, hash them into ids and compare them as text.
+//! URLs are parsed and written exactly like in Go's `net/url`, with etcd's checks, because all
+//! members of a cluster store them, hash them into IDs and compare them as text.
 
 // Only the types of addresses are needed, not sockets.
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -33,7 +33,7 @@ impl Url {
     /// Reads one URL. Spaces around it are ignored.
     ///
     /// # Errors
-    /// etcd's text, with the URL in it.
+    /// etcd's error message, with the URL in it.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
@@ -152,7 +152,7 @@ impl Url {
     /// Checks a URL to listen on. etcd binds to addresses and to `localhost`, never to a name that has to be looked up.
     ///
     /// # Errors
-    /// etcd's text.
+    /// etcd's error message.
     pub fn check_bindable(&self) -> Result<(), String> {
         let Some((host, _)) = self.host_port() else { return Ok(()) };
         if host == "localhost" || host.parse::<IpAddr>().is_ok() {
@@ -165,7 +165,7 @@ impl Url {
     /// Checks a URL to advertise, which must have a host for others to connect to.
     ///
     /// # Errors
-    /// etcd's text.
+    /// etcd's error message.
     pub fn check_host(&self) -> Result<(), String> {
         match self.host_port() {
             Some(("", _)) => Err(format!("unexpected empty host ({self})")),

@@ -1,4 +1,4 @@
-//! The command `stm`: software transactions, alone or under a lock.
+//! The command `stm`: software transactional memory, alone or under a lock.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! The command `mvcc put`: measures the store and its file alone, without raft and network.
+//! The command `mvcc put`: measures the store and its backend alone, without Raft and network.
 
 use std::fs;
 use std::path::PathBuf;

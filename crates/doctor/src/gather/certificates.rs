@@ -1,7 +1,8 @@
-//! Reads the certificates that ports show.
+//! Reads the certificates that TLS listeners present.
 //!
-//! The handshake is given up as soon as the server has sent them. So this needs no certificate that the port accepts, works
-//! with expired ones, and never has a connection to a server that was not verified.
+//! The handshake is aborted as soon as the server has sent them. So this needs no certificate that
+//! the port accepts, works with expired ones, and never has a connection to a server that was not
+//! verified.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -57,7 +58,7 @@ async fn chain(url: &str, limit: Duration) -> io::Result<Vec<Certificate>> {
     let address = url.trim_start_matches(SCHEME).split('/').next().unwrap_or_default();
     let socket = dial::connect(address, limit).await?;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    // For an address, no name is sent.
+    // No SNI is sent for an IP address.
     let name = ServerName::try_from(host.to_owned());
     let name = name.or_else(|_| socket.peer_addr().map(|peer| peer.ip().into()))?;
     let recorder = Arc::new(Recorder::default());
@@ -84,7 +85,7 @@ async fn chain(url: &str, limit: Duration) -> io::Result<Vec<Certificate>> {
     chain.iter().map(parse).collect()
 }
 
-/// Keeps a server's certificates, and refuses the server.
+/// Keeps a server's certificates, and rejects the server.
 #[derive(Debug, Default)]
 struct Recorder(OnceLock<Vec<Vec<u8>>>);
 

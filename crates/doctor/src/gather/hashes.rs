@@ -1,4 +1,5 @@
-//! Asks the voters and the standbys for the hashes of their keys at one revision. Other learners do not answer this.
+//! Requests the KV hash at one revision from the voters and standbys. Other learners do not serve
+//! `HashKV`.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::facts::{Failure, Hashes, LAG_BOUND, LAG_SECONDS, Member, Observation,
 use crate::text::size;
 use crate::{Check, Options};
 
-/// The least time that a member gets for its hash.
+/// The minimum timeout for `HashKV`.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 pub(super) async fn gather(client: &Client, members: &[Member], options: &Options) -> Hashes {
@@ -47,8 +48,9 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
     Hashes::Asked(ids.zip(answers.into_iter().map(|it| it.map_err(Failure::from))).collect())
 }
 
-/// Whether an answer shows that the revision `asked` is compacted, which a status does not tell. A member then refuses, or repeats
-/// the hash from before its compaction. After a restart it has forgotten that one, and its new hash is not comparable with it.
+/// Whether a response shows that the revision `asked` is compacted, which a status does not tell. A
+/// member then returns an error, or repeats the hash from before its compaction. After a restart it
+/// has forgotten that one, and its new hash is not comparable with it.
 fn shows_compacted(answer: &client::Result<Hash>, asked: i64) -> bool {
     match answer {
         Ok(hash) => revision_to_ask(asked, hash.compact_revision) != asked,
@@ -56,7 +58,8 @@ fn shows_compacted(answer: &client::Result<Hash>, asked: i64) -> bool {
     }
 }
 
-/// Whether a learner answers from its own data, and has `revision`. One that lags must not hold back the comparison of the voters.
+/// Whether a learner serves reads from its own data, and has `revision`. One that lags must not
+/// hold back the comparison of the voters.
 fn is_current_standby(seen: &Observation, revision: i64) -> bool {
     let Ok(metrics) = &seen.last.metrics else { return false };
     let Some(lag) = metrics.value(LAG_SECONDS) else { return false };
@@ -65,7 +68,7 @@ fn is_current_standby(seen: &Observation, revision: i64) -> bool {
         && seen.last.revision() >= revision
 }
 
-/// Asks one member after the other, so that a majority is never busy.
+/// Queries the members sequentially, so that a quorum is never busy hashing.
 async fn ask_in_turn(
     client: &Client,
     asked: &[(u64, &Observation)],

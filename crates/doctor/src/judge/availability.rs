@@ -1,4 +1,4 @@
-//! Whether the members answer, and can serve.
+//! Reachability and availability checks.
 
 use super::{Cluster, Seen, Sheet, command_at, standby};
 use crate::Severity::{Critical, Warning};
@@ -18,7 +18,7 @@ pub(super) fn reachability(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     silent_endpoints(cluster, sheet);
     for member in cluster.members.iter().filter(|member| member.has_started()) {
         match (member.wrong_urls.first(), &member.observation) {
-            // A takeover keeps the ids of the members.
+            // A failover keeps the IDs of the members.
             (Some((url, other)), _) if other.member_id == member.entry.id => sheet.find(
                 Critical,
                 format!("{} has left for another cluster, as in a takeover", member.name()),
@@ -47,7 +47,7 @@ fn silent_endpoints(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let failures = endpoints.iter().filter_map(|it| Some((&it.url, it.identity.as_ref().err()?)));
     let mut silent: Vec<_> = failures.filter(|(_, failure)| !failure.is_denied).collect();
     let is_total = silent.len() == endpoints.len();
-    // A silent member has a finding of its own.
+    // An unreachable member has a finding of its own.
     let address = |url: &'_ str| url.rsplit("://").next().map(str::to_owned);
     silent.retain(|(url, _)| {
         let members = cluster.members.iter().filter(|member| member.observation.is_err());
@@ -74,7 +74,7 @@ fn silent_endpoints(cluster: &Cluster<'_>, sheet: &mut Sheet) {
 
 fn silent_member(cluster: &Cluster<'_>, member: &Member, failure: &Failure, sheet: &mut Sheet) {
     let urls = member.entry.client_urls.join(",");
-    // A learner refuses the read that `endpoint health` makes.
+    // A learner rejects the read that `endpoint health` makes.
     let check = if member.entry.is_learner { "endpoint status" } else { "endpoint health" };
     sheet.find(
         Warning,

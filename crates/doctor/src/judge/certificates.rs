@@ -8,15 +8,15 @@ use super::{Cluster, Sheet};
 use crate::Severity::{Critical, Warning};
 use crate::text::{DAY, date, span};
 
-/// A certificate is reported when it has this little time left. For a short-lived one, which a program renews, the limits
-/// are a quarter and a tenth of its lifetime.
+/// A certificate is reported when it has this little time left. For a short-lived one, which is
+/// rotated automatically, the limits are a quarter and a tenth of its lifetime.
 const WARNING_SECONDS: i64 = 30 * DAY;
 const CRITICAL_SECONDS: i64 = 7 * DAY;
 
-/// Our server reports each certificate that it uses, also its authorities. etcd does not.
+/// Our server reports each certificate that it uses, including CAs. etcd does not.
 const REPORTED: &str = "etcd_tls_certificate_expiration_timestamp_seconds";
 
-/// The certificates by their end and their common name.
+/// The certificates by their expiry and their common name.
 type Uses = BTreeMap<(i64, String), Use>;
 
 /// Where a certificate was seen.
@@ -24,7 +24,8 @@ type Uses = BTreeMap<(i64, String), Use>;
 struct Use {
     /// Known only if a port shows it.
     not_before: Option<i64>,
-    /// Whether it is a member's own. Others may be left over in a bundle, beside their successors.
+    /// Whether it is a member's leaf certificate. Others may be left over in a CA bundle after
+    /// rotation.
     is_own: bool,
     places: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Alarms, damaged pages, and whether the members have the same keys.
+//! Alarms, corrupted pages, and whether the members have the same keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -131,8 +131,8 @@ pub(super) fn hashes(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-/// Members that have applied the same entries must have the same revision. This needs no hashes, but a cluster at rest,
-/// because a status does not read both numbers at the same instant.
+/// Members that have applied the same entries must have the same revision. This needs no hashes,
+/// but an idle cluster, because a status does not read both numbers at the same instant.
 fn revisions_differ(cluster: &Cluster<'_>, sheet: &mut Sheet) -> bool {
     let Some(newest) = cluster.newest() else { return false };
     let index = newest.last.status.raft_applied_index;

@@ -64,7 +64,7 @@ pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-/// Given endpoints at which no member of this cluster answers.
+/// Given endpoints at which no member of this cluster responds.
 fn strangers(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let cluster_id = cluster.facts.cluster_id;
     let answered = || {
@@ -95,7 +95,8 @@ fn strangers(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-/// Compares each voter's list with the newest. A difference must be there at both looks, since a change takes a moment.
+/// Compares each voter's list with the newest. A difference must appear in both samples, since a
+/// change takes a moment.
 fn lists(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let Some(newest) = cluster.newest() else { return };
     for seen in &cluster.seen {
@@ -124,7 +125,7 @@ fn lists(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-/// The list of members that a look has found.
+/// The member list in a sample.
 fn lines(look: &Look) -> Option<BTreeSet<String>> {
     Some(look.list.as_ref()?.as_ref().ok()?.iter().map(member_line).collect())
 }

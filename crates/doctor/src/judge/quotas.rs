@@ -1,4 +1,4 @@
-//! The quotas by prefix, and the members' settings for freeing space.
+//! The per-prefix quotas, and the members' settings for freeing space.
 
 use metrics::Readings;
 use metrics::quotas::{PrefixQuota, Quotas};

@@ -1,5 +1,6 @@
-//! The results of one check. All texts of a report pass through here, and are escaped line by line.
-//! A line break in a member's name would otherwise end a comment in a remedy, and begin a command.
+//! The results of one check. All strings of a report pass through here, and are escaped line by
+//! line. A line break in a member's name would otherwise end a comment in a remedy, and begin a
+//! command.
 
 use gotext::escape;
 
@@ -35,7 +36,7 @@ impl Sheet {
         });
     }
 
-    /// Notes that the check was tried, and could not be completed.
+    /// Records that the check was tried, and could not be completed.
     pub(super) fn fail(&mut self, reason: &str) {
         self.note(reason, false);
     }
@@ -45,7 +46,7 @@ impl Sheet {
         self.fail(&format!("{}: {reason}", member.name()));
     }
 
-    /// Notes that the check was left out, or does not apply. After a failure, that is not known.
+    /// Records that the check was left out, or does not apply. After a failure, that is not known.
     pub(super) fn skip(&mut self, reason: &str) {
         if self.not_checked.iter().all(|note| note.skipped) {
             self.note(reason, true);

@@ -139,7 +139,7 @@ pub(super) fn end_disk_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Opti
 
 /// The steps before NOSPACE of these members can be cleared. Members that free space have none left to gain for one that is down.
 pub(super) fn end_quota_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
-    // The id 0 stands for the whole cluster.
+    // The ID 0 stands for the whole cluster.
     let has_left = |id: &u64| *id != 0 && cluster.members.iter().all(|it| it.entry.id != *id);
     if ids.iter().all(has_left) {
         return vec![LEFT_OVER_ADVICE.to_owned()];
@@ -289,7 +289,8 @@ pub(super) fn compaction(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     );
 }
 
-/// The seconds since the last compaction, or since the start if there was none after it. etcd 3.4 reports only the latter.
+/// The seconds since the last compaction, or since startup if there was none after it. etcd 3.4
+/// reports only the latter.
 fn time_without_compaction(seen: Seen<'_>, uptime: i64, now: i64) -> Option<i64> {
     let metrics = seen.last.metrics.as_ref().ok()?;
     let count =

@@ -1,4 +1,4 @@
-//! Slow disks and links, and what follows from them.
+//! Checks for slow disks and networks, and their effects: leader elections and lag.
 
 use metrics::Tail;
 
@@ -13,7 +13,7 @@ struct Operation {
     slow: f64,
 }
 
-/// A sync is slow once it outlasts the default interval of heartbeats.
+/// An fsync is slow if it exceeds the default heartbeat interval.
 const OPERATIONS: [Operation; 2] = [
     Operation {
         histogram: "etcd_disk_wal_fsync_duration_seconds",
@@ -26,7 +26,7 @@ const OPERATIONS: [Operation; 2] = [
         slow: 0.256,
     },
 ];
-/// An operation that outlasts the default election timeout can cost the leadership.
+/// An operation that exceeds the default election timeout can cause a leader election.
 const STALLED: f64 = 1.024;
 /// A disk is slow if more than one in a hundred operations are, and at least this many.
 const SLOW_OPERATIONS_MIN: u64 = 5;
@@ -85,7 +85,8 @@ fn dropped_log_lines(seen: Seen<'_>, sheet: &mut Sheet) {
     );
 }
 
-/// Judges the observation, and then all the time since the start, in which a recent slowdown would be lost.
+/// Checks the observation window first, and then the whole uptime, which would mask a recent
+/// slowdown.
 fn slowness(
     seen: Seen<'_>,
     operation: &Operation,
@@ -108,7 +109,7 @@ fn slowness(
     ];
     cases.into_iter().find_map(|(severity, bound, tail, when)| {
         let Tail { above, all } = tail?;
-        // An observation has room for few stalls.
+        // Only a few stalls fit into the observation window.
         let least = if severity == Critical { 2 } else { SLOW_OPERATIONS_MIN };
         let evidence =
             format!("{above} of {all} {name} {when} took more than {:.0} ms", bound * 1e3);
@@ -156,7 +157,7 @@ pub(super) fn network(cluster: &Cluster<'_>, sheet: &mut Sheet) {
 
 pub(super) fn elections(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let evidence = cluster.seen.iter().filter_map(|seen| {
-        // The first leader after a start counts as a change.
+        // The first leader after startup counts as a change.
         let changes =
             seen.number("etcd_server_leader_changes_seen_total", sheet)?.saturating_sub(1);
         if changes < LEADER_CHANGES_MIN {

@@ -1,4 +1,4 @@
-//! How far the standbys are behind, and whether they have taken over.
+//! Checks the standbys' replication lag, and detects a failover.
 
 use cluster::standby::Shortage;
 
@@ -12,7 +12,7 @@ const REVISIONS: &str = "etcd_server_standby_lag_revisions";
 /// The first advice wherever two clusters are found, since the one that was examined may be the outdated one.
 pub(super) const AFTER_TAKEOVER: &str = "# After a takeover, the former standbys have the live data. Change nothing before you have asked them with etcdctl standby status; see docs/tasks/standby.md.";
 
-/// Reports the members that have learned of a takeover from their cluster.
+/// Reports the members that have learned of a failover from their cluster.
 pub(super) fn successor(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let knowing =
         cluster.seen.iter().filter(|it| it.last.metrics.as_ref().is_ok_and(knows_successor));
@@ -34,7 +34,8 @@ pub(super) fn successor(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-/// Reports the loss of the first site: only standbys answer, and none of them is current. Returns whether that is so.
+/// Reports the loss of the primary site: only standbys respond, and none of them is current.
+/// Returns whether that is so.
 pub(super) fn lost_site(cluster: &Cluster<'_>, sheet: &mut Sheet) -> bool {
     let is_cut_off = |seen: &Seen<'_>| {
         is_standby(seen.member) == Some(true)

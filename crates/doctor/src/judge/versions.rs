@@ -44,7 +44,8 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
     let Some(metrics) = newest.metrics(sheet) else { return };
     let Some(version) = metrics.texts("etcd_cluster_version", "cluster_version").next() else {
-        // If etcd 3.5 or 3.6 has joined by a snapshot, it lacks this metric until it restarts. It cannot hold a version.
+        // If etcd 3.5 or 3.6 has joined by a snapshot, it lacks this metric until it restarts. It
+        // cannot pin the cluster version.
         if metrics.is_quorate() != Some(false) {
             sheet.fail_for(newest.member, "it reports no version of the cluster");
         }
@@ -62,7 +63,7 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-/// Judges the members' releases by what the cluster is seen to do.
+/// Checks the members' releases by what the cluster is seen to do.
 fn safety(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let mut met = Vec::new();
     match &cluster.facts.users {

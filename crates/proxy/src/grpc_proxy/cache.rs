@@ -1,4 +1,4 @@
-//! Recent responses to ranges, from which serializable reads are answered.
+//! A cache of recent range responses, which serves serializable reads.
 //!
 //! DIFF(etcd): a response is only used for the token that it was read with, and only for [`AGE_MAX`]. etcd's proxy
 //! gives it to every user, and keeps it until the key is written through the same proxy.
@@ -13,8 +13,8 @@ use bytes::Bytes;
 
 use super::key_range::KeyRange;
 
-/// How long a response is used after it has arrived. So long, a change of keys or permissions that bypasses this proxy can go
-/// unnoticed.
+/// The TTL of a cached response. A change to keys or permissions that bypasses this proxy can go
+/// unnoticed for this long.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(1);
 /// How long an entry waits for a response, whose read may have been cancelled.
 const RESERVATION_MAX: Duration = Duration::from_secs(10);

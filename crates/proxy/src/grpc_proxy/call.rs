@@ -25,7 +25,7 @@ use super::payload_log;
 pub(super) const NOT_READING: Status =
     Status::fixed(Code::Unavailable, "grpc-proxy: the client does not read its responses");
 
-/// The size after which no further requests are taken in one go.
+/// The maximum size of a batch of requests.
 const BATCH_BYTES: usize = 16 << 10;
 /// The largest response that is compressed for a client that names gzip. All clients wait meanwhile.
 // DIFF(etcd): etcd's proxy compresses responses of any size.
@@ -99,7 +99,8 @@ impl Call {
     /// Waits for requests of a stream, and takes those that have arrived. Returns none after the last. If the future is
     /// dropped, no request is lost.
     pub(super) async fn requests(&self) -> Result<Vec<Bytes>, Status> {
-        // A few compressed bytes can be much work, so other calls have a turn between two batches.
+        // A few compressed bytes can take a lot of CPU time, so yield to other RPCs between
+        // batches.
         if self.was_batch_full.take() {
             tokio::task::yield_now().await;
         }

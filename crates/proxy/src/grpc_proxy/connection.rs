@@ -1,5 +1,5 @@
-//! The task of a client's HTTP/2 connection. It owns the socket and starts a task for each request. What these tasks
-//! queue in one pass of the scheduler leaves in one write.
+//! The task of a client's HTTP/2 connection. It owns the socket and starts a task for each request.
+//! What these tasks queue in one pass of the scheduler is coalesced into one write.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -25,7 +25,8 @@ use super::{Proxy, pages, service};
 
 const READ_BYTES: usize = 32 << 10;
 const WRITE_SLICES: usize = 32;
-/// After writing this many bytes, a connection lets the members' sockets be read, which may have events for it.
+/// After writing this many bytes, a connection yields, so that the runtime can read the members'
+/// sockets, which may have events for it.
 const TURN_BYTES_MAX: usize = 256 << 10;
 
 /// Serves a connection until it ends. `first` is what was read from it already.
@@ -150,7 +151,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         self.proxy.memory.enforce();
     }
 
-    /// Starts the task that answers a request.
+    /// Starts the task that handles a request.
     fn spawn(&self, stream: StreamId, headers: &HeaderList, is_call: bool) -> AbortHandle {
         let proxy = Rc::clone(self.proxy);
         let exchange = Exchange::new(&self.exchanges, stream);
@@ -184,7 +185,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     }
 }
 
-/// Whether a request is for a page. One for the path of a method is not, so that a wrong content type is reported.
+/// Whether a request is plain HTTP. A request for a gRPC method's path is not, so that a wrong
+/// content type is reported.
 fn is_for_page(headers: &HeaderList) -> bool {
     !is_grpc(headers) && lookup(headers.path()).is_err()
 }

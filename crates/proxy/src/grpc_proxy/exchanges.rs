@@ -21,21 +21,23 @@ use super::memory::Memory;
 
 /// The largest request message (grpc-go's default).
 const MESSAGE_MAX: usize = 4 << 20;
-/// The most open requests of a connection.
+/// The maximum number of in-flight requests per connection.
 const OPEN_MAX: usize = 1 << 15;
-/// The most bytes of request headers. A token must not be long enough to break a connection to a member.
+/// The maximum bytes of request headers. A token must not be long enough to break a connection to a
+/// member.
 const HEADERS_MAX: u32 = 16 << 10;
-/// The most bytes that a connection's requests may hold. A request that exceeds it is ended.
+/// The maximum bytes that a connection's requests may hold. A request that exceeds it is aborted.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
-/// The most bytes for the decoded and copied forms of a connection's reads and writes. Further ones wait.
+/// The maximum bytes for the decoded and copied forms of a connection's reads and writes. Further
+/// ones wait.
 const COPY_BYTES_MAX: usize = 64 << 20;
 /// A read or write that needs less than this for its copies does not wait. The other limits bound these.
 const COPY_BYTES_FREE: usize = 16 << 10;
-/// While a stream has this many unsent bytes, it gets no more.
+/// The per-stream backpressure threshold, in unsent bytes.
 const STREAM_UNSENT_MAX: usize = 64 << 10;
 /// While an [`Account`] and those before it have this many unsent bytes, its streams get no more and its new calls wait.
 const UNSENT_PAUSE: usize = 32 << 20;
-/// While they have this many, the responses to reads are dropped, and are asked for again later.
+/// While they have this many, the responses to reads are dropped, and the reads are retried later.
 const UNSENT_KEPT: usize = 128 << 20;
 /// While a connection has this many unsent bytes besides those of large reads, its other calls fail when their responses arrive.
 const UNSENT_MAX: usize = 256 << 20;
@@ -43,7 +45,7 @@ const UNSENT_MAX: usize = 256 << 20;
 /// The memory that a read may take while its response begins to arrive. A connection's reads have at most [`UNSENT_KEPT`] of it.
 const READ_BYTES: usize = 64 << 10;
 
-/// Why a request that exceeds [`REQUEST_BYTES_MAX`] is refused.
+/// Why a request that exceeds [`REQUEST_BYTES_MAX`] is rejected.
 const TOO_MUCH_MEMORY: &str = "grpc-proxy: the requests of this connection hold too much memory";
 
 /// The open requests of a connection.
@@ -57,7 +59,8 @@ pub(super) struct Exchanges {
     /// The connection's task; `None` if it is awake.
     writer: Option<Waker>,
     has_responded: bool,
-    /// For small reads and for large ones that are repeated. Each has a permit for each byte that is expected.
+    /// For small reads and for large ones that are retried. Each has a permit for each byte that is
+    /// expected.
     repeats: [Arc<Semaphore>; 2],
     /// Has a permit for each [`READ_BYTES`].
     reads: Arc<Semaphore>,
@@ -66,7 +69,7 @@ pub(super) struct Exchanges {
     memory: Rc<Memory>,
 }
 
-/// How a request can be told that it is ended.
+/// How an abort is signalled to the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ending {
     /// It is not a gRPC call.
@@ -211,8 +214,9 @@ impl Exchanges {
         all.filter(|(_, _, bytes)| *bytes > 0)
     }
 
-    /// Ends a request because requests hold too much memory, and returns its aborted task. `ResourceExhausted` is only
-    /// for a request that cannot have taken effect. Others get `Unavailable`, after which clients do not retry a put.
+    /// Aborts a request because requests hold too much memory, and returns its aborted task.
+    /// `ResourceExhausted` is only for a request that cannot have taken effect. Others get
+    /// `Unavailable`, after which clients do not retry a put.
     pub(super) fn end(&mut self, stream: StreamId, cause: &'static str) -> Option<AbortHandle> {
         let request = self.remove(stream)?;
         if request.ending == Ending::Reset {
@@ -233,7 +237,7 @@ impl Exchanges {
         }
     }
 
-    /// Ends the task of a request, which cancels what it has asked of a member.
+    /// Aborts a request's task, which cancels its upstream request.
     pub(super) fn cancel(&mut self, stream: StreamId) {
         if let Some(request) = self.remove(stream) {
             request.task.abort();
@@ -244,7 +248,8 @@ impl Exchanges {
         self.requests.values().for_each(|request| request.task.abort());
     }
 
-    /// Wakes the tasks that have room again. `writer` is woken when there is new output.
+    /// Wakes the tasks whose streams are writable again. `writer` is woken when there is new
+    /// output.
     pub(super) fn after_write(&mut self, writer: &Waker) {
         let unblocked = self.blocked.extract_if(|stream, _| has_capacity(&self.http2, *stream));
         unblocked.for_each(|(_, task)| task.wake());
@@ -316,7 +321,7 @@ impl Exchange {
         Self { all: Rc::clone(all), stream, has_sent_headers: Cell::new(false) }
     }
 
-    /// Takes the next message of the call with this head; `None` after the last.
+    /// Takes the next message of the RPC with these headers; `None` after the last.
     pub(super) fn poll_message(
         &self,
         head: &Head,
@@ -325,7 +330,8 @@ impl Exchange {
         let frame = {
             let mut all = self.all.borrow_mut();
             if all.memory.is_freeing() {
-                // A message may unpack to much more, so the memory of ended requests must be free first.
+                // A message may decompress to much more, so the memory of aborted requests must be
+                // free first.
                 waker.wake_by_ref();
                 return Poll::Pending;
             }
@@ -396,8 +402,9 @@ impl Exchange {
         .await;
     }
 
-    /// Gets the response to a request that changes nothing. Only the response shows its size, so the request needs only
-    /// [`READ_BYTES`]. If the connection has no room for the response, it is dropped, and `ask` is called again when there is room.
+    /// Gets the response to a read-only request. Only the response shows its size, so the request
+    /// needs only [`READ_BYTES`]. If the connection has no capacity for the response, it is
+    /// dropped, and `ask` is called again when there is capacity.
     pub(super) async fn read(
         &self,
         ask: impl AsyncFn() -> Result<Bytes, Status>,
@@ -440,7 +447,7 @@ impl Exchange {
         self.unwritten(Account::Calls) >= UNSENT_MAX
     }
 
-    /// Queues gRPC frames for the call with this head.
+    /// Queues gRPC frames for the RPC with these headers.
     pub(super) fn send_frames(&self, head: &Head, frames: Vec<u8>) {
         let is_first = !self.has_sent_headers.replace(true);
         if is_first && let Some(request) = self.all.borrow_mut().requests.get_mut(&self.stream) {
@@ -451,7 +458,7 @@ impl Exchange {
                 let fields = head_fields(head.proto_subtype, head.allows_gzip);
                 http2.send_headers(self.stream, 200, fields, false);
             }
-            // Copying a short piece into the output is cheaper than queueing it.
+            // Copying a short chunk into the output is cheaper than queueing it.
             if frames.len() < 4096 {
                 http2.send_data(self.stream, &frames, false);
             } else {
@@ -460,7 +467,7 @@ impl Exchange {
         });
     }
 
-    /// Ends the response to the call with this head.
+    /// Ends the response to the RPC with these headers.
     pub(super) fn send_status(&self, head: &Head, status: &Status) {
         let content_type = (!self.has_sent_headers.get()).then(|| content_type(head.proto_subtype));
         self.send(|http2| send_status(http2, self.stream, content_type, status));

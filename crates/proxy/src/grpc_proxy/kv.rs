@@ -141,7 +141,8 @@ impl Kv {
         3 * names * (request.len() + 2 * ops * self.prefix_bytes) + ops * OP_BYTES
     }
 
-    /// Forgets what a successful call of another service may have deleted or forbidden.
+    /// Invalidates cached state that a successful RPC to another service may have deleted or
+    /// forbidden.
     pub(super) fn after_call(&self, rpc: Rpc) {
         if matches!(
             rpc,

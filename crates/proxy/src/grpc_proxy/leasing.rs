@@ -1,4 +1,5 @@
-//! `--experimental-leasing-prefix`: the proxy takes leases on the keys that it reads, and answers further reads itself.
+//! `--experimental-leasing-prefix`: the proxy takes leases on the keys that it reads, and serves
+//! further reads locally.
 //!
 //! Leased keys are shared by all clients without a permission check, so leasing is suspended while authentication is on.
 
@@ -52,7 +53,7 @@ impl KeyLeases {
     }
 }
 
-/// Whether a member has refused a read without a token because authentication is on.
+/// Whether a member has rejected a read without a token because authentication is on.
 pub(super) fn needs_user(error: &client::Error) -> bool {
     error.is(Error::UserEmpty) || error.is(Error::PermissionDenied)
 }

@@ -19,11 +19,11 @@ use tracing::{info, warn};
 
 use crate::{discover, flags};
 
-/// The pause before a call or a stream that failed is tried again.
+/// The delay before a failed RPC or stream is retried.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// How often a call is sent at most. Clients add their own retries.
+/// The maximum number of attempts per RPC. Clients add their own retries.
 const ATTEMPTS_MAX: u32 = 20;
-/// The longest pause between two attempts to connect to a member.
+/// The maximum reconnect backoff.
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The least time between pings, as in grpc-go. Members disconnect clients that ping too often.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -41,8 +41,8 @@ pub(super) struct Caller {
     pub(super) requires_leader: bool,
 }
 
-/// Two connections to each member. Streams have their own, so that they can't use up the flow-control window or the
-/// member's limit on streams for unary calls.
+/// Two connections to each member. Streams have their own, so that they can't use up the
+/// flow-control window or the member's limit on streams for unary RPCs.
 pub(super) struct Members {
     calls: Client,
     streams: Client,
@@ -80,7 +80,7 @@ impl Members {
         self.revision.set(self.revision.get().max(header.revision));
     }
 
-    /// Notes the revision of a response to any unary call, whose first field is its header.
+    /// Records the revision of a response to any unary RPC, whose first field is its header.
     pub(super) fn on_response(&self, response: &[u8]) {
         if let Ok(Some(Field { number: 1, value: Value::Bytes(header) })) =
             Reader::new(response).next_field()
@@ -90,7 +90,7 @@ impl Members {
         }
     }
 
-    /// The client for unary calls. It has the namespace, and no token.
+    /// The client for unary RPCs. It has the namespace, and no token.
     pub(super) fn client(&self) -> &Client {
         &self.calls
     }
@@ -157,7 +157,8 @@ async fn sync_endpoints(calls: Client, streams: Client, interval: Duration) {
     sync_regularly(interval, sync).await;
 }
 
-/// An update that fails, for example during an election, is repeated without waiting for a whole interval.
+/// An update that fails, for example during an election, is retried without waiting for a whole
+/// interval.
 async fn sync_regularly(interval: Duration, sync: impl AsyncFn() -> client::Result<()>) {
     loop {
         sleep(interval).await;

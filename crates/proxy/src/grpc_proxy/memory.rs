@@ -11,12 +11,13 @@ use tokio::task::AbortHandle;
 
 use super::exchanges::Exchanges;
 
-/// The most bytes that all requests may hold. Beyond it, some of them are ended.
+/// The memory limit for all requests. Beyond it, the proxy sheds load by aborting some.
 // DIFF(etcd): etcd's proxy has no such limit.
 const REQUEST_BYTES_MAX: usize = 512 << 20;
-/// The most bytes for decoded and copied reads and writes, of all connections. Further ones wait.
+/// The maximum bytes for decoded and copied reads and writes, of all connections. Further ones
+/// wait.
 const COPY_BYTES_MAX: usize = 128 << 20;
-/// A request that holds less than this is ended only if ending all larger ones is not enough.
+/// A request that holds less than this is aborted only if aborting all larger ones is not enough.
 const SMALL_BYTES: usize = 64 << 10;
 
 /// What the connections of a proxy hold for requests.
@@ -33,7 +34,7 @@ pub(super) struct Memory {
     pub(super) copies: Arc<Semaphore>,
 }
 
-/// The order in which requests are ended.
+/// The order in which requests are aborted.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     /// The oldest comes first, because an ordinary request does not hold much memory for long.
@@ -78,13 +79,13 @@ impl Memory {
         self.last_number.replace(self.last_number.get() + 1)
     }
 
-    /// Whether requests were ended whose tasks still hold their memory.
+    /// Whether the tasks of aborted requests still hold memory.
     pub(super) fn is_freeing(&self) -> bool {
         self.last_ended.borrow().as_ref().is_some_and(|task| !task.is_finished())
     }
 
-    /// Ends requests if they hold too much. It frees an eighth more than necessary, because it looks at all requests.
-    /// No connection may be borrowed.
+    /// Aborts requests if the memory limit is exceeded. It frees an eighth more than necessary,
+    /// because it looks at all requests. No connection may be borrowed.
     pub(super) fn enforce(&self) {
         if self.bytes.get() <= self.bytes_max {
             return;

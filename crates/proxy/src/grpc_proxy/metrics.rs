@@ -70,7 +70,7 @@ impl Metrics {
         }
     }
 
-    /// Adds the metric with the end of each certificate's validity.
+    /// Adds the certificate expiry metric.
     pub(super) fn show_expiry(&self, certificates: tls::InUse) {
         let collector = ExpiryCollector::new(certificates);
         self.registry.register(Box::new(collector)).expect("a unique name");

@@ -1,6 +1,7 @@
-//! The HTTP pages: metrics and health, of the cluster and of the proxy.
+//! The HTTP endpoints: metrics and health, of the cluster and of the proxy.
 //!
-//! DIFF(etcd): they are served over HTTP/2 on every port, and a member that asks for a user counts as healthy.
+//! DIFF(etcd): they are served over HTTP/2 on every port, and a member that requires authentication
+//! counts as healthy.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use super::members::{Caller, Members};
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4";
 
-/// The key that health checks read and watch, and their time limits, as in etcd.
+/// The key that health checks read and watch, and their timeouts, as in etcd.
 const PROBE_KEY: &str = "a";
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -76,8 +77,8 @@ async fn check_read(members: &Members) -> Result<(), String> {
     }
 }
 
-/// Checks the connections for calls and those for streams. The thread that answers this also serves gRPC, so the proxy
-/// need not call itself.
+/// Checks the connections for calls and those for streams. The thread that handles this also serves
+/// gRPC, so the proxy need not call itself.
 async fn check_read_and_watch(members: &Members) -> Result<(), String> {
     check_read(members).await?;
     let create = WatchCreateRequest { key: PROBE_KEY.into(), ..WatchCreateRequest::default() };
@@ -89,7 +90,7 @@ async fn check_read_and_watch(members: &Members) -> Result<(), String> {
     }
 }
 
-/// The metrics of the first member that answers.
+/// The metrics of the first member that responds.
 async fn member_metrics(members: &Members) -> Response<Bytes> {
     let endpoints = members.client().endpoints();
     let hurried = members.client().with_timeout(SCRAPE_TIMEOUT);

@@ -21,14 +21,14 @@ use crate::listen::Listener;
 
 /// How long a client may take to send its first bytes (grpc-go's value).
 const GREETING_TIMEOUT: Duration = Duration::from_secs(120);
-/// The largest head of an HTTP/1 request in bytes.
+/// The maximum size of HTTP/1 request headers, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone)]
 pub(super) struct Port {
     pub(super) proxy: Rc<Proxy>,
     pub(super) acceptor: Option<Acceptor>,
-    /// If not, the port serves only the pages.
+    /// If not, the port serves only the HTTP endpoints.
     pub(super) serves_grpc: bool,
 }
 

@@ -106,7 +106,8 @@ fn self_signed(input: &Input) -> Result<Options, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Members take a common name for a user, so every client without a token would get that user's permissions.
+/// Members treat a certificate's CN as the user name, so every client without a token would get
+/// that user's permissions.
 fn refuse_common_name(options: &Options, path: &Path) -> Result<(), String> {
     let shown = path.display();
     let text = options.read_file(path).map_err(|error| error.to_string())?;

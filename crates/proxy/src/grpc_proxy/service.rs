@@ -13,7 +13,7 @@ use grpc::server::{deadline_error, deadline_grace, is_context_error, may_write};
 use super::call::{Call, decode, encode};
 use super::{Proxy, streams, watch};
 
-/// How long a unary call without a deadline waits while no member is reachable.
+/// How long a unary RPC without a deadline waits while no member is reachable.
 const OUTAGE_WAIT: Duration = Duration::from_secs(10);
 /// The part of a token that does not count as memory of its request. The limit on calls bounds it.
 const TOKEN_BYTES_FREE: usize = 1024;
@@ -89,7 +89,8 @@ async fn unary(proxy: &Proxy, call: &Call) -> Result<Bytes, Status> {
 /// Changes the code of an upstream failure after which the client would retry a write that may have taken effect. For example, a
 /// load balancer in front of the member may reset the stream with CANCEL.
 fn status_for_client(rpc: Rpc, status: Status) -> Status {
-    // The proxy sends no deadline, so a member answers this only if it has found no leader to propose the write to.
+    // The proxy sends no deadline, so a member returns this only if it has found no leader to
+    // propose the write to.
     let is_unproposed = status == Error::ContextDeadlineExceeded.into();
     if may_write(rpc) && is_context_error(status.code) && !is_unproposed {
         return Status { code: Code::Unavailable, ..status };

@@ -20,17 +20,17 @@ use super::call::{Call, NOT_READING, decode, encode};
 use super::exchanges::Charge;
 use super::members::{Members, RETRY_PAUSE};
 
-/// The memory of a renewal until it is answered. It counts as part of its stream's request.
+/// The memory of a keep-alive until it is answered. It counts as part of its stream's request.
 const RENEWAL_BYTES: usize = 128;
-/// While the unanswered renewals of a stream have this much memory, its further ones wait.
+/// While the unanswered keep-alives of a stream have this much memory, its further ones wait.
 const RENEWALS_BYTES_MAX: usize = 8 << 20;
 /// The most snapshots that are sent at a time. Each has its own connection to a member, with megabytes of buffers.
 const SNAPSHOTS_MAX: usize = 16;
 /// How long the client of a snapshot may read nothing.
 const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
-/// An observer's stream that lasts this long was not refused at once.
+/// An observer's stream that lasts this long was not rejected at once.
 const OBSERVED_MIN: Duration = Duration::from_secs(1);
-/// The longest that a refusal takes. A member gives up on a request after 7 seconds by default.
+/// The longest that a rejection takes. A member gives up on a request after 7 seconds by default.
 const REFUSAL_MAX: Duration = Duration::from_secs(10);
 
 /// Decides whether a stream that a member has ended continues at another.
@@ -59,7 +59,8 @@ pub(super) async fn next_response(stream: &mut Stream) -> Result<Bytes, Status> 
 
 /// Forwards keep-alives as they come. Those that a member has left unanswered are sent to the next.
 ///
-/// Responses do not wait for the client, because unread ones would hold up the other streams to that member. Requests do.
+/// Backpressure applies to requests but not to responses, because unread responses would block the
+/// other streams to that member.
 pub(super) async fn keep_alive(members: &Members, call: &Call) -> Result<(), Status> {
     let relay = members.for_streams(&call.caller);
     let mut failover = Failover { members, refusals: 0 };
@@ -124,11 +125,12 @@ async fn requests_when_writable(call: &Call) -> Result<Vec<Bytes>, Status> {
     call.requests().await
 }
 
-/// Forwards the proclamations of an election. It does not wait for the client, because unread responses would hold up
-/// the other streams to that member.
+/// Forwards the proclamations of an election. It does not wait for the client, because unread
+/// responses would block the other streams to that member.
 ///
-/// A member ends this stream with OK after any error: when it refuses the client, but also when it stops. So the stream
-/// is opened again only if it had been working, and otherwise ends as it did at the member.
+/// A member ends this stream with OK after any error: when it rejects the client, but also when it
+/// stops. So the stream is opened again only if it had been working, and otherwise ends as it did
+/// at the member.
 pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status> {
     let relay = members.for_streams(&call.caller);
     let request = call.request().await?;
@@ -171,8 +173,9 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
     }
 }
 
-/// Whether an observer's stream without news has worked. An election without a leader has no responses, but neither has
-/// a slow refusal. So a silence that a refusal can explain does not count if the stream before `was_ended`, too.
+/// Whether an observer's stream without updates has worked. An election without a leader has no
+/// responses, but neither has a slow refusal. So a silence that a rejection can explain does not
+/// count if the stream before `was_ended`, too.
 fn has_lasted(time: Duration, has_answered: bool, was_ended: bool) -> bool {
     time >= if has_answered || !was_ended { OBSERVED_MIN } else { REFUSAL_MAX }
 }

@@ -1,13 +1,14 @@
-//! Serves the watch streams of clients from watches that they share.
+//! Serves client watch streams by coalescing their watchers onto shared upstream watches.
 //!
 //! ```text
 //! member -> upstream (a task) -> Feed: a log of recent events -> Watcher: a cursor -> the client's stream (a task)
 //! ```
 //!
-//! A feed has every event of its key range between two revisions. A watcher is only the next revision that its client
-//! needs, and can read from any feed that reaches back to it. So no event is missed or repeated when a watcher changes
-//! feeds, or a feed changes members. A watcher that no feed reaches back to starts a new one, and returns to the shared
-//! one when it has caught up. Events are encoded for a client only as fast as it reads.
+//! A *feed* is one upstream watch, and buffers every event of its key range between two revisions.
+//! A watcher is only the next revision that its client needs, and can read from any feed that
+//! reaches back to it. So no event is missed or repeated when a watcher changes feeds, or a feed
+//! changes members. A watcher that no feed reaches back to starts a new one, and returns to the
+//! shared one when it has caught up. Events are encoded for a client only as fast as it reads.
 //!
 //! Feeds are shared between users. Before a watcher is created, a member confirms that its own token may read the range.
 
@@ -42,7 +43,7 @@ use watcher::Watcher;
 
 pub(super) use hub::Hub;
 
-/// The id in a response that is not for a single watcher.
+/// The ID in a response that is not for a single watcher.
 const NO_WATCHER: i64 = -1;
 /// The most watchers of a stream.
 const WATCHERS_MAX: usize = 1 << 20;
@@ -93,7 +94,7 @@ struct Stream<'a> {
 }
 
 impl Stream<'_> {
-    /// Lets the watchers that have news send one response each, in turn.
+    /// Lets each watcher with pending updates send one response, round robin.
     async fn deliver(&self) -> Result<(), Status> {
         loop {
             self.inbox.wait().await;
@@ -225,9 +226,10 @@ impl Stream<'_> {
         }
     }
 
-    /// Answers progress requests. Those that wait together share a revision, and hold up no other request.
+    /// Responds to progress requests. Those that wait together share a revision, and block no other
+    /// request.
     ///
-    /// DIFF(etcd): etcd's proxy ignores progress requests, ids that clients choose, and `fragment`.
+    /// DIFF(etcd): etcd's proxy ignores progress requests, IDs that clients choose, and `fragment`.
     async fn report_progress(&self) -> Result<(), Status> {
         loop {
             self.progress_requested.notified().await;
@@ -243,9 +245,10 @@ impl Stream<'_> {
         }
     }
 
-    /// Brings all watchers to one revision, and returns the header that names it. No watcher may be ahead of that revision,
-    /// since clients resume from there and would get events twice. So later events are held back, but only for a while, because
-    /// a member may be frozen. If a watcher has gone ahead after that, the next attempt holds them back for longer.
+    /// Brings all watchers to one revision, and returns the header that names it. No watcher may be
+    /// ahead of that revision, since clients resume from there and would get events twice. So later
+    /// events are held back, but only for a while, because a member may be hung. If a watcher has
+    /// gone ahead after that, the next attempt holds them back for longer.
     async fn align(&self) -> Option<ResponseHeader> {
         let mut hold = HOLD_MIN;
         loop {

@@ -1,4 +1,4 @@
-//! Collects the hot spots of all members that answer.
+//! Collects the hot spots of all members that respond.
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ pub(crate) async fn busy(store: &Store, overview: &Overview) -> Value {
     json!({ "members": join_all(members).await })
 }
 
-/// Returns the member's hot spots; `None` if it has no such page.
+/// Returns the member's hot spots; `None` if it has no such endpoint.
 async fn ask(store: &Store, member: &Member) -> Result<Option<Value>, String> {
     let status = member.status.as_ref().ok_or_else(|| member.error.clone().unwrap_or_default())?;
     let response = Box::pin(store.client.http(&status.endpoint, "/debug/busy", None)).await;

@@ -1,4 +1,4 @@
-//! Runs the checks of `etcdctl doctor` for the page.
+//! Runs the checks of `etcdctl doctor` for the web UI.
 
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;

@@ -46,8 +46,8 @@ impl Growth {
         self.0.iter().copied().collect()
     }
 
-    /// Fits a line to the bytes in use. The file grows only once they have filled its free pages, and a
-    /// defragmentation, which shrinks the file, does not disturb them.
+    /// Runs a linear regression on the bytes in use. The file grows only once they have filled its
+    /// free pages, and a defragmentation, which shrinks the file, does not disturb them.
     pub(super) fn forecast(&self, quota: Option<i64>) -> Option<Forecast> {
         let first = self.0.front()?;
         let last = self.0.back()?;

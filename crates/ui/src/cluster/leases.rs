@@ -1,4 +1,4 @@
-//! Lists the leases with the time that they have left, and revokes one.
+//! Lists the leases with their remaining TTL, and revokes one.
 
 use client::EtcdError;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};

@@ -1,4 +1,4 @@
-//! The state of the cluster at the last sample, as the page receives it.
+//! The state of the cluster at the last sample, as the web UI receives it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -120,8 +120,8 @@ pub(super) struct Alarm {
 }
 
 impl Alarm {
-    /// Reads an error of a status, such as `memberID:12 alarm:NOSPACE`. The call `Alarm` is not used, because even a
-    /// listing appends an entry to the cluster's log.
+    /// Reads an error of a status, such as `memberID:12 alarm:NOSPACE`. The `Alarm` RPC is not
+    /// used, because even a listing appends an entry to the Raft log.
     fn parse(error: &str) -> Option<Self> {
         let word = |name| Some(error.split_once(name)?.1.split_whitespace().next()?.to_owned());
         let member = word("memberID:").and_then(|id| id.parse().ok()).unwrap_or(0);

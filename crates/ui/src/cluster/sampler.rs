@@ -1,4 +1,4 @@
-//! Asks the members for their status in the background, so that a dead member never delays the page.
+//! Polls the members' status in the background, so that a dead member never delays the web UI.
 
 mod calls;
 
@@ -43,7 +43,7 @@ pub(crate) async fn sample(
     }
 }
 
-/// The answer or the error of each endpoint.
+/// The response or the error of each endpoint.
 type Answers = BTreeMap<String, Result<Status, Error>>;
 
 struct Sampler {
@@ -51,7 +51,8 @@ struct Sampler {
     calls: Calls<StatusResponse>,
     /// The last list of members that could be read.
     members: Vec<client::cluster::Member>,
-    /// The endpoint at which each member last answered. Behind a tunnel, it is not the one that the member advertises.
+    /// The endpoint at which each member last responded. Behind a tunnel, it is not the one that
+    /// the member advertises.
     endpoints: BTreeMap<Id, String>,
     growth: Growth,
 }

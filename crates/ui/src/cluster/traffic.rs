@@ -38,7 +38,7 @@ pub(crate) struct Traffic {
     quorate: Vec<Id>,
 }
 
-/// The figures of one interval. Each is `None` if no member has reported it.
+/// The statistics of one interval. Each is `None` if no member has reported it.
 #[derive(Debug, PartialEq, Serialize)]
 struct Point {
     time: i64,
@@ -83,7 +83,7 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
             if traffic.points.len() == POINTS_MAX {
                 traffic.points.pop_front();
             }
-            // Later points without figures stay, as gaps in the charts.
+            // Later points without statistics stay, as gaps in the charts.
             if !rates.is_empty() || !traffic.points.is_empty() {
                 traffic.points.push_back(Point::new(Timestamp::now().as_second(), &rates));
             }

@@ -12,7 +12,7 @@ use crate::error::{Code, Error, Result};
 use crate::store::Store;
 use crate::wire::Id;
 
-/// The time that a compaction or a defragmentation has. Both go through the whole database.
+/// The timeout for compaction and defragmentation. Both scan the whole database.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Deserialize)]
@@ -29,7 +29,7 @@ pub(crate) async fn compact(store: &Store, request: CompactRequest) -> Result<Va
     if request.revision < 1 {
         return Err(Code::Invalid.because("The revision must be at least 1."));
     }
-    // It waits for the rows to go, so that a defragmentation that follows frees their space.
+    // The compaction is physical, so that a following defragmentation frees the space.
     match store.client.with_timeout(TIMEOUT).compact(request.revision, true).await {
         Ok(_) => Ok(json!({})),
         Err(error) if error.is(EtcdError::Compacted) => {
@@ -58,7 +58,7 @@ pub(crate) async fn defragment(
     Ok(json!({}))
 }
 
-/// Leaves the alarm `CORRUPT` alone: disarming it lets a damaged member serve its data again.
+/// Leaves the alarm `CORRUPT` alone: disarming it lets a corrupted member serve its data again.
 pub(crate) async fn disarm(store: &Store, request: MemberRequest) -> Result<Value> {
     let alarm = AlarmMember { member_id: request.member.0, alarm: AlarmType::Nospace.into() };
     store.client.alarm_disarm(alarm).await.map_err(Error::of_request)?;

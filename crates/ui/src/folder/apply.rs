@@ -1,4 +1,4 @@
-//! Carries out a previewed plan, and says how far it came.
+//! Executes a previewed plan, and reports its progress.
 //!
 //! A large folder takes many transactions. So the whole plan is checked first, and a change that was made between the
 //! preview and the start leaves the folder untouched instead of half done.
@@ -61,7 +61,7 @@ impl From<Error> for Stop {
 struct Reached {
     done: u64,
     skipped: u64,
-    /// The keys of a transaction that the cluster did not answer.
+    /// The keys of a transaction whose outcome is unknown.
     uncertain: u64,
     last_key: Option<Bytes>,
     /// The revision of the last write.

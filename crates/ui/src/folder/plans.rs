@@ -29,9 +29,9 @@ pub(crate) struct CancelRequest {
 #[derive(Debug, Default)]
 struct State {
     last_id: u64,
-    /// The plans that were not started yet, oldest first, with their ids.
+    /// The plans that were not started yet, oldest first, with their IDs.
     waiting: VecDeque<(String, Plan)>,
-    /// The id of the plan that was started last, and the flag that cancels it.
+    /// The ID of the plan that was started last, and the flag that cancels it.
     started: Option<(String, Arc<AtomicBool>)>,
 }
 
@@ -48,7 +48,7 @@ impl Plans {
         Self { state: Mutex::default(), permits: Arc::new(Semaphore::new(1)), report }
     }
 
-    /// Keeps a previewed plan, and returns its id.
+    /// Keeps a previewed plan, and returns its ID.
     pub(super) fn insert(&self, plan: Plan) -> String {
         let mut state = self.state.lock();
         // An import holds its whole file, so only one is kept.

@@ -1,4 +1,4 @@
-//! The files of the page, embedded by the build script.
+//! The files of the web UI, embedded by the build script.
 
 use bytes::Bytes;
 

@@ -29,7 +29,8 @@ impl Guard {
         format!("http://127.0.0.1:{}/#token={}", self.port, self.token)
     }
 
-    /// Refuses a request from another site, and one for a foreign name that resolves to loopback (DNS rebinding).
+    /// Rejects a request from another site, and one for a foreign name that resolves to loopback
+    /// (DNS rebinding).
     pub(super) fn check_origin(&self, headers: &HeaderMap) -> Result<()> {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let (name, port) = host.split_once(':').unwrap_or((host, "80"));

@@ -1,4 +1,4 @@
-//! Responses: whole ones, and streams that a task writes while the page reads them.
+//! Responses: whole ones, and streams that a task writes while the web UI reads them.
 
 use std::io;
 
@@ -17,7 +17,7 @@ pub(super) const BINARY: &str = "application/octet-stream";
 pub(super) const JSON: &str = "application/json";
 pub(super) const JSON_LINES: &str = "application/x-ndjson";
 
-/// The pieces of a stream that may wait for the page to read them.
+/// The number of chunks that a stream buffers before it applies backpressure.
 const QUEUED_MAX: usize = 4;
 
 type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -53,36 +53,38 @@ pub(super) fn streamed(
     (Sink { sender, _place: place }, response(content_type, StreamBody::new(frames).boxed_unsync()))
 }
 
-/// The writing end of a streamed response. Writes are dropped once the page has closed the stream.
+/// The writing end of a streamed response. Writes are dropped once the web UI has closed the
+/// stream.
 pub(crate) struct Sink {
     sender: mpsc::Sender<io::Result<Bytes>>,
     _place: OwnedSemaphorePermit,
 }
 
 impl Sink {
-    /// Sends bytes, and waits while the page is behind.
+    /// Sends bytes, and waits while the web UI is behind.
     pub(crate) async fn write(&self, bytes: impl Into<Bytes>) {
         let _ = self.sender.send(Ok(bytes.into())).await;
     }
 
-    /// Sends a line of JSON, and waits while the page is behind.
+    /// Sends a line of JSON, and waits while the web UI is behind.
     pub(crate) async fn line(&self, line: Value) {
         self.write(format!("{line}\n")).await;
     }
 
-    /// Sends a line of JSON unless the page is behind.
+    /// Sends a line of JSON unless the web UI is behind.
     pub(crate) fn offer(&self, line: &Value) {
         let _ = self.sender.try_send(Ok(format!("{line}\n").into()));
     }
 
-    /// Runs `work` until it ends or the page closes the stream. Its error becomes the last line.
+    /// Runs `work` until it ends or the web UI closes the stream. Its error becomes the last line.
     pub(super) async fn run(&self, work: impl Future<Output = Result<(), Error>>) {
         if let Some(Err(error)) = self.while_open(work).await {
             self.line(json!({ "type": "error", "error": error })).await;
         }
     }
 
-    /// Like [`Self::run`], but an error breaks the connection, so that the page does not save half a file.
+    /// Like [`Self::run`], but an error breaks the connection, so that the web UI does not save
+    /// half a file.
     pub(super) async fn run_download(&self, work: impl Future<Output = Result<(), Error>>) {
         if let Some(Err(error)) = self.while_open(work).await {
             let _ = self.sender.send(Err(io::Error::other(error.message))).await;

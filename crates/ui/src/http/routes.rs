@@ -1,4 +1,4 @@
-//! The routes of the API: each reads its request, and calls the module that answers it.
+//! The routes of the API: each reads its request, and calls the module that handles it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Streams the changes of keys to the page, collected so that a busy cluster does not flood it.
+//! Streams the changes of keys to the web UI, collected so that a busy cluster does not flood it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,7 +73,8 @@ pub(crate) async fn events(
     request: EventsRequest,
     sink: &Sink,
 ) -> Result<()> {
-    // A stream of its own keeps a slow page from delaying the others. A member without a leader ends it.
+    // A dedicated stream keeps a slow browser tab from delaying the others. A member without a
+    // leader ends it.
     let client = store.client.with_watch_stream().with_require_leader();
     let span = Span::of_prefix(&request.prefix.unwrap_or_default().0);
     let start = request.revision.filter(|it| *it > 0).map_or(0, |it| it.saturating_add(1));

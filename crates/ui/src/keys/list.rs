@@ -87,7 +87,7 @@ async fn read_page(
     let name = Pattern::new(&request.parts)?;
     let value = Pattern::new(&request.value_parts)?;
     let Some(first) = spans.first() else { return Ok(Page::default()) };
-    // The revision is read first, so that a watch from it misses no change to the page.
+    // The revision is read first, so that a watch from it misses no change to this page of results.
     let mut page = Page { revision: store.header(&first.start).await?.revision, ..Page::default() };
     let rest = Span::of_range(request.cursor.clone().unwrap_or_default().0, prefix_end(b""));
     let spans = spans.iter().filter_map(|span| span.intersection(&rest)).collect();

@@ -15,7 +15,7 @@ pub(crate) struct PutRequest {
     key: Base64,
     value: Base64,
     mod_revision: i64,
-    /// The seconds of a new lease for the key.
+    /// The TTL, in seconds, of a new lease for the key.
     ttl: Option<i64>,
 }
 

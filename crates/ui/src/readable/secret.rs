@@ -1,4 +1,4 @@
-//! Decides whether a value may be a secret of a known kind, which the page shows only on request.
+//! Decides whether a value may be a secret of a known kind, which the web UI shows only on request.
 //!
 //! The text is searched word by word, whatever its syntax, so that one format inside another hides nothing. In doubt it is a secret.
 //! This guards against onlookers and shared screens. It is not a permission: the token allows reading every value.
@@ -39,7 +39,7 @@ const KEY_MARKS: [&str; 2] = ["PRIVATE KEY", "AGE-SECRET-KEY-"];
 
 const KUBERNETES_SECRET: &str = "It is a Kubernetes Secret.";
 
-/// Returns a sentence that says why the value of this key may be a secret.
+/// Returns a message that says why the value of this key may be a secret.
 pub(super) fn reason(key: &[u8], value: &[u8], readable: &Readable) -> Option<&'static str> {
     match &readable.kubernetes {
         Some(object) if object.kind == "Secret" => return Some(KUBERNETES_SECRET),

@@ -25,7 +25,7 @@ impl Ends {
         span.intersection(&Span::of_range(Bytes::new(), end)).unwrap_or_else(|| span.clone())
     }
 
-    /// Notes a skip to the end of a folder.
+    /// Records a skip to the end of a folder.
     pub(super) fn skipped_to(&mut self, key: Bytes) {
         // The last byte stands for the folder's slash.
         let last_of_name = key.len().saturating_sub(2);
@@ -39,7 +39,7 @@ impl Ends {
         self.last_skip = Some((key, shared));
     }
 
-    /// Notes a range that began at `first`, and its end if it ran out.
+    /// Records a range that began at `first`, and its end if it ran out.
     pub(super) fn read_from(&mut self, first: Bytes, reached: Option<Bytes>) {
         let was_guessed = self.guess.is_some();
         self.guess = if was_guessed { None } else { reached.map(|end| prefix_end(&end)) };

@@ -119,7 +119,7 @@ enum Kind {
 struct Ranking {
     figure: fn(Sums) -> u64,
     rows_max: usize,
-    /// The largest first. At equal figures, a folder comes before its contents.
+    /// The largest first. At equal statistics, a folder comes before its contents.
     rows: BTreeMap<(Reverse<u64>, Bytes, Kind), Sums>,
 }
 

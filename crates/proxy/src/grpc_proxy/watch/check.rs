@@ -1,9 +1,11 @@
 //! Asks members whether a client may watch a range, and for the revision after which a new watcher starts.
 //!
-//! The reads are serializable. Go's client creates its watchers one after the other, so a wait for a read index would add up however
-//! many could share it. A member that lags behind would make a watcher start early, and one that is cut off does not know that for an
-//! election timeout. So all endpoints are asked, and the highest revision of the first majority counts. The rest is awaited if that is
-//! behind a revision that has passed this proxy, because a watcher must not get changes that its client knew of before.
+//! The reads are serializable. Go's client creates its watchers one after the other, so a wait for
+//! a read index would add up however many could share it. A member that lags behind would make a
+//! watcher start early, and one that is partitioned does not know that for an election timeout. So
+//! all endpoints are asked, and the highest revision of the first majority counts. The rest is
+//! awaited if that is behind a revision that has passed this proxy, because a watcher must not get
+//! changes that its client knew of before.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
@@ -21,9 +23,10 @@ use crate::grpc_proxy::call::{Call, decode, encode};
 use crate::grpc_proxy::key_range::KeyRange;
 use crate::grpc_proxy::members::{Caller, Members, is_temporary};
 
-/// The memory of a read under way, besides its keys.
+/// The memory of a read in flight, besides its keys.
 const CHECK_BYTES: usize = 4 << 10;
-/// How long a member may be silent before the proxy goes on without it. It may be frozen, or only far away.
+/// How long the proxy waits for an unresponsive member, which may be hung or on a high-latency
+/// link.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The results of checks. They serve all requests that had arrived before the first of them began.
@@ -45,13 +48,14 @@ pub(super) async fn check(
         }
         newest = newer(newest, header);
     }
-    // The members that have the revision are away, or the cluster was restored. Only an answer is safe to start from.
+    // The members that have the revision are unreachable, or the cluster was restored. Only a
+    // revision from a response is safe to start from.
     members.revision.set(newest.revision);
     Ok(newest)
 }
 
-/// Returns the newest header once a majority of the endpoints has answered, and one of them has the
-/// `known` revision. So a frozen member delays no watcher.
+/// Returns the newest header once a majority of the endpoints has responded, and one of them has
+/// the `known` revision. So a hung member delays no watcher.
 async fn ask_all(
     members: &Members,
     caller: &Caller,
@@ -79,7 +83,7 @@ async fn ask_all(
         }
     }
     let newest = answers.iter().flatten().copied().reduce(newer);
-    // A refusal says more than a temporary failure.
+    // A rejection says more than a temporary failure.
     let failure = answers.into_iter().filter_map(Result::err).min_by_key(is_temporary);
     match (newest, failure) {
         (Some(newest), Some(refusal)) if !is_temporary(&refusal) => {
@@ -92,7 +96,8 @@ async fn ask_all(
     }
 }
 
-/// Whether the next member has a leader. A member checks that first, so a refusal of the token means that it has one.
+/// Whether the next member has a leader. A member checks that first, so a rejection of the token
+/// means that it has one.
 pub(super) async fn finds_leader(members: &Members, caller: &Caller, key: &[u8]) -> bool {
     let read = count(with_leader(members, caller), Retry::IfUnsent, KeyRange::new(key, &[]));
     match dial::timeout_awake(SILENCE_MAX, Box::pin(read)).await {

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use super::log::Log;
 use crate::grpc_proxy::key_range::KeyRange;
 
-/// The watchers of a client's stream that have news.
+/// The watchers of a client's stream that have pending updates.
 pub(super) struct Inbox {
     token: Option<Arc<str>>,
     ids: RefCell<VecDeque<i64>>,
@@ -57,7 +57,7 @@ pub(super) struct Cursor {
     pub(super) next: Cell<i64>,
     /// Why a member has refused to watch with this watcher's token.
     pub(super) refusal: OnceCell<String>,
-    /// Whether the id is in the inbox.
+    /// Whether the ID is in the inbox.
     pub(super) is_queued: Cell<bool>,
     inbox: Rc<Inbox>,
 }
@@ -84,7 +84,7 @@ pub(super) enum Phase {
     CatchingUp,
     /// It gets events as they happen.
     Current,
-    /// Its log is full, and it waits until a watcher has read all of it.
+    /// Its event buffer is full, and it waits until a watcher has read all of it.
     Paused,
     /// It has ended, because the members have no events before this revision.
     Compacted(i64),
@@ -143,7 +143,7 @@ impl Feed {
         }
     }
 
-    /// Wakes the watchers, and trims the log.
+    /// Wakes the watchers, and trims the event buffer.
     pub(super) fn publish(&self) {
         let mut slowest = i64::MAX;
         let mut fastest = 0;
@@ -155,7 +155,7 @@ impl Feed {
         self.log.borrow_mut().trim(slowest, fastest);
     }
 
-    /// Whether the log has room, or a watcher waits for more.
+    /// Whether the event buffer has capacity, or a watcher waits for more.
     pub(super) fn wants_events(&self) -> bool {
         let log = self.log.borrow();
         let is_waiting = |cursor: &Cursor| log.since(cursor.next.get()).is_empty();

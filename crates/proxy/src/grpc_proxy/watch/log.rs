@@ -1,4 +1,4 @@
-//! The recent events of a feed. Each is encoded once, and copied for the watchers.
+//! A feed's event buffer. Each event is encoded once, and copied for the watchers.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,16 +7,17 @@ use api::mvccpb::{self, event::EventType};
 use bytes::Bytes;
 use prost::Message as _;
 
-/// What a log keeps of the events that all watchers have read, for new watchers that start a little earlier.
+/// What a buffer keeps of the events that all watchers have read, for new watchers that start a
+/// little earlier.
 const KEPT_BYTES: usize = 16 << 10;
-/// What a log keeps for its slower watchers.
+/// What a buffer keeps for its slower watchers.
 const LOG_BYTES_MAX: usize = 4 << 20;
 /// It keeps this many revisions even if they are larger, as etcd's proxy does, because a compaction ends the watchers whose
 /// events must be fetched again.
 const REVISIONS_MAX: usize = 1024;
-/// That holds until all logs together have this size.
+/// That holds until all buffers together have this size.
 const PLENTY_BYTES_MAX: usize = 192 << 20;
-/// While all logs together are larger, each keeps only the events that came last.
+/// While all buffers together are larger, each keeps only the events that came last.
 const ALL_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]
@@ -66,7 +67,7 @@ pub(super) struct Log {
     /// The number of revisions with events.
     revisions: usize,
     bytes: usize,
-    /// The size of all logs of the proxy.
+    /// The size of all event buffers of the proxy.
     all_bytes: Rc<Cell<usize>>,
 }
 
@@ -104,7 +105,7 @@ impl Log {
         }
     }
 
-    /// Notes that there are no further events up to this revision.
+    /// Records that there are no further events up to this revision.
     pub(super) fn advance_past(&mut self, revision: i64) {
         self.next = self.next.max(revision.saturating_add(1));
     }

@@ -1,9 +1,11 @@
-//! The task of a feed: keeps a watch open at some member, and appends its events to the log.
+//! The task of a feed: keeps a watch open at some member, and appends its events to the event
+//! buffer.
 //!
 //! Each feed has a stream of its own, because tokens and progress requests apply to whole streams.
 //!
-//! The stream requires a leader, so that the feed leaves a member that is cut off from the others. If no member has a leader, the feed
-//! reads the history without one, and looks for a leader meanwhile.
+//! The stream requires a leader, so that the feed leaves a member that is partitioned from the
+//! others. If no member has a leader, the feed reads the history without one, and looks for a
+//! leader meanwhile.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -26,7 +28,8 @@ use crate::grpc_proxy::members::{Caller, Members, RETRY_PAUSE};
 use crate::grpc_proxy::metrics::Metrics;
 use crate::grpc_proxy::streams::next_response;
 
-/// How long a feed with a full log keeps its stream. Unread responses hold up the other streams to that member.
+/// How long a feed with a full event buffer keeps its stream. Unread responses block the other
+/// streams to that member.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// How often a feed asks for progress while a client waits for it.
 const PROGRESS_WANTED: Duration = Duration::from_millis(10);
@@ -36,7 +39,7 @@ const PROGRESS_CATCHING_UP: Duration = Duration::from_millis(100);
 const PROGRESS_IDLE: Duration = Duration::from_secs(5);
 /// Each request without a response doubles these intervals up to this one, because the member may only be far away.
 const PROGRESS_REPEATED: Duration = Duration::from_secs(1);
-/// The pause between attempts to find a leader while no member has one.
+/// The delay between attempts to find a leader while no member has one.
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(500);
 
 /// Why a watch at a member has ended, other than with a status.
@@ -181,7 +184,7 @@ impl Upstream {
         None
     }
 
-    /// Takes the token of a watcher that no member has refused.
+    /// Takes the token of a watcher that no member has rejected.
     async fn borrow_token(&self) -> Caller {
         loop {
             if let Some((_, cursor)) =
@@ -194,7 +197,7 @@ impl Upstream {
         }
     }
 
-    /// Ends the watchers that have this token. The others continue with theirs.
+    /// Cancels the watchers that have this token. The others continue with theirs.
     fn refuse(&self, caller: &Caller, reason: &str) {
         for (_, cursor) in &*self.feed.cursors.borrow() {
             if *cursor.token() == caller.token {

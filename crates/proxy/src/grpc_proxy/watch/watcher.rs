@@ -15,12 +15,12 @@ use crate::grpc_proxy::call::{Call, encode};
 
 /// The size up to which several revisions go into one response.
 const RESPONSE_BYTES: usize = 16 << 10;
-/// The most bytes of events in a fragment: a member's default limit for requests.
+/// The maximum bytes of events in a fragment: a member's default limit for requests.
 const FRAGMENT_BYTES: usize = 3 << 19;
 /// The interval of progress notifications if the member sends none, because it has events that the watcher filters out.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Makes clients log in again and resume their watchers, as after the loss of a member.
+/// Makes clients reauthenticate and resume their watchers, as after the loss of a member.
 const TOKEN_EXPIRED: Status =
     Status::fixed(Code::Unavailable, "grpc-proxy: the watch stream needs a new token");
 
@@ -99,8 +99,8 @@ impl Watcher {
         Ok(None)
     }
 
-    /// Moves the cursor over the events of one response, but not beyond `limit`. Returns whether it is at the end of the
-    /// log.
+    /// Moves the cursor over the events of one response, but not beyond `limit`. Returns whether it
+    /// is at the end of the event buffer.
     fn read(&self, call: &Call, frames: &mut Vec<u8>, limit: i64) -> Result<bool, Status> {
         let log = self.feed().log.borrow();
         let cursor = self.cursor();

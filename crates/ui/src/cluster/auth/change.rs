@@ -1,7 +1,7 @@
 //! Changes users and roles, with one call to the cluster each.
 //!
-//! No change takes anything from root or from the page's own user, and none turns authentication on or off. So the page cannot
-//! lock its operator out.
+//! No change takes anything from root or from the web UI's own user, and none turns authentication
+//! on or off. So the web UI cannot lock its operator out.
 
 use client::EtcdError;
 use client::auth::{KeyRange, PermissionType};
@@ -17,7 +17,7 @@ use crate::wire::Base64;
 #[derive(Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum Action {
-    /// Without a password, the user logs in with a certificate.
+    /// Without a password, the user authenticates with a certificate.
     AddUser {
         user: String,
         password: Option<String>,
@@ -103,7 +103,7 @@ pub(crate) async fn change_auth(store: &Store, action: Action) -> Result<Value> 
 }
 
 impl Action {
-    /// Refuses what the cluster would accept, but could lock out the operator or let anyone in.
+    /// Rejects what the cluster would accept, but could lock out the operator or let anyone in.
     fn check(&self, store: &Store) -> Result<()> {
         let refusal = match self {
             Self::ChangePassword { user, .. }
@@ -113,7 +113,7 @@ impl Action {
             {
                 "The page takes nothing from root or from its own user, so that it cannot lock you out. Use etcdctl user."
             }
-            // The cluster's error for this is also that for a missing login.
+            // The cluster returns the same error for this as for missing credentials.
             Self::AddUser { user, .. } if user.is_empty() => "The name is empty.",
             Self::DeleteRole { role } if role == ROOT => {
                 "The page does not delete the role root, so that it cannot lock you out."

@@ -1,7 +1,8 @@
-//! Decides how long a sample waits for each endpoint, so that a distant member is shown and a dead one delays it little.
+//! Decides how long a sample waits for each endpoint, so that a high-latency member is shown and a
+//! dead one delays it little.
 //!
-//! A call may take its whole timeout, but a sample waits only as long as the endpoint's last answer suggests. A call that is
-//! late goes on, and a later sample has its answer.
+//! An RPC may take its whole timeout, but a sample waits only as long as the endpoint's last
+//! latency suggests. A late RPC stays in flight, and a later sample uses its response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::INTERVAL;
 
-/// The result of a call, and how long it took.
+/// The result of an RPC, and how long it took.
 type Outcome<T> = (client::Result<T>, Duration);
 
 /// At most one call for each endpoint.
@@ -31,7 +32,7 @@ impl<T: 'static> Calls<T> {
         Self { first_wait, endpoints: BTreeMap::new() }
     }
 
-    /// Starts a call, unless the endpoint still has one.
+    /// Starts an RPC, unless the endpoint still has one.
     pub(super) fn start(
         &mut self,
         name: &str,
@@ -89,7 +90,8 @@ impl<T: 'static> Endpoint<T> {
 mod tests {
     use super::*;
 
-    /// Takes a sample of a member that needs this many seconds. Returns whether it has answered, and the seconds waited.
+    /// Takes a sample of a member that needs this many seconds. Returns whether it has responded,
+    /// and the seconds waited.
     async fn sample(calls: &mut Calls<()>, seconds: u64) -> (bool, u64) {
         let begun = Instant::now();
         calls.start("a", async move {
@@ -107,7 +109,7 @@ mod tests {
             (5, (true, 5)),
             (7, (true, 7)),
             (1, (true, 1)),
-            // The link gets longer. The late answer counts, and shows how long to wait.
+            // The latency rises. The late response is used, and sets the next wait.
             (3, (false, 2)),
             (3, (true, 1)),
             (3, (true, 3)),
