@@ -34,7 +34,7 @@ pub use restore::RestoreError;
 /// Options of an [`Applier`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The id of the member that this state belongs to.
+    /// The ID of the member that this state belongs to.
     pub member_id: u64,
     /// The options that can change while the member runs.
     pub settings: Settings,
@@ -61,7 +61,7 @@ pub struct Options {
     pub publish_timeout: Duration,
     /// The version that a new cluster gets.
     pub cluster_version: cluster::Version,
-    /// The first request id for proposals that this member makes itself.
+    /// The first request ID for proposals that this member makes itself.
     pub first_request_id: u64,
     /// Options of the watch hub.
     pub watch: mvcc::watch::Options,
@@ -72,7 +72,7 @@ pub struct Options {
 pub struct Settings {
     /// The size in bytes at which the backend counts as full; `None` means no limit.
     pub quota: Option<u64>,
-    /// The number of rows read in one batch of a compaction.
+    /// The number of records read in one batch of a compaction.
     pub compaction_batch_limit: usize,
     /// The time from one batch of a compaction to the next.
     pub compaction_sleep_interval: Duration,
@@ -82,7 +82,7 @@ pub struct Settings {
     pub auto_defrag_ratio: DefragRatio,
     /// The history to retain when the member reclaims space automatically; `None` disables that.
     pub auto_free_retention: Option<Duration>,
-    /// The quotas by prefix.
+    /// The prefix quotas.
     pub prefix_quotas: mvcc::quota::Rules,
     /// An entry that takes longer to apply is logged as slow. The caller does that, because it has
     /// the clock.
@@ -106,7 +106,7 @@ impl Default for Settings {
 }
 
 impl Default for Options {
-    /// etcd's defaults, for a member with the id 1 that has no name yet.
+    /// etcd's defaults, for a member with the ID 1 that has no name yet.
     fn default() -> Self {
         Self {
             member_id: 1,
@@ -181,7 +181,7 @@ pub struct Applier {
 
 /// The backoff before a compaction retries a corrupted page.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
-/// The commit of a small batch grows the file by less than this.
+/// The commit of a small batch grows the database file by less than this.
 const SMALL_GROWTH_MAX: u64 = 1 << 20;
 
 impl Applier {
@@ -406,14 +406,14 @@ impl Applier {
         if self.is_committing() || self.installing.is_some() {
             return None;
         }
-        // The front door and the watch hub have stopped, so the reply and the events are dropped.
+        // The RPC layer and the watch hub have stopped, so the reply and the events are dropped.
         self.complete_deletion(&mut Output::default());
         let batch = self.backend.freeze()?;
         self.commits.handle_frozen(self.applied.index);
         Some(batch)
     }
 
-    /// Whether a batch is being written to the file.
+    /// Whether a batch is being written to the database file.
     #[must_use]
     pub fn is_committing(&self) -> bool {
         self.commits.is_frozen()
@@ -446,7 +446,7 @@ impl Applier {
     }
 
     /// Whether a snapshot still waits for a backend commit although [`Options::snapshot_bytes`] of
-    /// entries have followed. All of them are in memory twice, as entries and as rows.
+    /// entries have followed. All of them are in memory twice, as entries and as records.
     #[must_use]
     pub fn is_file_behind(&self) -> bool {
         self.bytes_since_snapshot > self.options.snapshot_bytes && self.commits.has_snapshot()
@@ -458,8 +458,8 @@ impl Applier {
         let is_forced = std::mem::take(&mut self.is_snapshot_forced);
         let is_due = self.applied.index - self.snapshot_index > self.options.snapshot_count
             || self.bytes_since_snapshot > self.options.snapshot_bytes;
-        // A snapshot that newer ones keep replacing would never be saved, and the log would never
-        // be compacted.
+        // A snapshot that newer ones keep replacing would never be saved, and the Raft log would
+        // never be compacted.
         if !is_forced && (!is_due || self.commits.has_snapshot()) {
             return;
         }

@@ -31,8 +31,8 @@ pub(crate) struct Commits {
     /// Messages to members that need a snapshot.
     sends: Vec<(Message, Stage)>,
     defragments: Defragments,
-    /// Requests to respond to after the compaction to a revision has removed its last row, as
-    /// request id and revision.
+    /// Requests to respond to after the compaction to a revision has removed its last record, as
+    /// request ID and revision.
     compactions: VecDeque<(u64, i64)>,
     /// Requests to respond to once the compaction's deletions are durable.
     compacted: Vec<Waiting>,
@@ -90,7 +90,8 @@ impl Commits {
         self.sends.push((message, Stage::Open));
     }
 
-    /// Whether an operation waits for a view of the file, which may be read when it is handed out.
+    /// Whether an operation waits for a view of the database file, which may be read when it is
+    /// handed out.
     fn has_views(&self) -> bool {
         !self.views.is_empty() || !self.sends.is_empty()
     }
@@ -188,7 +189,7 @@ impl Commits {
         self.snapshot.as_ref().is_some_and(|it| it.metadata.index <= self.durable_index)
     }
 
-    /// Handles that the open batch, which covers everything up to `index`, is being written.
+    /// Records that the open batch, which covers everything up to `index`, is being written.
     pub(crate) fn handle_frozen(&mut self, index: u64) {
         self.frozen_index = Some(index);
         self.promote(Stage::Open, Stage::Frozen);
@@ -199,7 +200,7 @@ impl Commits {
         self.frozen_index.is_some()
     }
 
-    /// Handles that the batch has been written.
+    /// Records that the batch has been written.
     pub(crate) fn handle_committed(&mut self) {
         if let Some(index) = self.frozen_index.take() {
             self.durable_index = index;
@@ -222,7 +223,7 @@ impl Commits {
         self.was_blocked
     }
 
-    /// Whether the file has had its first commit, which also finds its free pages.
+    /// Whether the database file has had its first commit, which also finds its free pages.
     pub(crate) fn has_had_first_commit(&self) -> bool {
         self.is_reshaped
     }
@@ -243,8 +244,8 @@ impl Commits {
     }
 
     /// Sends the database file as of its last commit to the members that need a snapshot. They get
-    /// the later entries from the Raft log, which is never compacted beyond that commit. The file
-    /// must contain the `current` members, because the snapshot's data lists them.
+    /// the later entries from the Raft log, which is never compacted beyond that commit. The
+    /// database file must contain the `current` members, because the snapshot's data lists them.
     pub(crate) fn send_without_commit(&mut self, file: &bolt::ReadTx, current: &ConfState) {
         if self.sends.is_empty() || !self.is_reshaped {
             return;
@@ -256,13 +257,15 @@ impl Commits {
         }
     }
 
-    /// Records that the file has everything up to `index`, because there was nothing left to write.
+    /// Records that the database file has everything up to `index`, because there was nothing left
+    /// to write.
     pub(crate) fn mark_durable(&mut self, index: u64) {
         self.durable_index = index;
         self.promote(Stage::Open, Stage::Durable);
     }
 
-    /// Handles that a snapshot at `index` has replaced all state, in memory and in the file.
+    /// Records that a snapshot at `index` has replaced all state, in memory and in the database
+    /// file.
     pub(crate) fn handle_installed(&mut self, index: u64) {
         self.durable_index = index;
         self.frozen_index = None;
@@ -293,7 +296,7 @@ impl Commits {
         self.defragments.is_running_for_client()
     }
 
-    /// Requests a rewrite of the file if a defragmentation is ready for it.
+    /// Requests a rewrite of the database file if a defragmentation is ready for it.
     pub(crate) fn begin_defragment(&mut self, out: &mut Output) {
         out.defragment |= self.defragments.begin();
     }
@@ -337,11 +340,11 @@ impl Commits {
     }
 }
 
-/// The snapshot metadata that the file contains: the index and term up to which it is applied, and
-/// raft's configuration at that index.
+/// The snapshot metadata that the database file contains: the index and term up to which it is
+/// applied, and Raft's configuration at that index.
 ///
 /// # Panics
-/// If the file is damaged.
+/// If the database file is corrupted.
 fn snapshot_metadata(view: &SnapshotView) -> SnapshotMetadata {
     let ConsistentIndex { index, term } = match ConsistentIndex::of_file(&view.tx) {
         Ok(applied) => applied,

@@ -8,8 +8,9 @@
 //! - *Mutual exclusion.* A member first publishes a claim, and then reads all reports again. It
 //!   begins only if none has a claim or a running slot. Of two members that claim together, at
 //!   least one sees the other's claim.
-//! - *The leader last.* Waiting followers go in the order of their ids, and before the leader. The leader also waits for
-//!   followers that are still compacting, because they are about to want a slot.
+//! - *The leader last.* Waiting followers go in the order of their IDs, and before the leader. The
+//!   leader also waits for followers that are still compacting, because they are about to want a
+//!   slot.
 //! - *Voters never wait for learners.* A learner may be far behind, cut off or out of space, and no write depends on it.
 //! - *No member starves.* A member takes no second slot before those that it has left waiting have had theirs.
 
@@ -44,7 +45,7 @@ pub enum DefragNeed {
     Compacting,
     /// The database should be defragmented.
     Due,
-    /// A defragmentation is under way.
+    /// A defragmentation is in progress.
     Running,
 }
 

@@ -1,8 +1,9 @@
 //! Requests to defragment, that is to rewrite the backend file, and the progress of each.
 //!
-//! The new file must not contain any row whose deletion was acknowledged before the request, because an operator who compacts
-//! and then defragments expects free space. So a request first waits for all earlier compactions, and then until the open
-//! batch, which has their deletions, is being written. The commit thread writes that batch before it rewrites the file. Later
+//! The new file must not contain any record whose deletion was acknowledged before the request,
+//! because an operator who compacts and then defragments expects free space. So a request first
+//! waits for all earlier compactions, and then until the open batch, which has their deletions, is
+//! being written. The commit thread writes that batch before it rewrites the database file. Later
 //! compactions are not waited for, so no load can delay a request forever.
 
 /// The pending requests.
@@ -19,13 +20,13 @@ pub(crate) struct Defragments {
 /// The progress of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Compactions up to this revision still have rows to remove.
+    /// Compactions up to this revision still have records to remove.
     Compacting(i64),
-    /// The open batch has deletions that must reach the file first.
+    /// The open batch has deletions that must reach the database file first.
     Open,
-    /// The file can be rewritten.
+    /// The database file can be rewritten.
     Ready,
-    /// The file is being rewritten.
+    /// The database file is being rewritten.
     Running,
 }
 
@@ -56,13 +57,14 @@ impl Defragments {
         self.is_any(Stage::Open)
     }
 
-    /// Whether the file is being rewritten for a client.
+    /// Whether the database file is being rewritten for a client.
     pub(crate) fn is_running_for_client(&self) -> bool {
         let mut running = self.requests.iter().filter(|(_, stage)| *stage == Stage::Running);
         running.any(|(token, _)| Some(*token) != self.automatic)
     }
 
-    /// Handles that the compactions up to `revision` have removed their last row; `None` means all compactions.
+    /// Records that the compactions up to `revision` have removed their last record; `None` means
+    /// all compactions.
     pub(crate) fn handle_compaction(&mut self, revision: Option<i64>) {
         for (_, stage) in &mut self.requests {
             if let Stage::Compacting(asked) = *stage
@@ -73,13 +75,14 @@ impl Defragments {
         }
     }
 
-    /// Handles that the content of the open batch is in the file or being written.
+    /// Records that the content of the open batch is in the database file or being written.
     pub(crate) fn handle_frozen(&mut self) {
         self.promote(Stage::Open, Stage::Ready);
     }
 
-    /// Whether to rewrite the file now. All ready requests share one rewrite. A request that becomes ready during a rewrite
-    /// needs another one, because the current one may have read the file before the last deletions.
+    /// Whether to rewrite the database file now. All ready requests share one rewrite. A request
+    /// that becomes ready during a rewrite needs another one, because the current one may have read
+    /// the database file before the last deletions.
     pub(crate) fn begin(&mut self) -> bool {
         let begins = self.is_any(Stage::Ready) && !self.is_rewriting;
         if begins {

@@ -8,7 +8,7 @@
 //!
 //! A later entry overtakes the deletion if `Applier::may_pass` knows that it is independent. Any
 //! other entry first completes the deletion.
-// DIFF(etcd): there all later writes wait for the deletion.
+// DIFF(etcd): in etcd, all later writes wait for the deletion.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,11 +34,11 @@ const ENTRIES_PER_STEP: usize = 64;
 /// measure work that is spread over ticks.
 const KEY_TIME: Duration = Duration::from_nanos(300);
 
-/// The deletion under way.
+/// The deletion in progress.
 #[derive(Debug)]
 pub(crate) struct Deleting {
     tombstones: mvcc::Deletion,
-    /// The id of the request, if this member responds to it.
+    /// The ID of the request, if this member responds to it.
     reply_to: Option<u64>,
     request: Request,
     /// The `prev_kv` pairs that the client requested, or the keys of the revoked lease.
@@ -61,14 +61,15 @@ pub(crate) enum Request {
 }
 
 impl Applier {
-    /// Whether a large deletion is under way. [`Applier::tick`] is then always due.
+    /// Whether a large deletion is in progress. [`Applier::tick`] is then always due.
     #[inline]
     #[must_use]
     pub fn is_deleting(&self) -> bool {
         self.deleting.is_some()
     }
 
-    /// The revision of the deletion under way, and the events of later revisions, which wait for its end.
+    /// The revision of the deletion in progress, and the events of later revisions, which wait for
+    /// its end.
     #[must_use]
     pub fn withheld_events(&self) -> Option<(i64, &[Arc<EventBatch>])> {
         self.deleting.as_ref().map(|it| (it.tombstones.revision(), &it.later[..]))
@@ -85,7 +86,7 @@ impl Applier {
             .is_some_and(|keys| self.lessor.table().attached(id) > keys.get())
     }
 
-    /// Begins the deletion of a range for the request with this id.
+    /// Begins the deletion of a range for the request with this ID.
     pub(crate) fn begin_delete(
         &mut self,
         id: u64,
@@ -111,7 +112,7 @@ impl Applier {
         self.deleting = Some(Box::new(deleting));
     }
 
-    /// Called before each entry while a deletion is under way. Completes it unless the entry may
+    /// Called before each entry while a deletion is in progress. Completes it unless the entry may
     /// overtake it.
     #[cold]
     pub(crate) fn make_way_for(&mut self, entry: &Entry, now: Duration, out: &mut Output) {
@@ -171,7 +172,7 @@ impl Applier {
         }
     }
 
-    /// Does the next step of the deletion under way, if there is one.
+    /// Does the next step of the deletion in progress, if there is one.
     pub(crate) fn step_deletion(&mut self, out: &mut Output) {
         if let (Some(deleting), Some(keys)) = (&mut self.deleting, self.options.deletion_step_keys)
         {
@@ -180,7 +181,7 @@ impl Applier {
         }
     }
 
-    /// Does all remaining steps of the deletion under way, if there is one.
+    /// Does all remaining steps of the deletion in progress, if there is one.
     pub(crate) fn complete_deletion(&mut self, out: &mut Output) {
         self.delete_some(usize::MAX, out);
     }

@@ -102,7 +102,7 @@ impl Applier {
         }
     }
 
-    /// Runs a request; returns its id and its result.
+    /// Runs a request; returns its ID and its result.
     fn run(
         &mut self,
         request: &InternalRequestRef<'_>,
@@ -134,7 +134,7 @@ impl Applier {
         }
     }
 
-    /// Whether this member has proposed the request with this id.
+    /// Whether this member has proposed the request with this ID.
     pub(crate) fn is_local(&self, id: u64) -> bool {
         id >> 48 == self.options.member_id & 0xffff
     }
@@ -184,7 +184,7 @@ impl Applier {
     }
 }
 
-/// The error that a client gets for a refused membership change.
+/// The error that a client gets for a rejected membership change.
 fn membership_error(err: cluster::ConfChangeError) -> api::Error {
     use cluster::ConfChangeError as E;
     match err {

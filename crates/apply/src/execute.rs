@@ -57,7 +57,7 @@ impl Applier {
         if is_question(op) && (!is_local || matches!(op, OpRef::Range(_))) {
             return Ok(None);
         }
-        // A request that is refused here is not counted in the metrics.
+        // A request that is rejected here is not counted in the metrics.
         if let Err(err) = self.check_admin(request, op) {
             return Ok(Some(Err(err)));
         }
@@ -211,7 +211,7 @@ impl Applier {
         Ok(answer?.map(|answer| Outcome::Auth { revision, auth_revision, answer }))
     }
 
-    /// Refuses requests that could make a raised alarm worse: CORRUPT refuses all changes of keys
+    /// Rejects requests that could make a raised alarm worse: CORRUPT rejects all changes of keys
     /// and leases, NOSPACE those that take space. `txns` is the decoded transaction, if the request
     /// is one. `heeds` says whether the alarms of a type are enforced.
     pub(crate) fn check_alarms(
@@ -248,7 +248,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Whether committed entries are refused for the alarms of this type.
+    /// Whether committed entries are rejected for the alarms of this type.
     fn heeds(&self, alarm: i32) -> bool {
         !(self.alarms.is_lapsed(alarm) && self.cluster.lets_alarms_lapse())
     }
@@ -451,8 +451,8 @@ impl Applier {
                     Vec::new()
                 }
             }
-            // The front door refuses unknown actions. If the log contains one, it must not crash
-            // the member.
+            // The RPC layer rejects unknown actions. If the Raft log contains one, it must not
+            // crash the member.
             Err(_) => Vec::new(),
         };
         if was_raised != self.alarms.is_raised(alarm.alarm)
@@ -473,8 +473,9 @@ impl Applier {
             || self.is_exempt_from_alarm()
     }
 
-    /// Raises an alarm for a request that exceeded the quota. The request was applied, because the other
-    /// members apply it too, but its client gets an error, and the alarm refuses further requests.
+    /// Raises an alarm for a request that exceeded the quota. The request was applied, because the
+    /// other members apply it too, but its client gets an error, and the alarm rejects further
+    /// requests.
     #[cold]
     fn over_quota(&mut self, outcome: Outcome, out: &mut Output) -> api::Error {
         self.side_effect = Some(Box::new(SideEffect::OverQuota(outcome)));

@@ -40,7 +40,7 @@ pub(crate) fn put(
         }
         if lease != 0 {
             // If the put keeps the lease of a restored key, that lease may no longer exist. The key
-            // then keeps the lease id and never expires.
+            // then keeps the lease ID and never expires.
             lessor.attach(lease, args.key);
         }
     }
@@ -67,7 +67,7 @@ pub(crate) fn delete_range(
     }
 }
 
-/// Converts a range request for the store. The front door refuses unknown sort values, except in
+/// Converts a range request for the store. The RPC layer rejects unknown sort values, except in
 /// transactions, where etcd accepts them as the default.
 pub(crate) fn range_args<'a>(request: &RangeRequestRef<'a>) -> RangeArgs<'a> {
     RangeArgs {

@@ -26,13 +26,13 @@ pub struct LeasesDue {
 pub struct LeaseRequests {
     /// The leader's term.
     pub term: u64,
-    /// One for each expired lease, with its id. There are none while an alarm makes them unsafe.
+    /// One for each expired lease, with its ID. There are none while an alarm makes them unsafe.
     pub revocations: Vec<(i64, Bytes)>,
     /// One for all checkpoints, if there are any.
     pub checkpoints: Option<Bytes>,
 }
 
-/// What an entry does to a lease, unless apply refuses it.
+/// What an entry does to a lease, unless apply rejects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseChange {
     /// It grants the lease.
@@ -44,7 +44,7 @@ pub enum LeaseChange {
 }
 
 impl LeaseChange {
-    /// The change in an entry, with the ids of its leases; `None` if it is about something else.
+    /// The change in an entry, with the IDs of its leases; `None` if it is about something else.
     #[inline]
     #[must_use]
     pub fn of(entry: &Entry) -> Option<(Self, Vec<i64>)> {

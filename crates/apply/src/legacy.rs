@@ -71,7 +71,8 @@ pub fn published(data: &[u8]) -> Option<(u64, Attributes)> {
     attributes(message).ok()
 }
 
-/// Reads a `ClusterMemberAttrSetRequest`. Members of 3.6 publish names that are not UTF-8, which the generated message refuses.
+/// Reads a `ClusterMemberAttrSetRequest`. Members of 3.6 publish names that are not UTF-8, which
+/// the generated message rejects.
 pub(crate) fn attributes(message: &[u8]) -> Result<(u64, Attributes), prost::DecodeError> {
     #[derive(prost::Message)]
     struct Request {

@@ -12,7 +12,7 @@ use crate::precautions::Draft;
 pub enum Input {
     /// Committed entries, in log order, each exactly once.
     Entries(Vec<raft::Entry>),
-    /// A request from the front door for this member's state. `token` is returned with the
+    /// A request from the RPC layer for this member's state. `token` is returned with the
     /// [`Answer`].
     Command {
         /// Chosen by the sender; the high 16 bits are the number of the reactor.
@@ -25,13 +25,13 @@ pub enum Input {
     LeasesDue(crate::LeasesDue),
     /// The commit thread has written the frozen batch.
     Committed(backend::Committed),
-    /// The commit thread has rewritten the file, or has failed to.
+    /// The commit thread has rewritten the database file, or has failed to.
     Defragmented(Result<backend::Committed, String>),
     /// The leader or the term has changed, as far as this member knows.
     LeaderChanged {
         /// The term.
         term: u64,
-        /// The leader's id; 0 while the cluster has no leader.
+        /// The leader's ID; 0 while the cluster has no leader.
         leader: u64,
     },
     /// Replace the state by that of a snapshot whose database has been received.
@@ -44,7 +44,7 @@ pub enum Input {
     Reconfigure(crate::Settings),
     /// The state of the member's disks; see [`crate::Applier::is_space_check_due`].
     Disk(crate::DiskSpace),
-    /// The responses of the other voters, by their ids; see [`crate::DefragState::asks_for_room`].
+    /// The responses of the other voters, by their IDs; see [`crate::DefragState::asks_for_room`].
     OtherDisks(BTreeMap<u64, crate::SlotAnswer>),
     /// No more entries will be applied; see [`crate::Applier::close`].
     Stop,
@@ -62,7 +62,8 @@ pub enum Command {
     View,
     /// Rewrites the backend file without free pages. Answered by [`Answer::Defragmented`].
     Defragment,
-    /// Like [`Command::Defragment`], for the member's own slot. Does nothing unless an automatic defragmentation is still due.
+    /// Like [`Command::Defragment`], for an automatic defragmentation. Does nothing unless an
+    /// automatic defragmentation is still due.
     DefragmentIfDue,
     /// Hashes the leases, users and roles. Answered by [`Answer::Tables`].
     HashTables,
@@ -76,9 +77,9 @@ pub enum Command {
 pub enum Answer {
     /// The keys of a lease, in order; `None` if it does not exist.
     KeysOfLease(Option<Vec<Bytes>>),
-    /// The ids of all leases in ascending order, or why the user may not read all of their keys.
+    /// The IDs of all leases in ascending order, or why the user may not read all of their keys.
     Leases(Result<Vec<i64>, api::Error>),
-    /// The request that is to be proposed, or why it is refused.
+    /// The request that is to be proposed, or why it is rejected.
     Prepared(Result<Box<Draft>, api::Error>),
     /// A committed view of the backend.
     View(SnapshotView),
@@ -118,14 +119,14 @@ pub struct SnapshotView {
     pub tx: Arc<bolt::ReadTx>,
 }
 
-/// A finished compaction: its last row was removed.
+/// A finished compaction: its last record was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compacted {
     /// The requested compact revision.
     pub revision: i64,
     /// The hash of the compaction, if it is known.
     pub hash: Option<mvcc::KvHash>,
-    /// The number of rows removed.
+    /// The number of records removed.
     pub rows: u64,
 }
 
@@ -142,22 +143,22 @@ pub struct Output {
     /// Responses to [`Command`]s, by token.
     pub answers: Vec<(u64, Answer)>,
     /// Encoded `InternalRaftRequest`s that this member itself proposes (alarms, its attributes).
-    /// Each has its own request id in the header.
+    /// Each has its own request ID in the header.
     pub proposals: Vec<Bytes>,
     /// Like `proposals`, but only to be proposed while this member leads in the given term (compactions, the
     /// first version of the cluster).
     pub leader_proposals: Vec<(u64, Bytes)>,
     /// One response to each [`Input::LeasesDue`], for consensus.
     pub lease_requests: Vec<crate::LeaseRequests>,
-    /// Configuration changes for raft with the index of their entry, in log order. A change that
-    /// was refused has node id 0, which raft ignores.
+    /// Configuration changes for Raft with the index of their entry, in log order. A change that
+    /// was rejected has node ID 0, which Raft ignores.
     pub conf_changes: Vec<(u64, raft::ConfChangeV2)>,
-    /// The membership changes that were made, for the transport. Refused ones are left out.
+    /// The membership changes that were made, for the transport. Rejected ones are left out.
     pub membership: Vec<cluster::MembershipChange>,
     /// Whether this member was removed from the cluster and must stop.
     pub is_removed: bool,
-    /// A snapshot whose database the commit thread must put in place of the file. It does so after
-    /// writing the batch, if there is one, and then sends [`Input::Installed`].
+    /// A snapshot whose database the commit thread must put in place of the database file. It does
+    /// so after writing the batch, if there is one, and then sends [`Input::Installed`].
     pub install: Option<raft::Snapshot>,
     /// The reader of the new state after a snapshot was installed. From now on, all reads and
     /// watchers must use it.
@@ -173,11 +174,13 @@ pub struct Output {
     pub compacted: Vec<Compacted>,
     /// The TTLs of newly granted leases, in seconds.
     pub granted_ttls: Vec<i64>,
-    /// Whether the commit thread must rewrite the file, after writing the batch if there is one.
+    /// Whether the commit thread must rewrite the database file, after writing the batch if there
+    /// is one.
     pub defragment: bool,
     /// Committed entries that were skipped because this release cannot decode them.
     pub skipped: Vec<Skipped>,
-    /// The ids of the learners whose committed addition this member's `--max-learners` has refused. Other members may have accepted it.
+    /// The IDs of the learners whose committed addition this member's `--max-learners` has
+    /// rejected. Other members may have accepted it.
     pub refused_learners: Vec<u64>,
     /// The new state for permission checks, if users or roles have changed or authentication was
     /// switched on or off.
@@ -206,9 +209,9 @@ pub struct Skipped {
 /// The response to a proposal.
 #[derive(Debug)]
 pub struct Reply {
-    /// The request id from the entry's header.
+    /// The request ID from the entry's header.
     pub id: u64,
-    /// The result of the request, or why it was refused.
+    /// The result of the request, or why it was rejected.
     pub result: Result<Outcome, api::Error>,
     /// What the request has changed that `result` does not show.
     pub side_effect: Option<Box<SideEffect>>,
@@ -244,8 +247,8 @@ pub enum Outcome {
     DeleteRange(DeleteOutcome),
     /// The result of a Txn.
     Txn(TxnOutcome),
-    /// The result of a Compact. If a physical compaction was requested, it is sent after the rows
-    /// are removed.
+    /// The result of a Compact. If a physical compaction was requested, it is sent after the
+    /// records are removed.
     Compact {
         /// The current revision.
         revision: i64,
@@ -254,7 +257,7 @@ pub enum Outcome {
     LeaseGrant {
         /// The current revision.
         revision: i64,
-        /// The id of the lease.
+        /// The ID of the lease.
         id: i64,
         /// The granted TTL in seconds, which may be more than requested.
         ttl: i64,
@@ -353,7 +356,7 @@ pub struct RangeOutcome {
 /// An alarm of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    /// The id of the member.
+    /// The ID of the member.
     pub member_id: u64,
     /// `AlarmType` as on the wire: 1 NOSPACE, 2 CORRUPT.
     pub alarm: i32,

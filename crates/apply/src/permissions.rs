@@ -13,7 +13,7 @@ use crate::Applier;
 use crate::execute::Undecodable;
 
 impl Applier {
-    /// Refuses requests that change or list users and roles, unless root makes them.
+    /// Rejects requests that change or list users and roles, unless root makes them.
     pub(crate) fn check_admin(
         &self,
         request: &InternalRequestRef<'_>,
@@ -40,7 +40,7 @@ impl Applier {
 
     /// Whether the user may read and change the keys of a request. `txns` is the decoded transaction, if the request is one.
     ///
-    /// DIFF(etcd): there, each member also logs a refusal.
+    /// DIFF(etcd): in etcd, each member also logs a rejection.
     ///
     /// # Errors
     /// If the request cannot be decoded.
@@ -104,8 +104,9 @@ impl Applier {
         if REVERSED_RANGE.concerns(self.cluster.version()) { checks.before_3_7() } else { checks }
     }
 
-    /// Nested transactions have their own entries in the list, so all are checked, however deep they are. The order of the
-    /// checks does not matter, because every refusal of a user has the same error.
+    /// Nested transactions have their own entries in the list, so all are checked, however deep
+    /// they are. The order of the checks does not matter, because every rejection of a user has the
+    /// same error.
     fn check_txn(&self, checks: &Checks<'_>, txn: &CommittedTxn<'_>) -> Result<(), Error> {
         for compare in &txn.compare {
             checks.keys(Access::Read, &compare.key, &compare.range_end)?;
@@ -139,7 +140,7 @@ impl Applier {
 /// Checks whether a user may read or write all keys of a lease. A lease that does not exist passes.
 ///
 /// # Errors
-/// etcd's error for the refusal.
+/// etcd's error for the rejection.
 pub fn check_lease(
     users: &auth::Reader,
     identity: &Identity,

@@ -3,9 +3,9 @@
 //!
 //! Most requests need none. One that does is *prepared* before it is proposed, when this member has applied all that is committed:
 //!
-//! - If this release would refuse it for its permissions or for an alarm, it is refused now,
+//! - If this release would reject it for its permissions or for an alarm, it is rejected now,
 //!   because an older one might apply it. The entry carries the auth revision that was checked, so
-//!   all members refuse it if that changes in between.
+//!   all members reject it if that changes in between.
 //! - A transaction is wrapped in another one:
 //!   `if {} then [the transaction] else [one of its writes, an empty operation]`. Older releases
 //!   drop the ranges of the outermost transaction before they check it, and look only there for
@@ -103,7 +103,7 @@ pub fn is_due_for_txn(
 }
 
 impl Applier {
-    /// Refuses a request, or returns it as it is to be proposed.
+    /// Rejects a request, or returns it as it is to be proposed.
     pub(crate) fn prepare(&self, draft: Draft) -> Result<Draft, api::Error> {
         let op = draft.op();
         let username = draft.user.name.as_bytes();
@@ -123,7 +123,7 @@ impl Applier {
         Ok(Draft { message, ..draft })
     }
 
-    /// Whether an alarm refuses an internal request, while some members of an older release might
+    /// Whether an alarm rejects an internal request, while some members of an older release might
     /// apply it.
     pub(crate) fn is_unsafe_under_alarm(&self, op: OpRef<'_>) -> bool {
         self.check_alarms(op, &[], |_| true).is_err()

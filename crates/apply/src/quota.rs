@@ -22,7 +22,7 @@ pub fn txn_cost(request: &pb::TxnRequest) -> u64 {
     branch_cost(&request.success).max(branch_cost(&request.failure))
 }
 
-/// Like [`txn_cost`], for a transaction from the log, which may be deeply nested.
+/// Like [`txn_cost`], for a transaction from the Raft log, which may be deeply nested.
 pub(crate) fn committed_txn_cost(txns: &[CommittedTxn<'_>]) -> u64 {
     let mut costs = vec![0; txns.len()];
     // A nested transaction comes after the one that contains it.

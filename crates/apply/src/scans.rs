@@ -2,7 +2,7 @@
 //!
 //! A range changes nothing, so only its client waits for it. It is read at the revision before its transaction or after it,
 //! whichever has the same keys in that range as the transaction had at the range's place.
-// DIFF(etcd): there all later writes wait for such a range.
+// DIFF(etcd): in etcd, all later writes wait for such a range.
 
 use api::request::RangeRequestRef;
 use api::txn::CommittedOp;
@@ -12,7 +12,7 @@ use mvcc::Pinned;
 use crate::txn::{PinnedView, Step, range_outcome};
 use crate::{OpOutcome, Outcome, RangeOutcome, Reply};
 
-/// The reply to a transaction, without the rows and counts of its deferred ranges. It blocks
+/// The reply to a transaction, without the records and counts of its deferred ranges. It blocks
 /// compactions.
 #[derive(Debug)]
 pub struct UnfinishedReply {
@@ -71,7 +71,8 @@ impl UnfinishedReply {
             let request = RangeRequestRef::decode(request).expect("apply has encoded it");
             match range_outcome(&view, &request) {
                 Ok(found) => *response = RangeOutcome { revision: response.revision, ..found },
-                // The store is damaged, or a snapshot is replacing it. The error leaves open whether the transaction took effect.
+                // The store is corrupted, or a snapshot is replacing it. The error leaves open
+                // whether the transaction took effect.
                 Err(_) => reply.result = Err(api::Error::Timeout),
             }
         }

@@ -60,7 +60,7 @@ pub(crate) struct Facts {
     pub(crate) applied_index: u64,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
-    /// The rows that compactions have removed since startup.
+    /// The records that compactions have removed since startup.
     pub(crate) removed_rows: u64,
     pub(crate) is_leader: bool,
     pub(crate) is_voter: bool,
@@ -69,7 +69,8 @@ pub(crate) struct Facts {
     pub(crate) other_voters: Vec<u64>,
     pub(crate) is_compacting: bool,
     pub(crate) is_defragmenting: bool,
-    /// Whether a reader, such as a download of a snapshot, would keep the file after a defragmentation has replaced it.
+    /// Whether a reader, such as a download of a snapshot, would keep the database file after a
+    /// defragmentation has replaced it.
     pub(crate) is_file_held: bool,
     /// Whether NOSPACE is raised for any member, for this one, and for a learner.
     pub(crate) has_any_alarm: bool,
@@ -154,7 +155,7 @@ pub(crate) struct Policy {
     proposed: (i64, Duration),
     had_own_alarm: bool,
     alarm_paused_until: Duration,
-    /// [`Facts::removed_rows`] at the last check without a defragmentation under way.
+    /// [`Facts::removed_rows`] at the last check without a defragmentation in progress.
     removed_before_defrag: u64,
     /// Whether low space requires a defragmentation, and whether the copy would not fit on the
     /// disk.
@@ -336,7 +337,7 @@ impl Policy {
         self.pause_end = Some(self.paused_until(false));
     }
 
-    /// Handles that the file was replaced, as a snapshot does.
+    /// Records that the database file was replaced, as a snapshot does.
     pub(crate) fn handle_new_file(&mut self, now: Duration) {
         self.defragmented = None;
         self.needs_defrag = false;

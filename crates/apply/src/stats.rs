@@ -46,7 +46,7 @@ pub(crate) struct Operations {
 }
 
 impl Operations {
-    /// Adds a put, and a range if the put has to read the previous row.
+    /// Adds a put, and a range if the put has to read the previous key-value pair.
     pub(crate) fn put(mut self, request: &PutRequestRef<'_>) -> Self {
         self.puts += 1;
         self.put_bytes += (request.key.len() + request.value.len()) as u64;
@@ -54,7 +54,7 @@ impl Operations {
         self
     }
 
-    /// Adds a delete, and a range if the deleted rows were requested.
+    /// Adds a delete, and a range if the deleted records were requested.
     pub(crate) fn delete(mut self, request: &DeleteRangeRequestRef<'_>) -> Self {
         self.deletes += 1;
         self.ranges += u64::from(request.prev_kv);
@@ -90,7 +90,7 @@ pub struct Stats {
     pub leases_expired: u64,
     /// Changes of members or of the cluster version.
     pub cluster_changes: u64,
-    /// Transactions whose puts are all in nested ones, whether they were applied or refused.
+    /// Transactions whose puts are all in nested ones, whether they were applied or rejected.
     pub hidden_puts: u64,
     /// Changes of alarms.
     pub alarm_changes: u64,

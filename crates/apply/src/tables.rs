@@ -33,7 +33,7 @@ impl TablesHash {
 }
 
 impl Applier {
-    /// Hashes the stored rows of the tables; `None` if they cannot be read.
+    /// Hashes the stored records of the tables; `None` if they cannot be read.
     #[must_use]
     pub fn hash_tables(&self) -> Option<TablesHash> {
         let mut hash = 0;
@@ -62,7 +62,7 @@ impl Applier {
     }
 }
 
-/// The row of a lease without what depends on a member's flags: a short TTL, and the stored
+/// The record of a lease without what depends on a member's flags: a short TTL, and the stored
 /// remaining TTL.
 fn comparable_lease(row: &[u8]) -> Vec<u8> {
     let Ok(lease) = leasepb::Lease::decode(row) else { return row.to_vec() };

@@ -28,7 +28,7 @@ pub(crate) trait View {
         args: &RangeArgs<'_>,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<RangeResult, api::Error>;
-    /// The metadata of a key, without its row.
+    /// The metadata of a key, without its record.
     fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, api::Error>;
 }
 
@@ -107,7 +107,8 @@ impl View for PinnedView<'_> {
 /// Runs a read-only transaction at one revision, concurrently with writes. Calls `pause` after every few keys.
 ///
 /// # Errors
-/// If one of its ranges is refused; [`api::Error::Corrupt`] if a compare or a range meets damage.
+/// If one of its ranges is rejected; [`api::Error::Corrupt`] if a compare or a range hits
+/// corruption.
 pub fn evaluate_read_only(
     reader: &Reader,
     request: &pb::TxnRequest,
@@ -145,7 +146,7 @@ pub fn is_short(reader: &Reader, request: &pb::TxnRequest) -> bool {
         })
 }
 
-/// Runs a range operation and collects its rows.
+/// Runs a range operation and collects its records.
 pub(crate) fn range_outcome<V: View>(
     view: &V,
     request: &RangeRequestRef<'_>,
@@ -179,7 +180,7 @@ pub(crate) struct Plan<'a> {
 
 impl Plan<'_> {
     /// The reads that etcd makes before the first change: compares, and the keys of puts that need
-    /// the previous row.
+    /// the previous key-value pair.
     pub(crate) fn reads(&self) -> Operations {
         let needs_prev =
             |step: &&Step<'_>| matches!(step, Step::Op(CommittedOp::Put(put)) if needs_prev(put));
@@ -201,9 +202,9 @@ impl Plan<'_> {
     }
 }
 
-/// Determines the steps of a transaction. All compares, including those of nested transactions, are evaluated on the state
-/// before any change. This is a loop and not a recursion, because transactions in the log may be nested as deeply as any
-/// member allows.
+/// Determines the steps of a transaction. All compares, including those of nested transactions, are
+/// evaluated on the state before any change. This is a loop and not a recursion, because
+/// transactions in the Raft log may be nested as deeply as any member allows.
 pub(crate) fn plan<'a, V: View>(
     view: &V,
     txns: &'a [CommittedTxn<'a>],
@@ -283,8 +284,8 @@ fn without_row(meta: KeyMeta) -> KeyValueRef<'static> {
     }
 }
 
-/// Whether a compare holds for one row. As in etcd, an operand of the wrong kind counts as zero, an
-/// unknown target counts as equal, and a compare with an unknown result holds.
+/// Whether a compare holds for one record. As in etcd, an operand of the wrong kind counts as zero,
+/// an unknown target counts as equal, and a compare with an unknown result holds.
 fn holds_for(compare: &pb::Compare, row: &KeyValueRef<'_>) -> bool {
     let operand = compare.target_union.as_ref();
     let ordering = match CompareTarget::try_from(compare.target) {
@@ -319,8 +320,8 @@ fn holds_for(compare: &pb::Compare, row: &KeyValueRef<'_>) -> bool {
     }
 }
 
-/// Refuses a transaction before its first change, so that it is never applied in part. As in etcd, the operations are checked
-/// in order, and the first one that fails determines the error.
+/// Rejects a transaction before its first change, so that it is never applied in part. As in etcd,
+/// the operations are checked in order, and the first one that fails determines the error.
 pub(crate) fn check<V: View>(
     view: &V,
     lessor: &Lessor,
@@ -363,7 +364,7 @@ fn check_put<V: View>(
 /// Runs the steps of a transaction that has passed [`check`].
 ///
 /// Responses that are nested deeper than [`TXN_DEPTH_MAX`] are left out, so that the result can be
-/// processed recursively. No client misses them: this member refuses deeper transactions from its
+/// processed recursively. No client misses them: this member rejects deeper transactions from its
 /// own clients, and other members respond to theirs.
 ///
 /// With `scans`, expensive ranges are added to it and get empty responses.
@@ -428,12 +429,14 @@ fn execute_op(
             let view = Writing { txn, compact_revision };
             OpOutcome::Range(range_outcome(&view, range).expect("the range was checked"))
         }
-        // Only the member that responds to the client needs the rows, and it may read them later.
+        // Only the member that responds to the client needs the records, and it may read them
+        // later.
         CommittedOp::Range(_) => {
             OpOutcome::Range(RangeOutcome { revision: txn.revision(), ..RangeOutcome::default() })
         }
-        // A put fails if it should keep the value or lease of a key that this transaction has deleted. Members refuse to
-        // propose such a transaction; if the log contains one, the put does nothing.
+        // A put fails if it should keep the value or lease of a key that this transaction has
+        // deleted. Members reject to propose such a transaction; if the Raft log contains one, the
+        // put does nothing.
         CommittedOp::Put(put) => OpOutcome::Put(
             kv::put(txn, lessor, put)
                 .unwrap_or_else(|_| PutOutcome { revision: txn.revision(), prev_kv: None }),

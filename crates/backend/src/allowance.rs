@@ -6,9 +6,11 @@ use std::time::Duration;
 
 /// A small batch waits at most this long. Under a steady trickle, it is the time between two commits.
 pub const SMALL_BATCH_WAIT: Duration = Duration::from_secs(5);
-/// A small batch has at most so many rows, and covers at most so many entries. A restart applies them again.
+/// A small batch has at most this many records, and covers at most this many entries. A restart
+/// applies them again.
 pub const SMALL_BATCH_ROWS: usize = 128;
-/// Its values have at most so many bytes. Beyond that, they outweigh the other pages of their commit.
+/// Its values have at most this many bytes. Beyond that, they outweigh the other pages of their
+/// commit.
 pub const SMALL_BATCH_BYTES: usize = 64 << 10;
 /// The burst size: this many batches after startup or an idle period are not delayed. Occasional
 /// writes by an operator or a script then reach the database file as soon as in etcd.

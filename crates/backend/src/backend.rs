@@ -16,21 +16,21 @@ use crate::{Batch, Bucket, Committed, Committer, Error, LastRequest, Reader};
 /// batch when the surviving neighbours of the deleted records reach this many bytes.
 pub const REWRITTEN_BYTES_MAX: usize = 4 << 20;
 
-/// A batch with values of this many bytes is full, however few its rows.
-/// DIFF(etcd): etcd only counts the rows.
+/// A batch with values of this many bytes is full, however few its records.
+/// DIFF(etcd): etcd only counts the records.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The options of a backend. [`Options::default`] has etcd's values.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How long rows may wait in memory before they are committed.
+    /// How long records may wait in memory before they are committed.
     pub batch_interval: Duration,
     /// Whether a small batch may wait for longer than that; see [`Backend::may_wait`].
     /// DIFF(etcd): etcd commits every batch after its interval.
     pub small_batches_wait: bool,
     /// How many puts and deletes make a batch full.
     pub batch_limit: usize,
-    /// Whether the file is never synced (etcd's `--unsafe-no-fsync`).
+    /// Whether the file is never fsynced (etcd's `--unsafe-no-fsync`).
     pub no_sync: bool,
     /// The minimum size of the database file's memory map.
     pub map_bytes: u64,
@@ -98,14 +98,16 @@ pub struct Backend {
     frozen_removes_revisions: bool,
     /// Whether the open batch removes a member, which etcd commits at once.
     removes_member: bool,
-    /// The bytes of the rows that the commit must write again, because they share pages with removed ones.
+    /// The bytes of the records that the commit must write again, because they share pages with
+    /// removed ones.
     rewritten_bytes: usize,
     /// When [`Backend::wants_commit`] first found writes in the open batch.
     pending_since: Option<Duration>,
     /// How long after that the open batch is due while [`Backend::may_wait`].
     small_wait: Duration,
     allowance: Allowance,
-    /// Whether the open batch has other rows than keys and leases, or [`Backend::hurry`] was called for it.
+    /// Whether the open batch has other records than keys and leases, or [`Backend::hurry`] was
+    /// called for it.
     is_hurried: bool,
     /// The number of the frozen batch, until it is committed.
     in_flight: Option<u64>,
@@ -132,8 +134,8 @@ pub struct Writer<'a> {
 }
 
 impl Backend {
-    /// Opens or creates the database at `path`, and syncs what an earlier process has left unsynced. The first batch creates
-    /// the buckets that are missing.
+    /// Opens or creates the database at `path`, and fsyncs what an earlier process has left
+    /// unsynced. The first batch creates the buckets that are missing.
     pub fn open<D: Disk>(
         disk: D,
         path: &Path,
@@ -180,19 +182,19 @@ impl Backend {
 
     /// Sends the result of [`Reader::scan_at_start`] along with the next batch. The first commit
     /// must find the free pages, and then need not read these leaves. That batch is due even
-    /// without a row, because its commit also rewrites the pages on which etcd would panic, and a
-    /// snapshot waits for it.
+    /// without a record, because its commit also rewrites the pages on which etcd would panic, and
+    /// a snapshot waits for it.
     pub fn set_leaves(&mut self, leaves: Option<Box<bolt::Leaves>>) {
         self.pending = self.pending.max(1);
         self.leaves = leaves;
     }
 
-    /// Sets a row.
+    /// Sets a record.
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
         self.write().put(bucket, key, value);
     }
 
-    /// Removes a row. A row that does not exist is not an error.
+    /// Removes a record. A record that does not exist is not an error.
     pub fn delete(&mut self, bucket: Bucket, key: &[u8]) {
         self.write().delete(bucket, key);
     }
@@ -209,7 +211,7 @@ impl Backend {
         }
     }
 
-    /// Returns the value of a row, from the open batch, the frozen one, or the file.
+    /// Returns the value of a record, from the open batch, the frozen one, or the file.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.reader.get(bucket, key)
     }
@@ -336,7 +338,8 @@ impl Backend {
         if self.may_wait() { interval.max(self.small_wait) } else { interval }
     }
 
-    /// When [`Backend::wants_commit`] must be called at the latest, unless a row is written or a batch is committed before.
+    /// When [`Backend::wants_commit`] must be called at the latest, unless a record is written or a
+    /// batch is committed before.
     #[must_use]
     pub fn next_commit(&self) -> Option<Duration> {
         let due = |since: Duration| since.saturating_add(self.wait());
@@ -344,7 +347,7 @@ impl Backend {
             .then(|| self.pending_since.map_or(Duration::ZERO, due))
     }
 
-    /// Closes the open batch and returns it for [`Committer::commit`]; its rows stay visible.
+    /// Closes the open batch and returns it for [`Committer::commit`]; its records stay visible.
     /// `None` if there is nothing to write, or if another frozen batch is waiting for its commit.
     pub fn freeze(&mut self) -> Option<Batch> {
         if self.in_flight.is_some() {
@@ -401,7 +404,7 @@ impl Backend {
             None => None,
         };
         drop(layers);
-        // Freeing ten thousand rows takes a while, so it is done without the lock.
+        // Freeing ten thousand records takes a while, so it is done without the lock.
         drop((old_file, old_rows));
     }
 
@@ -436,27 +439,28 @@ impl Backend {
 }
 
 impl Writer<'_> {
-    /// Sets a row.
+    /// Sets a record.
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
         self.count(bucket);
         *self.pending_bytes += value.len();
         self.layers.open.rows_mut(bucket).set(key, Some(value));
     }
 
-    /// Sets one of many rows with ascending keys. That stays quick although the batch has a few rows with higher keys.
+    /// Sets one of many records with ascending keys. That stays quick although the batch has a few
+    /// records with higher keys.
     pub fn put_ascending(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
         self.count(bucket);
         *self.pending_bytes += value.len();
         self.layers.open.rows_mut(bucket).set_ascending(key, value);
     }
 
-    /// Reserves capacity for this many rows, and for those that may follow until the batch is
+    /// Reserves capacity for this many records, and for those that may follow until the batch is
     /// frozen.
     pub fn reserve(&mut self, bucket: Bucket, rows: usize) {
         self.layers.open.rows_mut(bucket).reserve(rows + rows / 8);
     }
 
-    /// Removes a row. A row that does not exist is not an error.
+    /// Removes a record. A record that does not exist is not an error.
     pub fn delete(&mut self, bucket: Bucket, key: &[u8]) {
         self.count(bucket);
         *self.removes_revisions |= bucket == Bucket::Key;

@@ -4,11 +4,11 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Bucket {
-    /// `key`: revisions to key-value rows.
+    /// `key`: revisions to key-value records.
     Key,
     /// `meta`: consistent index, term, configuration, compaction marks, storage version.
     Meta,
-    /// `lease`: leases by id.
+    /// `lease`: leases by ID.
     Lease,
     /// `alarm`: raised alarms.
     Alarm,
@@ -16,7 +16,7 @@ pub enum Bucket {
     Cluster,
     /// `members`: the members of the cluster.
     Members,
-    /// `members_removed`: the ids of removed members, which may not join again.
+    /// `members_removed`: the IDs of removed members, which may not join again.
     MembersRemoved,
     /// `auth`: whether authentication is on, and its revision.
     Auth,
@@ -61,8 +61,9 @@ impl Bucket {
         }
     }
 
-    /// How full a split leaves the pages of this bucket, which also determines the pages that are merged. As in etcd, a batch
-    /// with new revisions leaves the pages of `key` fuller: its keys only ascend, so a finished page never gets more rows.
+    /// How full a split leaves the pages of this bucket, which also determines the pages that are
+    /// merged. As in etcd, a batch with new revisions leaves the pages of `key` fuller: its keys
+    /// only ascend, so a finished page never gets more records.
     pub(crate) const fn fill_percent(self, has_puts: bool) -> f64 {
         match self {
             Self::Key if has_puts => 0.9,

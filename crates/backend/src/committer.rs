@@ -51,7 +51,7 @@ pub enum CommitStep {
     /// A few dozen records were deleted from their pages, in memory. This occurs repeatedly for a
     /// compaction's batch.
     RowsRemoved,
-    /// The batch's rows are on their pages, in memory.
+    /// The batch's records are on their pages, in memory.
     RowsSet,
     /// Pages that have become too small are merged. Next, pages are split and written.
     PagesMerged,
@@ -73,31 +73,31 @@ pub struct Committer<D: Disk> {
     db: bolt::Db<D>,
     /// Whether a commit has made sure that the file has all buckets.
     has_buckets: bool,
-    /// The defragmentation under way, or the error that has ended it since its last step.
+    /// The defragmentation in progress, or the error that has ended it since its last step.
     defrag: Option<Result<Defrag<D>, Error>>,
     defrags_begun: u64,
 }
 
 impl Batch {
-    /// How many rows the batch sets or removes.
+    /// How many records the batch sets or removes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether the batch has no rows. Its commit may still create missing buckets.
+    /// Whether the batch has no records. Its commit may still create missing buckets.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Whether the batch sets the row of `key`.
+    /// Whether the batch sets the record of `key`.
     #[must_use]
     pub fn sets(&self, bucket: Bucket, key: &[u8]) -> bool {
         matches!(self.rows.rows(bucket).get(key), Some(Some(_)))
     }
 
-    /// Whether the batch removes any row of the bucket.
+    /// Whether the batch removes any record of the bucket.
     #[must_use]
     pub fn removes_from(&self, bucket: Bucket) -> bool {
         self.rows.rows(bucket).iter_from(b"").any(|(_, value)| value.is_none())
@@ -148,9 +148,9 @@ impl<D: Disk> Committer<D> {
         Ok(Committed { reshaped_pages, ..self.committed(Some(batch.id)) })
     }
 
-    /// Adds page checksums if the file has none; see [`bolt::Db::seal`]. No batch may be under way.
-    /// If the disk has no space for that, the file stays as it is: a member that still starts can
-    /// be defragmented.
+    /// Adds page checksums if the file has none; see [`bolt::Db::seal`]. No batch may be in
+    /// progress. If the disk has no space for that, the file stays as it is: a member that still
+    /// starts can be defragmented.
     pub fn seal(&mut self, backend: &mut Backend, progress: impl FnMut(u64)) -> Result<(), Error> {
         let file = self.view();
         let dir = file.path().parent().unwrap_or(Path::new("."));
@@ -162,7 +162,8 @@ impl<D: Disk> Committer<D> {
         Ok(())
     }
 
-    /// Makes the last commit the only state of the file; see [`bolt::Db::repeat_commit`]. No batch may be under way.
+    /// Makes the last commit the only state of the file; see [`bolt::Db::repeat_commit`]. No batch
+    /// may be in progress.
     pub fn repeat_commit(&mut self) -> Result<(), Error> {
         Ok(self.db.repeat_commit()?)
     }

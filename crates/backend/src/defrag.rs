@@ -1,7 +1,8 @@
 //! Online defragmentation: copies the database to a new file incrementally, while commits continue.
 //!
-//! Each step copies the next rows from the latest commit. A commit also writes its changes to the new file, as far as
-//! they concern rows that are copied already. So no old state is kept, and the old file does not grow meanwhile.
+//! Each step copies the next records from the latest commit. A commit also writes its changes to
+//! the new file, as far as they concern records that are copied already. So no old state is kept,
+//! and the old file does not grow meanwhile.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,7 @@ pub fn defrag_space(in_use: u64) -> u64 {
 #[derive(Debug)]
 pub(crate) struct Defrag<D: Disk> {
     db: bolt::Db<D>,
-    /// The file of `db`, if it is to be synced. `db` itself would sync twice in each step.
+    /// The file of `db`, if it is to be fsynced. `db` itself would fsync twice in each step.
     synced_file: Option<D::File>,
     copier: bolt::Copier,
     /// How many bytes must be copied by the end of the next step, so that the copy catches up with
@@ -68,8 +69,8 @@ impl<D: Disk> Defrag<D> {
         Ok(Self { db, synced_file, copier, due_bytes: 0, reserve_bytes, temporary })
     }
 
-    /// Copies about `bytes` bytes, and syncs them so that a WAL fsync never waits behind much data.
-    /// Returns whether the copy is complete.
+    /// Copies about `bytes` bytes, and fsyncs them so that a WAL fsync never waits behind much
+    /// data. Returns whether the copy is complete.
     pub(crate) fn step(&mut self, old: &bolt::ReadTx, bytes: usize) -> Result<bool, Error> {
         self.db.set_note(old.note());
         let is_complete = loop {
@@ -95,7 +96,7 @@ impl<D: Disk> Defrag<D> {
         Ok(is_complete)
     }
 
-    /// Replays a commit of the old file, for the rows that are copied already.
+    /// Replays a commit of the old file, for the records that are copied already.
     pub(crate) fn follow(&mut self, rows: &Overlay) -> Result<(), Error> {
         self.due_bytes += 2 * rows.put_bytes();
         let mut tx = self.db.begin_write()?;

@@ -5,7 +5,7 @@ use crate::{Bucket, Error};
 
 /// Calculates the CRC-32C over every bucket's name and then its keys and values, in order.
 ///
-/// `skip` selects rows that are left out, by bucket and key: [`skip_local`] for etcd's Hash RPC,
+/// `skip` selects records that are left out, by bucket and key: [`skip_local`] for etcd's Hash RPC,
 /// which compares members; the hash of `etcdutl snapshot status` leaves out none.
 pub fn hash(tx: &bolt::ReadTx, skip: impl Fn(&[u8], &[u8]) -> bool) -> Result<u32, Error> {
     let mut crc = 0;
@@ -24,8 +24,8 @@ pub fn hash(tx: &bolt::ReadTx, skip: impl Fn(&[u8], &[u8]) -> bool) -> Result<u3
     Ok(crc)
 }
 
-/// Whether a row may differ between members that hold the same data: the rows in bucket `meta` for
-/// the consistent index, its term and the storage version.
+/// Whether a record may differ between members that hold the same data: the records in bucket
+/// `meta` for the consistent index, its term and the storage version.
 #[must_use]
 pub fn skip_local(bucket: &[u8], key: &[u8]) -> bool {
     bucket == Bucket::Meta.name()

@@ -11,7 +11,7 @@ pub struct LastRequest {
     pub index: u64,
     /// The term of its entry.
     pub term: u64,
-    /// Its id, which contains the time at which its proposer started.
+    /// Its ID, which contains the time at which its proposer started.
     pub id: u64,
 }
 

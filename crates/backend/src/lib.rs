@@ -13,8 +13,8 @@
 //!
 //! A write never waits for the disk: it goes into the *open* batch, which is a sorted overlay in
 //! memory. When the batch is full or old, [`Backend::freeze`] turns it into a [`Batch`] for the
-//! commit thread while the next one fills; its rows stay visible. [`Backend::handle_committed`] drops them
-//! at the same instant at which the new state of the file becomes visible.
+//! commit thread while the next one fills; its records stay visible. [`Backend::handle_committed`]
+//! drops them at the same instant at which the new state of the file becomes visible.
 //!
 //! The consistent index is written into the batch whose entries it covers, so that a batch is
 //! durable with its index or not at all.
@@ -50,7 +50,7 @@ pub use scrubber::Scrubber;
 /// caller stops the process, except after a failed defragmentation (see [`Committer::defrag`]).
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file is damaged, locked by another process, or the disk failed.
+    /// The file is corrupted, locked by another process, or the disk failed.
     #[error("{}{}", .0, advice(.0))]
     Bolt(#[from] bolt::Error),
     /// A defragmentation was aborted before it filled the disk.

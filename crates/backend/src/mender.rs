@@ -15,7 +15,7 @@ const PAGE_BYTES_MAX: usize = 64 << 10;
 /// millions.
 const FAILURES_MAX: usize = 64;
 
-/// The damaged pages of a file.
+/// The corrupted pages of a file.
 #[derive(Debug)]
 pub struct Mender {
     file: ReadTx,
@@ -29,7 +29,7 @@ impl Mender {
         Self { holes: file.holes(), file }
     }
 
-    /// The pages that are still damaged.
+    /// The pages that are still corrupted.
     #[must_use]
     pub fn holes(&self) -> &[Hole] {
         &self.holes
@@ -98,7 +98,8 @@ impl Reader {
         };
         let mut answer = Vec::new();
         let mut filled = 0;
-        // A scan of all layers reads ahead, and so would lose the last row before a damaged page.
+        // A scan of all layers reads ahead, and so would lose the last record before a corrupted
+        // page.
         let file = self.file();
         if let Ok(Some(mut cursor)) = file.cursor(bucket.name()) {
             let mut next = cursor.seek(from);

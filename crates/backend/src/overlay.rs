@@ -14,17 +14,17 @@ use crate::reader::is_below;
 /// The number of deletions that take about 50 µs.
 const STEP_REMOVALS: usize = 64;
 
-/// The rows of one batch, by bucket.
+/// The records of one batch, by bucket.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     buckets: [Rows; Bucket::COUNT],
 }
 
-/// The rows of one bucket; the value `None` means that the key is deleted.
+/// The records of one bucket; the value `None` means that the key is deleted.
 ///
-/// Revisions ascend, so nearly every put into bucket `key` comes after all others, and is
-/// simply pushed to `run`. `rest` holds the rows that come out of order: deletions of a
-/// compaction, leases, and revisions that have overtaken a large deletion.
+/// Revisions ascend, so nearly every put into bucket `key` comes after all others, and is simply
+/// pushed to `run`. `rest` holds the records that come out of order: deletions of a compaction,
+/// leases, and revisions that have overtaken a large deletion.
 ///
 /// Invariant: `run` ascends strictly, and no key is in both.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub(crate) enum Key {
     Heap(Box<[u8]>),
 }
 
-/// The rows of a bucket from a key on, ascending.
+/// The records of a bucket from a key on, ascending.
 #[derive(Debug)]
 pub(crate) struct Iter<'a> {
     run: slice::Iter<'a, (Key, Option<Bytes>)>,
@@ -65,20 +65,21 @@ impl Overlay {
         self.buckets.iter().all(Rows::is_empty)
     }
 
-    /// How many rows there are.
+    /// How many records there are.
     pub(crate) fn len(&self) -> usize {
         self.buckets.iter().map(Rows::len).sum()
     }
 
-    /// The bytes of the keys and values of all rows that are set.
+    /// The bytes of the keys and values of all records that are set.
     pub(crate) fn put_bytes(&self) -> u64 {
         let rows = self.buckets.iter().flat_map(|rows| rows.iter_from(b""));
         rows.filter_map(|(key, value)| Some((key.as_slice().len() + value.as_ref()?.len()) as u64))
             .sum()
     }
 
-    /// Sets and removes the rows of a bucket in a file, in ascending order while `is_wanted` holds for their keys. Creates
-    /// the bucket if it is missing. Calls `removed_some` after every [`STEP_REMOVALS`] removals.
+    /// Sets and removes the records of a bucket in a file, in ascending order while `is_wanted`
+    /// holds for their keys. Creates the bucket if it is missing. Calls `removed_some` after every
+    /// [`STEP_REMOVALS`] removals.
     pub(crate) fn write<D: platform::Disk>(
         &self,
         bucket: Bucket,
@@ -105,7 +106,7 @@ impl Overlay {
         file.delete_many(&removals).map(drop)
     }
 
-    /// Returns an empty overlay with capacity for as many rows as `self` has, so that under a
+    /// Returns an empty overlay with capacity for as many records as `self` has, so that under a
     /// steady load the vectors do not have to grow again for every batch.
     pub(crate) fn successor(&self) -> Self {
         let rows = |n: usize| Rows {
@@ -146,7 +147,8 @@ impl Rows {
         }
     }
 
-    /// Like [`Rows::set`], for one of many ascending keys. The few rows after it make way, so that it is pushed to `run`.
+    /// Like [`Rows::set`], for one of many ascending keys. The few records after it make way, so
+    /// that it is pushed to `run`.
     pub(crate) fn set_ascending(&mut self, key: &[u8], value: Bytes) {
         while let Some((later, row)) = self.run.pop_if(|(last, _)| last.as_slice() >= key) {
             self.rest.insert(later, row);
@@ -170,8 +172,9 @@ impl Rows {
         }
     }
 
-    /// Clones the rows with keys from `from` on and below `to`, until `limit` of them are not
-    /// deletions. Later rows cannot be among the first `limit` rows of a read through this overlay.
+    /// Clones the records with keys from `from` on and below `to`, until `limit` of them are not
+    /// deletions. Later records cannot be among the first `limit` records of a read through this
+    /// overlay.
     pub(crate) fn clone_range(
         &self,
         from: &[u8],
@@ -190,7 +193,7 @@ impl Rows {
         out
     }
 
-    /// The rows with keys from `from` on, ascending.
+    /// The records with keys from `from` on, ascending.
     pub(crate) fn iter_from(&self, from: &[u8]) -> Iter<'_> {
         let start = self.run.partition_point(|(key, _)| key.as_slice() < from);
         let mut run = self.run[start..].iter();

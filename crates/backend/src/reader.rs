@@ -24,16 +24,16 @@ pub(crate) struct Layers {
 /// A view of the backend that may be cloned and used from any thread, at the same time as writes.
 ///
 /// One lock protects all layers, the only exception to "no locks below `server`": a read must see
-/// each row exactly once while the row moves from the open batch to the frozen one and into the
-/// file, so the three layers must change together. The lock is held to look up or clone rows in
-/// memory, but never while the file is read or a caller's code runs.
+/// each record exactly once while the record moves from the open batch to the frozen one and into
+/// the file, so the three layers must change together. The lock is held to look up or clone records
+/// in memory, but never while the file is read or a caller's code runs.
 #[derive(Clone, Debug)]
 pub struct Reader {
     layers: Arc<RwLock<Layers>>,
 }
 
 impl Reader {
-    /// Reads the rows of a file. A tool that only reads needs no [`Backend`](crate::Backend).
+    /// Reads the records of a file. A tool that only reads needs no [`Backend`](crate::Backend).
     #[must_use]
     pub fn of_file(file: bolt::ReadTx) -> Self {
         let layers = Layers { open: Overlay::default(), frozen: None, file: Arc::new(file) };
@@ -44,7 +44,7 @@ impl Reader {
         self.layers.write()
     }
 
-    /// The value of one row.
+    /// The value of one record.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let layers = self.layers.read();
         if let Some(row) = layers.open.rows(bucket).get(key) {
@@ -55,8 +55,8 @@ impl Reader {
         Ok(below.get(bucket, key)?.map(|row| row.to_owned()))
     }
 
-    /// Looks up many rows in the same state, and calls `visit` for each of them, in the order of
-    /// `keys`, with its position and its value, which is `None` if there is no such row.
+    /// Looks up many records in the same state, and calls `visit` for each of them, in the order of
+    /// `keys`, with its position and its value, which is `None` if there is no such record.
     ///
     /// No lock is held while `visit` runs. Values are not copied. `visit` can end the iteration with `Break`.
     pub fn get_many<K: AsRef<[u8]>>(
@@ -93,7 +93,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Calls `visit` with the rows of `bucket` whose key is at least `from` and below `to` (an
+    /// Calls `visit` with the records of `bucket` whose key is at least `from` and below `to` (an
     /// empty `to` means that there is no upper bound), in ascending order and all from the same
     /// state. It gets at most `limit` of them; 0 means all.
     ///
@@ -109,7 +109,8 @@ impl Reader {
         self.scan_with(bucket, (from, to), limit, Scan::Plain, visit).map(drop)
     }
 
-    /// Like [`Reader::scan`] without a limit, and without filling the system's cache; see [`bolt::Cursor::in_bulk`].
+    /// Like [`Reader::scan`] without a limit, and without filling the page cache; see
+    /// [`bolt::Cursor::in_bulk`].
     pub fn scan_in_bulk(
         &self,
         bucket: Bucket,
@@ -168,7 +169,8 @@ impl Reader {
         let mut file = FileRows::seek(cursor, from, to)?;
         let mut left = limit;
         loop {
-            // The next key is the least one of the three layers; if several layers have it, the newest row counts.
+            // The next key is the least one of the three layers; if several layers have it, the
+            // newest record counts.
             let heads = [open.peek().copied(), frozen.peek().copied(), file.head()];
             let Some(key) = heads.iter().flatten().map(|(key, _)| *key).min() else { break };
             let versions = || heads.iter().flatten().filter(|(head, _)| *head == key);
@@ -188,13 +190,14 @@ impl Reader {
                     break;
                 }
             }
-            // This may read and verify the next page, so it waits until a further row is wanted.
+            // This may read and verify the next page, so it waits until a further record is wanted.
             file.next_if(key)?;
         }
         Ok(file.cursor.and_then(bolt::Cursor::into_leaves))
     }
 
-    /// Returns a separate read transaction on the file as of the last commit, without the rows that are still in memory.
+    /// Returns a separate read transaction on the file as of the last commit, without the records
+    /// that are still in memory.
     #[must_use]
     pub fn snapshot(&self) -> Arc<bolt::ReadTx> {
         Arc::new(bolt::ReadTx::clone(&self.file()))
@@ -227,7 +230,7 @@ struct Below {
     file: Arc<bolt::ReadTx>,
 }
 
-/// The value of a row, in the place where it is stored.
+/// The value of a record, in the place where it is stored.
 #[derive(Clone, Copy, Debug)]
 pub enum Row<'a> {
     /// On the heap.
@@ -238,7 +241,7 @@ pub enum Row<'a> {
     Made(&'a [u8]),
 }
 
-/// The file's rows in a range, of which the next one has already been read.
+/// The file's records in a range, of which the next one has already been read.
 #[derive(Debug)]
 struct FileRows<'a> {
     cursor: Option<bolt::Cursor<'a>>,
@@ -260,7 +263,7 @@ impl Below {
         Ok(self.file.get(bucket.name(), key)?.map(|value| Row::File(value, &self.file)))
     }
 
-    /// What the frozen batch says about a row: nothing, that it is deleted, or its value.
+    /// What the frozen batch says about a record: nothing, that it is deleted, or its value.
     fn get_frozen(&self, bucket: Bucket, key: &[u8]) -> Option<Option<Row<'_>>> {
         Some(self.frozen.as_ref()?.rows(bucket).get(key)?.map(Row::Memory))
     }
@@ -337,7 +340,7 @@ impl<'a> FileRows<'a> {
         self.head.map(|item| (item.key, Some(item.value)))
     }
 
-    /// Goes to the next row if the current one has this key.
+    /// Goes to the next record if the current one has this key.
     fn next_if(&mut self, key: &[u8]) -> Result<(), Error> {
         if self.head.is_some_and(|head| head.key == key)
             && let Some(cursor) = &mut self.cursor

@@ -113,8 +113,8 @@ impl Scrubber {
         DELAY_MAX.min(interval / 60)
     }
 
-    /// A checkpoint of the pass under way, for [`Scrubber::resume`]. There is none while damage is
-    /// known, which a restart must find again.
+    /// A checkpoint of the pass in progress, for [`Scrubber::resume`]. There is none while
+    /// corruption is known, which a restart must find again.
     #[must_use]
     pub fn progress(&self) -> Option<Vec<u8>> {
         let pass = self.pass.as_ref()?;
@@ -124,7 +124,7 @@ impl Scrubber {
         pass.encode()
     }
 
-    /// Continues the pass of an earlier process. Returns false for a damaged checkpoint.
+    /// Continues the pass of an earlier process. Returns false for a corrupted checkpoint.
     pub fn resume(&mut self, record: &[u8], now: Duration) -> bool {
         let Some(pass) = Pass::decode(record) else { return false };
         if !self.interval.is_zero() {
@@ -201,7 +201,7 @@ impl Scrubber {
         (file.size_in_use() / steps.max(1)).clamp(STEP_BYTES_MIN, HURRIED_STEP_BYTES)
     }
 
-    /// How many pages are known to be damaged.
+    /// How many pages are known to be corrupted.
     #[must_use]
     pub fn damaged_pages(&self) -> usize {
         self.holes.len()

@@ -25,8 +25,9 @@ const PART_BYTES: u64 = 2 << 20;
 /// those pages must not count as cached.
 const SURVEY_BYTES: u64 = 8 << 20;
 
-/// Fetches the pages that one pass over one state is about to read, and evicts them afterwards. Pages that the cache had
-/// before are left alone. It only gives hints, so it verifies nothing. All ranges are of page ids.
+/// Fetches the pages that one pass over one state is about to read, and evicts them afterwards.
+/// Pages that the cache had before are left alone. It only gives hints, so it verifies nothing. All
+/// ranges are of page IDs.
 #[derive(Clone, Debug)]
 pub(crate) struct BulkRead {
     source: Arc<dyn Source>,
@@ -43,7 +44,8 @@ pub(crate) struct BulkRead {
     fetched_count: u64,
     /// The page after those that were wanted last.
     last_end: u64,
-    /// For each depth, the id of the branch there and how many of its children were passed or asked for.
+    /// For each depth, the ID of the branch there and how many of its children were passed or
+    /// prefetched.
     path: Vec<(u64, usize)>,
 }
 
@@ -243,7 +245,7 @@ impl Drop for BulkRead {
     }
 }
 
-/// The runs of wanted ids.
+/// The runs of wanted IDs.
 fn runs(ids: Range<u64>, is_wanted: impl Fn(u64) -> bool) -> Vec<Range<u64>> {
     let mut runs: Vec<Range<u64>> = Vec::new();
     for id in ids.filter(|id| is_wanted(*id)) {

@@ -1,4 +1,4 @@
-//! Checks a whole database for damage.
+//! Checks a whole database for corruption.
 
 use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
 use crate::page_set::PageSet;
@@ -6,13 +6,13 @@ use crate::pages::Pages;
 use crate::walk::{Place, Walk};
 use crate::{Damage, Error, ReadTx};
 
-/// The most problems that are reported, as a single damaged page can cause thousands.
+/// The most problems that are reported, as a single corrupted page can cause thousands.
 const PROBLEMS_MAX: usize = 10_000;
 
 /// The part of a database that is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// All buckets, and the list of free pages.
+    /// All buckets, and the freelist.
     File,
     /// All buckets, which is all that a reader needs.
     Buckets,
@@ -29,13 +29,14 @@ struct Checker<'a> {
     problems: Vec<Damage>,
 }
 
-/// Looks for damage in a database, as `bbolt check` does: wrong checksums, pages that are reached twice, out of
-/// range or of the wrong kind, keys that are out of order or outside the range given by the
-/// branch above, and, if the file has a list of free pages, pages that are both free and
-/// reached, or neither. Unlike bbolt, it also finds leaves at different depths, and values among the top-level buckets.
+/// Looks for corruption in a database, as `bbolt check` does: wrong checksums, pages that are
+/// reached twice, out of range or of the wrong kind, keys that are out of order or outside the
+/// range given by the branch above, and, if the file has a freelist, pages that are both free and
+/// reached, or neither. Unlike bbolt, it also finds leaves at different depths, and values among
+/// the top-level buckets.
 ///
-/// Returns the problems found: an empty list for a sound database. Never fails,
-/// whatever the bytes are.
+/// Returns the problems found: an empty list for an intact database. Never fails, whatever the
+/// bytes are.
 #[must_use]
 pub fn check(tx: &ReadTx) -> Vec<Damage> {
     check_scope(tx, Scope::File)
@@ -110,7 +111,7 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// Reads the file's list of free pages, and marks the pages of the list itself as reached.
+    /// Reads the file's freelist, and marks the pages of the list itself as reached.
     fn free_pages(&mut self) -> PageSet {
         let mut free = PageSet::new(self.pages.meta.high_water);
         let result = self.read_free_pages(&mut free);

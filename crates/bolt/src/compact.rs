@@ -5,10 +5,10 @@ use platform::Disk;
 use crate::walk::NESTING_MAX;
 use crate::{Bucket, BucketMut, Cursor, Db, Error, ReadTx, WriteTx};
 
-/// How full a split leaves the pages of the copy. Rows are written in order, so a finished page
+/// How full a split leaves the pages of the copy. Elements are written in order, so a finished page
 /// never gets more of them.
 const FILL_PERCENT: f64 = 0.9;
-/// How many rows a transaction of the copy may hold.
+/// How many elements a transaction of the copy may hold.
 const TX_ROWS_MAX: usize = 10_000;
 
 /// A bucket that is being copied, and the position that the copy has reached.
@@ -17,11 +17,11 @@ struct Level<'a> {
     name: &'a [u8],
     sequence: u64,
     cursor: Cursor<'a>,
-    /// The key of the row that was copied last; empty before the first one.
+    /// The key of the element that was copied last; empty before the first one.
     last_key: &'a [u8],
 }
 
-/// How many more rows a transaction of the copy may hold, and how many bytes it holds.
+/// How many more elements a transaction of the copy may hold, and how many bytes it holds.
 #[derive(Debug)]
 struct TxBudget {
     rows: usize,
@@ -32,18 +32,18 @@ struct TxBudget {
 /// Why copying a bucket stopped.
 #[derive(Debug)]
 enum Stop<'a> {
-    /// All its rows are copied.
+    /// All its elements are copied.
     Done,
-    /// The next row is this bucket.
+    /// The next element is this bucket.
     Bucket(Level<'a>),
     /// The transaction is full.
     Full,
 }
 
-/// Copies all buckets of `src`, with their rows and sequence numbers, to `dst`, which should be
-/// empty. Copies the rows in order, in transactions of about `tx_bytes_max` bytes.
+/// Copies all buckets of `src`, with their elements and sequence numbers, to `dst`, which should be
+/// empty. Copies the elements in order, in transactions of about `tx_bytes_max` bytes.
 ///
-/// `dst` is best opened with `no_sync`, and synced at the end.
+/// `dst` is best opened with `no_sync`, and fsynced at the end.
 pub fn compact<D: Disk>(src: &ReadTx, dst: &mut Db<D>, tx_bytes_max: usize) -> Result<(), Error> {
     compact_with_fill(src, dst, tx_bytes_max, FILL_PERCENT)
 }
@@ -60,12 +60,12 @@ pub fn compact_with_fill<D: Disk>(
     Ok(())
 }
 
-/// Copies a database in order, one transaction at a time. The source may change between two steps, if the caller
-/// repeats in the copy each change of a row that [`Copier::has_passed`].
+/// Copies a database in order, one transaction at a time. The source may change between two steps,
+/// if the caller repeats in the copy each change of an element that [`Copier::has_passed`].
 #[derive(Debug)]
 pub struct Copier {
-    /// The names of the buckets around the row that was copied last, and then its key. The key is empty if the innermost
-    /// bucket was only created.
+    /// The names of the buckets around the element that was copied last, and then its key. The key
+    /// is empty if the innermost bucket was only created.
     position: Vec<Vec<u8>>,
     fill_percent: f64,
     copied_bytes: u64,
@@ -82,7 +82,8 @@ impl Copier {
         Self { position: vec![Vec::new()], fill_percent, copied_bytes: 0 }
     }
 
-    /// Copies the next rows, about `bytes_max` bytes of them. Returns whether the copy is complete.
+    /// Copies the next elements, about `bytes_max` bytes of them. Returns whether the copy is
+    /// complete.
     pub fn step<D: Disk>(
         &mut self,
         src: &ReadTx,
@@ -113,7 +114,8 @@ impl Copier {
         Ok(self.position.is_empty())
     }
 
-    /// Whether later steps will not come to a bucket or row. `path` has the names from the top-level bucket down to it.
+    /// Whether later steps will not come to a bucket or element. `path` has the names from the
+    /// top-level bucket down to it.
     #[must_use]
     pub fn has_passed(&self, path: &[&[u8]]) -> bool {
         self.position.is_empty() || path.iter().copied().le(self.position.iter().map(Vec::as_slice))
@@ -135,7 +137,7 @@ impl Copier {
             if level.cursor.seek(key)?.is_some_and(|item| item.key == key) {
                 inner = level.cursor.bucket()?.map(|bucket| Level::new(key, bucket));
             } else {
-                // The row is gone, and the cursor is on one that is not copied yet.
+                // The element is gone, and the cursor is on one that is not copied yet.
                 level.cursor.prev()?;
             }
             levels.push(level);
@@ -144,7 +146,7 @@ impl Copier {
     }
 }
 
-/// Copies rows of the innermost bucket, and creates its copy if it is missing.
+/// Copies elements of the innermost bucket, and creates its copy if it is missing.
 fn copy_rows<'a, D: Disk>(
     src: &ReadTx,
     tx: &mut WriteTx<'_, D>,
@@ -158,7 +160,7 @@ fn copy_rows<'a, D: Disk>(
         budget.rows -= 1;
         let Some(item) = level.cursor.next()? else { return Ok(Stop::Done) };
         if item.key <= level.last_key {
-            // The next step would resume at an earlier row, so the copy might never end.
+            // The next step would resume at an earlier element, so the copy might never end.
             return Err(src.pages().damaged(0, "keys are not in order"));
         }
         level.last_key = item.key;

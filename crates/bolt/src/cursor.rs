@@ -5,28 +5,29 @@ use crate::layout::Page;
 use crate::pages::{DEPTH_MAX, Pages};
 use crate::{Error, Leaves};
 
-/// A row that a cursor returns.
+/// An element that a cursor returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Item<'tx> {
     /// The key, or the name of a bucket.
     pub key: &'tx [u8],
     /// The value; empty for a bucket.
     pub value: &'tx [u8],
-    /// Whether the row holds a bucket.
+    /// Whether the element holds a bucket.
     pub is_bucket: bool,
 }
 
-/// A position in a bucket: on a row, before the first one, or after the last one.
+/// A position in a bucket: on an element, before the first one, or after the last one.
 ///
 /// Iteration terminates on any input: it accepts keys only in ascending or only in descending
-/// order, and so fails at a cycle in a damaged tree.
+/// order, and so fails at a cycle in a corrupted tree.
 #[derive(Clone, Debug)]
 pub struct Cursor<'tx> {
     pages: &'tx Pages,
     root: Page<'tx>,
-    /// From the root to a leaf; empty before the first and after the last row.
+    /// From the root to a leaf; empty before the first and after the last element.
     stack: Vec<Frame<'tx>>,
-    /// If `stack` is empty: whether the cursor is after the last row, and not before the first one.
+    /// If `stack` is empty: whether the cursor is after the last element, and not before the first
+    /// one.
     behind: bool,
     bulk: Option<Box<BulkRead>>,
     leaves: Option<Box<Leaves>>,
@@ -49,8 +50,9 @@ impl<'tx> Cursor<'tx> {
         Self { pages, root, stack: Vec::new(), behind: false, bulk: None, leaves: None }
     }
 
-    /// Makes this a cursor for one pass over many rows in ascending order. If the file is too large for the system's cache,
-    /// what it reads does not stay there. A row should be used before the cursor has moved on by megabytes.
+    /// Makes this a cursor for one pass over many elements in ascending order. If the file is too
+    /// large for the page cache, what it reads does not stay there. An element should be used
+    /// before the cursor has moved on by megabytes.
     #[must_use]
     pub fn in_bulk(self) -> Self {
         Self { bulk: BulkRead::new(self.pages).map(Box::new), ..self }
@@ -68,17 +70,17 @@ impl<'tx> Cursor<'tx> {
         self.leaves
     }
 
-    /// Goes to the first row.
+    /// Goes to the first element.
     pub fn first(&mut self) -> Result<Option<Item<'tx>>, Error> {
         self.edge(Direction::Up)
     }
 
-    /// Goes to the last row.
+    /// Goes to the last element.
     pub fn last(&mut self) -> Result<Option<Item<'tx>>, Error> {
         self.edge(Direction::Down)
     }
 
-    /// Goes to the first row whose key is at least `key`.
+    /// Goes to the first element whose key is at least `key`.
     pub fn seek(&mut self, key: &[u8]) -> Result<Option<Item<'tx>>, Error> {
         self.stack.clear();
         let mut page = self.root;
@@ -102,7 +104,7 @@ impl<'tx> Cursor<'tx> {
         self.next_leaf(Direction::Up, None)
     }
 
-    /// Goes to the next row; from before the first row, to the first one.
+    /// Goes to the next element; from before the first element, to the first one.
     #[expect(
         clippy::should_implement_trait,
         reason = "returns a `Result`, unlike `Iterator::next`"
@@ -119,7 +121,7 @@ impl<'tx> Cursor<'tx> {
         self.next_leaf(Direction::Up, here)
     }
 
-    /// Goes to the previous row; from after the last row, to the last one.
+    /// Goes to the previous element; from after the last element, to the last one.
     pub fn prev(&mut self) -> Result<Option<Item<'tx>>, Error> {
         let Some(top) = self.stack.last_mut() else {
             return if self.behind { self.last() } else { Ok(None) };
@@ -141,8 +143,8 @@ impl<'tx> Cursor<'tx> {
         }
     }
 
-    /// Goes to the nearest row in another leaf, skipping empty leaves, which bbolt leaves behind
-    /// within a transaction. `here` is the key that the cursor comes from.
+    /// Goes to the nearest element in another leaf, skipping empty leaves, which bbolt leaves
+    /// behind within a transaction. `here` is the key that the cursor comes from.
     fn next_leaf(
         &mut self,
         direction: Direction,
@@ -223,7 +225,7 @@ impl<'tx> Cursor<'tx> {
         Ok(child)
     }
 
-    /// The row that the cursor is on.
+    /// The element that the cursor is on.
     fn item(&self) -> Result<Option<Item<'tx>>, Error> {
         let Some(top) = self.stack.last() else { return Ok(None) };
         let row = self.pages.leaf_row(top.page, top.index)?;

@@ -28,7 +28,8 @@ pub struct Options {
     /// The page size of a new file in bytes, a power of two; bbolt uses that of the operating
     /// system. An existing file keeps its page size.
     pub page_size: u32,
-    /// Whether the file is never synced, which is meant for files that are thrown away after a crash.
+    /// Whether the file is never fsynced, which is meant for files that are thrown away after a
+    /// crash.
     pub no_sync: bool,
     /// The minimum size of the memory map, so that the file can grow without a remap.
     pub map_bytes: u64,
@@ -42,8 +43,8 @@ impl Default for Options {
     }
 }
 
-/// An open database. The file is locked against other processes, and against this one, until the database is dropped.
-/// Readers and lent rows may outlive it.
+/// An open database. The file is locked against other processes, and against this one, until the
+/// database is dropped. Readers and lent elements may outlive it.
 #[derive(Debug)]
 pub struct Db<D: Disk> {
     disk: D,
@@ -111,8 +112,9 @@ impl<D: Disk> Db<D> {
         ReadTx::new(Arc::clone(self.last()), Arc::clone(&self.readers))
     }
 
-    /// Finds the free pages without reading `leaves` again, which spares the first [`Db::begin_write`] its walk. Does nothing if the
-    /// free pages are known, or if the leaves are of another state. Fails if the tree is damaged.
+    /// Finds the free pages without reading `leaves` again, which spares the first
+    /// [`Db::begin_write`] its walk. Does nothing if the free pages are known, or if the leaves are
+    /// of another state. Fails if the tree is corrupted.
     pub fn find_free_pages(&mut self, leaves: &Leaves) -> Result<(), Error> {
         if leaves.belong_to(&self.last().pages) {
             self.survey_once(Some(leaves))?;
@@ -132,7 +134,8 @@ impl<D: Disk> Db<D> {
     }
 
     /// Begins the transaction that can change the database. The first one after opening walks the
-    /// whole tree to find the free pages, and fails if the tree is damaged. Its commit reshapes the [`Misshapen`] pages.
+    /// whole tree to find the free pages, and fails if the tree is corrupted. Its commit rewrites
+    /// the [`Misshapen`] pages.
     pub fn begin_write(&mut self) -> Result<WriteTx<'_, D>, Error> {
         if self.failed {
             return Err(Error::Failed(self.path.to_path_buf()));
@@ -172,17 +175,18 @@ impl<D: Disk> Db<D> {
         &self.options
     }
 
-    /// Makes the commits under [`Options::no_sync`] durable, and turns syncing on
-    /// for later commits.
+    /// Makes the commits under [`Options::no_sync`] durable, and turns fsyncing on for later
+    /// commits.
     pub fn sync(&mut self) -> Result<(), Error> {
         self.options.no_sync = false;
         self.file.sync_all().map_err(Error::disk("sync", &self.path))
     }
 
-    /// Writes the last commit to the other meta page, too. If one meta page is damaged, readers fall back to the other, so that must
-    /// not keep a state which was never meant to be read, such as half of a copy.
+    /// Writes the last commit to the other meta page, too. If one meta page is corrupted, readers
+    /// fall back to the other, so that must not keep a state which was never meant to be read, such
+    /// as half of a copy.
     pub fn repeat_commit(&mut self) -> Result<(), Error> {
-        // Like any commit, this needs the free pages, and is refused after a failure.
+        // Like any commit, this needs the free pages, and is rejected after a failure.
         drop(self.begin_write()?);
         let meta = self.last().pages.meta;
         let meta = Meta { txid: meta.txid + 1, note: self.note, ..meta };
@@ -193,9 +197,9 @@ impl<D: Disk> Db<D> {
         Ok(())
     }
 
-    /// Makes durable what an earlier process wrote but did not sync before it was killed. These
-    /// bytes are in the system's cache, so this process has read them, but a power failure
-    /// would lose them.
+    /// Makes durable what an earlier process wrote but did not fsync before it was killed. These
+    /// bytes are in the page cache, so this process has read them, but a power failure would lose
+    /// them.
     pub fn sync_inherited(&self) -> Result<(), Error> {
         if self.options.no_sync {
             return Ok(());
@@ -205,9 +209,9 @@ impl<D: Disk> Db<D> {
         self.disk.sync_dir(parent).map_err(Error::disk("sync folder", parent))
     }
 
-    /// Renames the file within its directory, replacing any file of that name, and makes the
-    /// new name durable. The database stays open; if the new name may be lost, it refuses
-    /// further writes.
+    /// Renames the file within its directory, replacing any file of that name, and makes the new
+    /// name durable. The database stays open; if the new name may be lost, it rejects further
+    /// writes.
     pub fn rename(&mut self, to: &Path) -> Result<(), Error> {
         self.disk.rename(&self.path, to).map_err(Error::disk("rename", &self.path))?;
         self.path = Arc::new(to.to_owned());
@@ -293,7 +297,8 @@ impl<D: Disk> Db<D> {
 }
 
 impl<D: Disk> Drop for Db<D> {
-    /// Releases the file's lock, so that the file can be opened again while rows lent from it are still being sent.
+    /// Releases the file's lock, so that the file can be opened again while elements lent from it
+    /// are still being sent.
     fn drop(&mut self) {
         // If unlocking fails, the lock is released when the last reader ends.
         let _ = self.file.unlock();
@@ -378,7 +383,8 @@ fn is_unused<F: File>(file: &F, path: &Path) -> Result<bool, Error> {
     let mut bytes = vec![0; len as usize];
     file.read_exact_at(&mut bytes, 0).map_err(Error::disk("read", path))?;
     let Some(zeros) = bytes.iter().position(|byte| *byte != 0) else { return Ok(true) };
-    // Page 2 is written first and begins with its id, so the position of the first byte that is not zero tells the page size.
+    // Page 2 is written first and begins with its ID, so the position of the first byte that is not
+    // zero tells the page size.
     let page_size = zeros / 2;
     let new = page_size.is_power_of_two()
         && page_size >= PAGE_BYTES_MIN as usize
@@ -420,7 +426,7 @@ fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), E
     sync()
 }
 
-/// Returns the valid meta page with the higher transaction id. The page size in the first one tells
+/// Returns the valid meta page with the higher transaction ID. The page size in the first one tells
 /// where the second one is. If the first one is invalid, the second one is searched for at every
 /// possible page size.
 pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// Why an operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The disk failed. After a failed commit the [`Db`](crate::Db) refuses further writes; the
+    /// The disk failed. After a failed commit the [`Db`](crate::Db) rejects further writes; the
     /// caller stops the process.
     #[error("{operation} {}: {source}", path.display())]
     Disk {
@@ -17,7 +17,7 @@ pub enum Error {
         /// The error of the operating system.
         source: io::Error,
     },
-    /// The file is damaged.
+    /// The file is corrupted.
     #[error(transparent)]
     Damaged(Box<Damage>),
     /// Another process, or another handle of this one, has the file open.
@@ -40,13 +40,13 @@ pub enum Error {
     ValueTooLarge,
 }
 
-/// Where a file is damaged, and how.
+/// Where a file is corrupted, and how.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: page {page}: {what}", path.display())]
 pub struct Damage {
     /// The file.
     pub path: PathBuf,
-    /// The damaged page.
+    /// The corrupted page.
     pub page: u64,
     /// What is wrong with it.
     pub what: String,

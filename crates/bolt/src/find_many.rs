@@ -1,7 +1,8 @@
 //! Looks up many keys in one descent of a tree.
 //!
-//! A single lookup mostly waits for memory, one page after the other. Here the keys are sorted and go down one level at a
-//! time, so a page is opened once for all its keys, and the processor fetches the pages of a level at the same time.
+//! A single lookup mostly waits for memory, one page after the other. Here the keys are sorted and
+//! go down one level at a time, so a page is opened once for all its keys, and the CPU fetches the
+//! pages of a level at the same time.
 
 use crate::Error;
 use crate::layout::{Page, Pointer};
@@ -40,7 +41,7 @@ pub(crate) fn find_many<'a, 'k>(
     Err(pages.damaged(level[0].0.id, "tree too deep"))
 }
 
-/// Divides keys among the children of a branch. Returns `None` if a row is invalid.
+/// Divides keys among the children of a branch. Returns `None` if an element is invalid.
 fn distribute<'k>(
     branch: Page<'_>,
     is_sealed: bool,
@@ -61,7 +62,7 @@ fn distribute<'k>(
     Some(())
 }
 
-/// Notes the values of the keys that a leaf has. Returns `None` if a row is invalid.
+/// Records the values of the keys that a leaf has. Returns `None` if an element is invalid.
 fn read_leaf<'a>(leaf: Page<'a>, keys: Keys<'_>, values: &mut [Option<&'a [u8]>]) -> Option<()> {
     for (key, position) in keys {
         if let Ok(at) = leaf.search(key)? {

@@ -10,8 +10,8 @@ const STEP_BYTES: u64 = 1 << 20;
 /// A complete database of [`ReadTx::size`] bytes. Both meta pages are generated for this state, so that later commits have no
 /// influence. Pages that this state does not use contain whatever the file contains at the moment.
 ///
-/// The pages are verified at the pace at which bytes are read, so the first bytes come at once. The last byte comes only
-/// if all pages are sound, and no receiver accepts a snapshot without it.
+/// The pages are verified at the pace at which bytes are read, so the first bytes come at once. The
+/// last byte comes only if all pages are intact, and no receiver accepts a snapshot without it.
 #[derive(Debug)]
 pub struct Image {
     tx: ReadTx,
@@ -82,7 +82,8 @@ impl Image {
     }
 
     fn meta_page(&self, id: u64) -> Vec<u8> {
-        // The second meta page gets a lower transaction id, so that both are valid and the first one is used.
+        // The second meta page gets a lower transaction ID, so that both are valid and the first
+        // one is used.
         let mut meta = self.tx.pages().meta;
         meta.txid = meta.txid.saturating_sub(id);
         let mut page = meta.encode(id);

@@ -9,8 +9,8 @@
 //! leaf    flags u32 | position u32 | key size u32 | value size u32
 //! ```
 //!
-//! A position is the distance from the first byte of the row's header to its key; a leaf's value
-//! follows its key.
+//! A position is the distance from the first byte of the element's header to its key; a leaf's
+//! value follows its key.
 //!
 //! In a checksummed (*sealed*) file, each pointer to a page carries that page's CRC-32C, in bytes
 //! that bbolt ignores: after the key of a branch element, after the sequence of a bucket, and in a
@@ -46,17 +46,17 @@ const SEAL_COPY_BYTES: usize = 12;
 pub(crate) const CHECKSUM_BYTES: usize = 4;
 
 pub(crate) const PAGE_BYTES_MIN: u32 = 1024;
-/// On a larger page there could be more rows than its header can count.
+/// On a larger page there could be more elements than its header can count.
 pub(crate) const PAGE_BYTES_MAX: u32 = 1 << 20;
 
 pub(crate) const FLAG_BRANCH: u16 = 0x01;
 pub(crate) const FLAG_LEAF: u16 = 0x02;
 pub(crate) const FLAG_META: u16 = 0x04;
 pub(crate) const FLAG_FREELIST: u16 = 0x10;
-/// The flag of a leaf row that holds a bucket.
+/// The flag of a leaf element that holds a bucket.
 pub(crate) const ROW_BUCKET: u32 = 0x01;
 
-/// The page id which means that the list of free pages is not in the file.
+/// The page ID which means that the freelist is not in the file.
 pub const FREELIST_NONE: u64 = u64::MAX;
 
 const MAGIC: u32 = 0xED0C_DAED;
@@ -74,7 +74,7 @@ pub struct RawMeta {
     pub flags: u32,
     /// The bucket that holds the top-level buckets.
     pub root: BucketHeader,
-    /// The page of the list of free pages, or [`FREELIST_NONE`].
+    /// The page of the freelist, or [`FREELIST_NONE`].
     pub freelist: u64,
     /// One more than the highest page in use.
     pub high_water: u64,
@@ -105,9 +105,9 @@ pub type Note = [u64; 3];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Meta {
     pub(crate) page_size: u32,
-    /// Its pointer has a checksum if the file is sealed.
+    /// Its pointer has a checksum if the file is checksummed.
     pub(crate) root: StoredBucket,
-    /// The page of the list of free pages, or [`FREELIST_NONE`].
+    /// The page of the freelist, or [`FREELIST_NONE`].
     pub(crate) freelist: u64,
     /// One more than the highest page in use.
     pub(crate) high_water: u64,
@@ -128,14 +128,14 @@ pub struct BucketHeader {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pointer {
     pub(crate) id: u64,
-    /// The CRC-32C of the page with its overflow pages, if the file is sealed.
+    /// The CRC-32C of the page with its overflow pages, if the file is checksummed.
     pub(crate) checksum: Option<u32>,
 }
 
 /// A [`BucketHeader`] with the checksum of its root page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredBucket {
-    /// The id is 0 if the bucket is stored inline.
+    /// The ID is 0 if the bucket is stored inline.
     pub(crate) root: Pointer,
     pub(crate) sequence: u64,
 }
@@ -143,11 +143,11 @@ pub(crate) struct StoredBucket {
 /// The first bytes of a page.
 #[derive(Clone, Copy, Debug)]
 pub struct PageHeader {
-    /// The page's own id.
+    /// The page's own ID.
     pub id: u64,
     /// The type of the page.
     pub flags: u16,
-    /// The number of rows.
+    /// The number of elements.
     pub count: u16,
     /// How many of the following pages belong to this one.
     pub overflow: u32,
@@ -156,14 +156,14 @@ pub struct PageHeader {
 /// A branch or leaf page with its overflow pages. Every access checks its bounds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Page<'a> {
-    /// The page's id; for an inline bucket, the id of the page that contains it.
+    /// The page's ID; for an inline bucket, the ID of the page that contains it.
     pub(crate) id: u64,
     bytes: &'a [u8],
     count: u16,
     leaf: bool,
 }
 
-/// A row of a leaf.
+/// An element of a leaf.
 #[derive(Clone, Copy, Debug)]
 pub struct LeafRow<'a> {
     /// Whether the value is a bucket, which begins with a [`BucketHeader`].
@@ -186,7 +186,7 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(bytes.get(at..)?.first_chunk().copied()?))
 }
 
-/// Reads a list of free pages, given with its header and overflow pages.
+/// Reads a freelist, given with its header and overflow pages.
 pub(crate) fn freelist_ids(page: &[u8]) -> Result<Vec<u64>, &'static str> {
     const SHORT: &str = "list of free pages is cut short";
     let header = PageHeader::decode(page).filter(|header| header.flags == FLAG_FREELIST);
@@ -204,7 +204,7 @@ pub(crate) fn freelist_ids(page: &[u8]) -> Result<Vec<u64>, &'static str> {
     Ok(words.take(count as usize).collect())
 }
 
-/// Encodes the used part of a list of free pages.
+/// Encodes the used part of a freelist.
 pub(crate) fn encode_freelist(id: u64, overflow: u32, ids: &[u64]) -> Vec<u8> {
     let count = u16::try_from(ids.len()).unwrap_or(u16::MAX);
     let long_count = (count == u16::MAX).then_some(ids.len() as u64);
@@ -295,7 +295,8 @@ impl Meta {
         bytes
     }
 
-    /// Reads the note of the meta page from which this was decoded. A damaged note counts as none.
+    /// Reads the note of the meta page from which this was decoded. A corrupted note counts as
+    /// none.
     pub(crate) fn note_in(&self, page: &[u8]) -> Option<Note> {
         let bytes = page.get(SEALED_META_BYTES..NOTED_META_BYTES)?;
         let note = [u64_at(bytes, 0)?, u64_at(bytes, 8)?, u64_at(bytes, 16)?];
@@ -408,14 +409,14 @@ impl Pointer {
 }
 
 impl StoredBucket {
-    /// The value of the bucket's row, without an inline page.
+    /// The value of the bucket's element, without an inline page.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut value = [self.root.id, self.sequence].map(u64::to_le_bytes).concat();
         self.root.encode_checksum(&mut value);
         value
     }
 
-    /// Reads the start of a row's value; `None` if it is too short.
+    /// Reads the start of an element's value; `None` if it is too short.
     pub(crate) fn decode(value: &[u8], is_sealed: bool) -> Option<Self> {
         let BucketHeader { root: id, sequence } = BucketHeader::decode(value)?;
         let checksum = match is_sealed && id != 0 {
@@ -427,7 +428,7 @@ impl StoredBucket {
 }
 
 impl BucketHeader {
-    /// Reads the start of a row's value; `None` if it is too short.
+    /// Reads the start of an element's value; `None` if it is too short.
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<Self> {
         Some(Self { root: u64_at(value, 0)?, sequence: u64_at(value, 8)? })
@@ -452,9 +453,9 @@ impl PageHeader {
     }
 }
 
-/// A leaf with at most this many rows is searched linearly: its keys lie far apart between the
-/// values, and the processor can fetch several of them ahead, while it would have to wait at each
-/// step of a binary search.
+/// A leaf with at most this many elements is searched linearly: its keys lie far apart between the
+/// values, and the CPU can fetch several of them ahead, while it would have to wait at each step of
+/// a binary search.
 const SCAN_ROWS_MAX: usize = 32;
 
 /// Returns the first eight bytes as a number. If the numbers of two keys differ, they have the same
@@ -485,13 +486,13 @@ impl<'a> Page<'a> {
         Ok(Self { id, bytes, count: header.count, leaf })
     }
 
-    /// Interprets bytes as a page of this kind and number of rows, whatever its header says.
+    /// Interprets bytes as a page of this kind and number of elements, whatever its header says.
     pub(crate) fn assume(id: u64, bytes: &'a [u8], leaf: bool, count: u16) -> Self {
         Self { id, bytes, count, leaf }
     }
 
-    /// Returns the only page of an inline bucket, which follows the bucket's header in the
-    /// value of a leaf row.
+    /// Returns the only page of an inline bucket, which follows the bucket's header in the value of
+    /// a leaf element.
     pub(crate) fn inline(id: u64, value: &'a [u8]) -> Result<Self, &'static str> {
         let bytes = value.get(BUCKET_HEADER_BYTES..).ok_or("bucket is cut short")?;
         let page = Self::new(id, bytes)?;
@@ -510,7 +511,7 @@ impl<'a> Page<'a> {
         usize::from(self.count)
     }
 
-    /// The `index`-th row of a leaf.
+    /// The `index`-th element of a leaf.
     pub(crate) fn leaf_row(&self, index: usize) -> Option<LeafRow<'a>> {
         let at = PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES;
         let row = self.bytes.get(at..)?;
@@ -525,12 +526,12 @@ impl<'a> Page<'a> {
         Some(LeafRow { bucket, key, value: rest.get(..value_len)? })
     }
 
-    /// The rows of a leaf, without those that cannot be read.
+    /// The elements of a leaf, without those that cannot be read.
     pub(crate) fn readable_rows(self) -> impl Iterator<Item = LeafRow<'a>> {
         (0..self.count()).filter_map(move |index| self.leaf_row(index))
     }
 
-    /// Key and page id of the `index`-th row of a branch.
+    /// Key and page ID of the `index`-th element of a branch.
     pub(crate) fn branch_row(&self, index: usize) -> Option<(&'a [u8], u64)> {
         let at = PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES;
         let row = self.bytes.get(at..)?;
@@ -539,12 +540,12 @@ impl<'a> Page<'a> {
         Some((row.get(start..)?.get(..key_len)?, u64_at(row, 8)?))
     }
 
-    /// The page id in the `index`-th row of a branch, even if its key cannot be read.
+    /// The page ID in the `index`-th element of a branch, even if its key cannot be read.
     pub(crate) fn child_id(&self, index: usize) -> Option<u64> {
         u64_at(self.bytes, PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES + 8)
     }
 
-    /// Key and pointer of the `index`-th row of a branch.
+    /// Key and pointer of the `index`-th element of a branch.
     pub(crate) fn child(&self, index: usize, is_sealed: bool) -> Option<(&'a [u8], Pointer)> {
         let (key, id) = self.branch_row(index)?;
         let end = key.as_ptr().addr() - self.bytes.as_ptr().addr() + key.len();
@@ -552,7 +553,7 @@ impl<'a> Page<'a> {
         Some((key, Pointer { id, checksum }))
     }
 
-    /// Where on the page the key and the value of the `index`-th row are.
+    /// Where on the page the key and the value of the `index`-th element are.
     pub(crate) fn row_data(&self, index: usize) -> Option<Range<usize>> {
         let key = self.key(index)?;
         let value_len = if self.leaf { self.leaf_row(index)?.value.len() } else { 0 };
@@ -560,7 +561,7 @@ impl<'a> Page<'a> {
         Some(start..start + key.len() + value_len)
     }
 
-    /// The key of the `index`-th row.
+    /// The key of the `index`-th element.
     pub(crate) fn key(&self, index: usize) -> Option<&'a [u8]> {
         if self.leaf {
             self.leaf_row(index).map(|row| row.key)
@@ -569,8 +570,8 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// Returns the position of `key` among the rows, or as an error the position where it belongs;
-    /// `None` if a row is invalid.
+    /// Returns the position of `key` among the elements, or as an error the position where it
+    /// belongs; `None` if an element is invalid.
     pub(crate) fn search(&self, key: &[u8]) -> Option<Result<usize, usize>> {
         let mut low = 0;
         let mut high = self.count();
@@ -579,7 +580,8 @@ impl<'a> Page<'a> {
             while low < high && first_word(self.key(low)?) < word {
                 low += 1;
             }
-            // All rows before `low` are less than `key`; the binary search below covers the others.
+            // All elements before `low` are less than `key`; the binary search below covers the
+            // others.
         }
         while low < high {
             let middle = low.midpoint(high);
@@ -593,8 +595,8 @@ impl<'a> Page<'a> {
         Some(Err(low))
     }
 
-    /// Returns the row of a branch that leads to `key`, if the key exists; `None` if a
-    /// row is invalid.
+    /// Returns the element of a branch that leads to `key`, if the key exists; `None` if an element
+    /// is invalid.
     pub(crate) fn search_branch(&self, key: &[u8]) -> Option<usize> {
         Some(match self.search(key)? {
             Ok(at) => at,

@@ -1,4 +1,5 @@
-//! Remembers the leaves that a cursor has verified, so that the search for free pages need not read them again.
+//! Remembers the leaves that a cursor has verified, so that the freelist scan need not read them
+//! again.
 //!
 //! Only a leaf's own header says how many pages it takes. Without this, the first commit after
 //! startup would read the whole file a second time, and all writes would wait for it.

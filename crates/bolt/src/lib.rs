@@ -7,18 +7,18 @@
 //! as untrusted.
 //!
 //! A file is an array of pages. Pages 0 and 1 are the two meta pages, written alternately: the
-//! valid one with the higher transaction id says where the root bucket is. A bucket is a B+tree of
+//! valid one with the higher transaction ID says where the root bucket is. A bucket is a B+tree of
 //! branch and leaf pages; a leaf element (`row` in the code) is a key with a value, or with a
-//! bucket inside this bucket. A page too small for its rows is followed by overflow pages.
+//! bucket inside this bucket. A page too small for its elements is followed by overflow pages.
 //!
 //! A page that is reachable from a meta page is immutable. [`WriteTx`] loads the pages it touches
 //! into nodes, and commit writes them elsewhere, makes them durable, and then writes the meta page.
 //! The pages thus replaced are reused once no [`ReadTx`] can see them. A [`ReadTx`] is a meta page
 //! and a memory map, nothing more; there is no lock between it and the writer.
 //!
-//! The list of free pages is not kept in the file (bbolt's `NoFreelistSync`, which etcd sets): the
-//! first write transaction rebuilds it by walking the tree, also in a file that has such a list.
-//! That walk also protects the writer from a damaged tree, as it fails if a page is used twice.
+//! The freelist is not kept in the file (bbolt's `NoFreelistSync`, which etcd sets): the first
+//! write transaction rebuilds it by walking the tree, also in a file that has such a list. That
+//! walk also protects the writer from a corrupted tree, as it fails if a page is used twice.
 //! [`Db::find_free_pages`] does it without reading the [`Leaves`] that a cursor has verified. The
 //! walk also finds the [`Misshapen`] pages, which bbolt cannot modify safely, and the first commit
 //! replaces them.
@@ -27,15 +27,15 @@
 //! lost and misdirected writes. bbolt still opens such a file. [`Scrub`] verifies cold pages, and
 //! [`ReadTx::mend`] repairs a corrupted leaf.
 //!
-//! If the file is too large for the system's cache, each full scan evicts the pages that it has
-//! brought in: an [`Image`], a [`Scrub`], [`check`], the search for free pages, and
-//! [`Cursor::in_bulk`].
+//! If the file is too large for the page cache, each full scan evicts the pages that it has brought
+//! in: an [`Image`], a [`Scrub`], [`check`], the freelist scan, and [`Cursor::in_bulk`].
 //!
 //! For offline tools, [`stats`] measures the buckets, [`raw`] reads single pages of a file that may
-//! not open, [`surgery`] repairs them, and [`salvage`] copies the rows that a damaged file still has.
+//! not open, [`surgery`] repairs them, and [`salvage`] copies the elements that a corrupted file
+//! still has.
 //!
 //! Not implemented: bbolt's read-write cursors, `MoveBucket`, `Batch`, and commits that write a
-//! list of free pages.
+//! freelist.
 
 mod bounds;
 mod bulk;

@@ -1,20 +1,21 @@
 //! Repairs a corrupted page in place, by restoring its original bytes.
 //!
 //! The checksum in the parent verifies the bytes, so it does not matter where they come from. No
-//! commit is needed, and a crash leaves the page mended or damaged.
+//! commit is needed, and a crash leaves the page repaired or corrupted.
 
 use crate::layout::Pointer;
 use crate::node::Node;
 use crate::spill::encode;
 use crate::{Error, Hole, ReadTx};
 
-/// The most pages that the rows of a leaf fill, if a row that is longer than a page counts as one.
-/// bbolt leaves up to five long rows together, and we put short ones into the space that a long one
-/// leaves.
+/// The most pages that the elements of a leaf fill, if an element that is longer than a page counts
+/// as one. bbolt leaves up to five long elements together, and we put short ones into the space
+/// that a long one leaves.
 pub const LEAF_PAGES_MAX: usize = 7;
 
 impl ReadTx {
-    /// Mends a page that is damaged only on the disk, with the copy in the system's cache. Returns whether there was one.
+    /// Repairs a page that is corrupted only on the disk, with the copy in the page cache. Returns
+    /// whether there was one.
     ///
     /// # Errors
     /// As [`ReadTx::mend`].
@@ -25,9 +26,9 @@ impl ReadTx {
         }
     }
 
-    /// Mends a leaf, given the rows that another database has in the page's key range. Returns
-    /// whether they were the right ones. At the end of a bucket, later rows may follow them. The
-    /// page is durable after [`ReadTx::sync_mended`].
+    /// Repairs a leaf, given the elements that another database has in the page's key range.
+    /// Returns whether they were the right ones. At the end of a bucket, later elements may follow
+    /// them. The page is durable after [`ReadTx::sync_mended`].
     ///
     /// # Errors
     /// If the disk fails, or the file was opened only for reading.
@@ -57,7 +58,7 @@ impl ReadTx {
         Ok(false)
     }
 
-    /// Makes the mended pages durable.
+    /// Makes the repaired pages durable.
     ///
     /// # Errors
     /// If the disk fails. The process must stop then, as after a failed commit.

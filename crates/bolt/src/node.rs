@@ -13,29 +13,29 @@ const LARGE_VALUE_BYTES: u32 = 4 << 10;
 /// A page of a tree in memory, with the nodes under it that have been loaded.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// The id of the page that the node was loaded from, and its length in pages; `None` if
-    /// the node is new.
+    /// The ID of the page that the node was loaded from, and its length in pages; `None` if the
+    /// node is new.
     pub(crate) page: Option<(u64, u64)>,
-    /// Whether the node's own rows differ from its page; changes further down in the
-    /// tree do not count.
+    /// Whether the node's own elements differ from its page; changes further down in the tree do
+    /// not count.
     pub(crate) dirty: bool,
-    /// Whether rows were removed, so that the node may have become too small.
+    /// Whether elements were removed, so that the node may have become too small.
     pub(crate) unbalanced: bool,
-    /// The keys and values to which the rows refer.
+    /// The keys and values to which the elements refer.
     data: Vec<u8>,
     /// The values that are not in `data`.
     shared: Vec<Bytes>,
     pub(crate) rows: Rows,
 }
 
-/// The rows of a node, ascending.
+/// The elements of a node, ascending.
 #[derive(Debug)]
 pub(crate) enum Rows {
     Leaf(Vec<LeafRow>),
     Branch(Vec<BranchRow>),
 }
 
-/// The position of a row's key, which is directly followed by the value unless that is shared.
+/// The position of an element's key, which is directly followed by the value unless that is shared.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeafRow {
     at: usize,
@@ -83,7 +83,7 @@ impl Node {
         node
     }
 
-    /// Loads a page of the file. It is verified here, so that damage never gets a new checksum.
+    /// Loads a page of the file. It is verified here, so that corruption never gets a new checksum.
     pub(crate) fn load(pages: &Pages, pointer: Pointer) -> Result<Self, Error> {
         Self::from_own_page(pages, pages.page(pointer)?, &[])
     }
@@ -92,7 +92,7 @@ impl Node {
         Ok(Self { page: Some(pages.extent(page)), ..Self::from_page(pages, page, deleted)? })
     }
 
-    /// Creates a node with the rows of a page, which does not count as the node's own page. It
+    /// Creates a node with the elements of a page, which does not count as the node's own page. It
     /// leaves out the values of the keys in `deleted`, which should be in ascending order.
     pub(crate) fn from_page(
         pages: &Pages,
@@ -167,7 +167,7 @@ impl Node {
         &self.data[start..start + row.value_len as usize]
     }
 
-    /// The bytes that a row takes on a page.
+    /// The bytes that an element takes on a page.
     pub(crate) fn row_size(&self, index: usize) -> usize {
         ROW_HEADER_BYTES
             + match &self.rows {
@@ -205,7 +205,7 @@ impl Node {
         Err(low)
     }
 
-    /// The row of a branch under which `key` belongs.
+    /// The element of a branch under which `key` belongs.
     pub(crate) fn search_branch(&self, key: &[u8]) -> usize {
         match self.search(key) {
             Ok(at) => at,
@@ -213,7 +213,7 @@ impl Node {
         }
     }
 
-    /// Searches for the row of `key` in the tree under this node, as far as the nodes have been
+    /// Searches for the element of `key` in the tree under this node, as far as the nodes have been
     /// loaded. The error is the page where the search has to continue.
     pub(crate) fn find(&self, key: &[u8]) -> Result<Option<(bool, &[u8])>, Pointer> {
         let mut node = self;
@@ -255,13 +255,13 @@ impl Node {
         Err(pages.damaged(page, "tree too deep"))
     }
 
-    /// The node under the `index`-th row of a branch, if it has been loaded.
+    /// The node under the `index`-th element of a branch, if it has been loaded.
     pub(crate) fn loaded_child(&self, index: usize) -> Option<&Self> {
         let Rows::Branch(rows) = &self.rows else { panic!("a leaf has no nodes under it") };
         rows[index].child.as_deref()
     }
 
-    /// Returns the node under the `index`-th row of a branch, and loads it if necessary.
+    /// Returns the node under the `index`-th element of a branch, and loads it if necessary.
     pub(crate) fn child_mut(&mut self, pages: &Pages, index: usize) -> Result<&mut Self, Error> {
         self.child_or_load(index, |pointer| Self::load(pages, pointer))
     }
@@ -279,7 +279,8 @@ impl Node {
         }
     }
 
-    /// Sets a row of this leaf. An existing row must be of the same kind, a value or a bucket.
+    /// Sets an element of this leaf. An existing element must be of the same kind, a value or a
+    /// bucket.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8], bucket: bool) -> Result<(), Error> {
         let found = self.search(key);
         let Rows::Leaf(rows) = &mut self.rows else { panic!("only a leaf has values") };
@@ -342,7 +343,7 @@ impl Node {
         Ok(removed)
     }
 
-    /// Removes the row of `key` from this leaf.
+    /// Removes the element of `key` from this leaf.
     pub(crate) fn delete(&mut self, key: &[u8]) {
         if let Ok(index) = self.search(key) {
             self.remove_row(index);
@@ -360,7 +361,7 @@ impl Node {
         }
     }
 
-    /// Replaces the data of this leaf by the parts of `source` to which its rows refer.
+    /// Replaces the data of this leaf by the parts of `source` to which its elements refer.
     fn copy_rows_from(&mut self, source: &[u8]) {
         let mut data = Vec::with_capacity(self.size());
         let Rows::Leaf(rows) = &mut self.rows else { panic!("only a leaf has values") };
@@ -373,7 +374,7 @@ impl Node {
         self.data = data;
     }
 
-    /// Adds a row after the last one of this branch.
+    /// Adds an element after the last one of this branch.
     pub(crate) fn push_branch(&mut self, key: &[u8], pointer: Pointer) {
         let Rows::Branch(rows) = &mut self.rows else { panic!("only a branch has pages") };
         let at = self.data.len();
@@ -381,8 +382,8 @@ impl Node {
         rows.push(BranchRow::new(at, key, pointer));
     }
 
-    /// Calls `write` for each loaded child of a branch, and replaces the child's row by rows for
-    /// the pages it was written to.
+    /// Calls `write` for each loaded child of a branch, and replaces the child's element by
+    /// elements for the pages it was written to.
     pub(crate) fn replace_children(
         &mut self,
         mut write: impl FnMut(Box<Self>) -> Result<Written, Error>,
@@ -414,7 +415,7 @@ impl Node {
         Ok(())
     }
 
-    /// Removes the `index`-th row of a branch and returns the node under it, if it was loaded.
+    /// Removes the `index`-th element of a branch and returns the node under it, if it was loaded.
     pub(crate) fn remove_child(&mut self, index: usize) -> Option<Box<Self>> {
         let Rows::Branch(rows) = &mut self.rows else { panic!("only a branch has pages") };
         self.dirty = true;
@@ -426,7 +427,7 @@ impl Node {
         matches!(self.rows, Rows::Leaf(_))
     }
 
-    /// Appends the rows of `other`, the next node on the same level.
+    /// Appends the elements of `other`, the next node on the same level.
     pub(crate) fn append(&mut self, mut other: Self) {
         let shift = self.data.len();
         self.data.append(&mut other.data);
@@ -454,7 +455,7 @@ impl Node {
 pub(crate) enum Written {
     /// The node has not changed.
     Unchanged,
-    /// The first keys and the pointers of the pages that now hold the node's rows.
+    /// The first keys and the pointers of the pages that now hold the node's elements.
     Pages(Vec<(Vec<u8>, Pointer)>),
 }
 

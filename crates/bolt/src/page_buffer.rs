@@ -17,7 +17,7 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct PageBuffer {
     data: Vec<u8>,
-    /// The id of each page, and its place in `data`.
+    /// The ID of each page, and its place in `data`.
     places: Vec<(u64, Range<usize>)>,
 }
 

@@ -1,6 +1,6 @@
-//! Access to the pages of a committed state. In a sealed file, each access compares the page with
-//! the checksum in its parent, since the system may read a mapped page from the disk again at any
-//! time.
+//! Access to the pages of a committed state. In a checksummed file, each access compares the page
+//! with the checksum in its parent, since the system may read a mapped page from the disk again at
+//! any time.
 
 use std::io;
 use std::path::PathBuf;
@@ -85,9 +85,10 @@ pub(crate) struct Pages {
     pub(crate) path: Arc<PathBuf>,
     /// Invariant: up to [`Meta::size`] the bytes are in the file and in the map.
     pub(crate) meta: Meta,
-    /// Whether anyone has met damage, in this state of the file or in another.
+    /// Whether anyone has hit corruption, in this state of the file or in another.
     pub(crate) has_met_damage: Arc<AtomicBool>,
-    /// Verified copies of the roots, by page id. Every lookup passes two of these, which would double its checksums.
+    /// Verified copies of the roots, by page ID. Every lookup passes two of these, which would
+    /// double its checksums.
     roots: Arc<[(u64, Box<[u8]>)]>,
 }
 
@@ -99,7 +100,7 @@ impl Pages {
     /// The pages of another state of this file.
     pub(crate) fn at(mut self, meta: Meta) -> Self {
         self.meta = meta;
-        // A damaged root gets no copy, and so the lookups that need it report it.
+        // A corrupted root gets no copy, and so the lookups that need it report it.
         self.roots =
             meta.is_sealed().then(|| self.copy_roots()).flatten().unwrap_or_default().into();
         self
@@ -126,7 +127,8 @@ impl Pages {
         Some(roots)
     }
 
-    /// Returns a page with its overflow pages. Checks its checksum and, of the header, the id and the number of overflow pages.
+    /// Returns a page with its overflow pages. Checks its checksum and, of the header, the ID and
+    /// the number of overflow pages.
     pub(crate) fn raw(&self, pointer: Pointer) -> Result<(PageHeader, &[u8]), Error> {
         let offset = self.offset(pointer.id)?;
         let mut bytes = self.source.mapped(offset, self.meta.page_size as usize);
@@ -144,8 +146,8 @@ impl Pages {
         Self { has_met_damage: Arc::default(), ..self.clone() }
     }
 
-    /// Checks a page as it is on the disk, which may differ from what the system's cache shows. Returns its length in
-    /// pages, and sets `cached` if a read may not have reached the disk.
+    /// Checks a page as it is on the disk, which may differ from what the page cache shows. Returns
+    /// its length in pages, and sets `cached` if a read may not have reached the disk.
     pub(crate) fn verify_on_disk(
         &self,
         pointer: Pointer,
@@ -218,7 +220,7 @@ impl Pages {
         (page.id, page.bytes().len() as u64 / u64::from(self.meta.page_size))
     }
 
-    /// The key and the pointer in the `index`-th row of a branch.
+    /// The key and the pointer in the `index`-th element of a branch.
     pub(crate) fn child<'a>(
         &self,
         page: Page<'a>,
@@ -227,7 +229,8 @@ impl Pages {
         page.child(index, self.meta.is_sealed()).ok_or_else(|| self.bad_row(page.id, index))
     }
 
-    /// Reads the beginning of each page, with nothing in between, so that the processor waits for many of them at once.
+    /// Reads the beginning of each page, with nothing in between, so that the CPU waits for many of
+    /// them at once.
     pub(crate) fn prefetch(&self, ids: impl Iterator<Item = u64>) {
         const CACHE_LINE_BYTES: usize = 64;
         const LINES: usize = 3;
@@ -250,12 +253,12 @@ impl Pages {
         self.damaged(page, format!("row {index} lies outside the page"))
     }
 
-    /// The `index`-th row of a leaf.
+    /// The `index`-th element of a leaf.
     pub(crate) fn leaf_row<'a>(&self, page: Page<'a>, index: usize) -> Result<LeafRow<'a>, Error> {
         page.leaf_row(index).ok_or_else(|| self.bad_row(page.id, index))
     }
 
-    /// The row of `key` in the tree under `page`.
+    /// The element of `key` in the tree under `page`.
     pub(crate) fn find<'a>(
         &'a self,
         mut page: Page<'a>,
@@ -275,7 +278,7 @@ impl Pages {
         Err(self.damaged(page.id, "tree too deep"))
     }
 
-    /// Reads the value of a bucket's row, which is on `page`.
+    /// Reads the value of a bucket's element, which is on `page`.
     pub(crate) fn stored_bucket(&self, page: u64, value: &[u8]) -> Result<StoredBucket, Error> {
         StoredBucket::decode(value, self.meta.is_sealed())
             .ok_or_else(|| self.damaged(page, "bucket is cut short"))

@@ -26,15 +26,15 @@ pub enum PageError {
     /// The page or its overflow pages lie beyond the end of the file.
     #[error("EOF")]
     BeyondEnd,
-    /// The page was never written, is an overflow page, or is damaged.
+    /// The page was never written, is an overflow page, or is corrupted.
     #[error("error: invalid value due to unexpected Page id: {found} != {expected}")]
     WrongId {
-        /// The id in the header.
+        /// The ID in the header.
         found: u64,
-        /// The id that follows from the position in the file.
+        /// The ID that follows from the position in the file.
         expected: u64,
     },
-    /// The row with this index is damaged.
+    /// The element with this index is corrupted.
     #[error("row {0} lies outside the page")]
     Row(usize),
     /// The contents don't agree with the header.
@@ -45,13 +45,13 @@ pub enum PageError {
 /// The type of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PageKind {
-    /// Keys with the ids of child pages.
+    /// Keys with the IDs of child pages.
     Branch,
     /// Keys with values or buckets.
     Leaf,
     /// A [`RawMeta`].
     Meta,
-    /// The ids of free pages.
+    /// The IDs of free pages.
     Freelist,
     /// Flags that mean no type.
     Unknown(u16),
@@ -127,7 +127,7 @@ impl RawFile {
         self.meta.map_or(in_file, |meta| meta.high_water.min(in_file))
     }
 
-    /// Whether the newest valid meta page refers to a list of free pages.
+    /// Whether the newest valid meta page refers to a freelist.
     #[must_use]
     pub fn has_freelist(&self) -> bool {
         self.meta.is_some_and(|meta| meta.freelist != FREELIST_NONE)
@@ -150,7 +150,7 @@ impl RawFile {
         RawMeta::decode(self.page_bytes(id, 0)?).ok_or(PageError::BeyondEnd)
     }
 
-    /// The page `id`, if its header has that id.
+    /// The page `id`, if its header has that ID.
     pub fn page(&self, id: u64) -> Result<RawPage<'_>, PageError> {
         let header = self.header(id)?;
         if header.id != id {
@@ -160,7 +160,7 @@ impl RawFile {
     }
 }
 
-/// Finds the page size at which a page has its own id in its header.
+/// Finds the page size at which a page has its own ID in its header.
 fn probe_page_size(file: &impl File) -> Option<u32> {
     let has_page = |id: u64, page_size: u32| {
         let mut bytes = [0; PAGE_HEADER_BYTES];
@@ -187,7 +187,7 @@ impl<'a> RawPage<'a> {
         Page::new(self.header.id, self.bytes).map_err(PageError::Malformed)
     }
 
-    /// The rows of a leaf. Each one can be damaged on its own.
+    /// The elements of a leaf. Each one can be corrupted on its own.
     pub fn leaf_rows(
         self,
     ) -> Result<impl Iterator<Item = Result<LeafRow<'a>, PageError>>, PageError> {
@@ -195,12 +195,12 @@ impl<'a> RawPage<'a> {
         Ok((0..page.count()).map(move |at| page.leaf_row(at).ok_or(PageError::Row(at))))
     }
 
-    /// The key and the child page of a row of a branch.
+    /// The key and the child page of an element of a branch.
     pub fn branch_row(&self, index: usize) -> Result<(&'a [u8], u64), PageError> {
         self.rows()?.branch_row(index).ok_or(PageError::Row(index))
     }
 
-    /// The ids in a list of free pages.
+    /// The IDs in a freelist.
     pub fn free_pages(&self) -> Result<Vec<u64>, PageError> {
         freelist_ids(self.bytes).map_err(PageError::Malformed)
     }

@@ -54,7 +54,8 @@ impl ReadTx {
         &self.snapshot.pages
     }
 
-    /// Takes the pages that were read so far out of the process's resident memory. Rows stay valid.
+    /// Takes the pages that were read so far out of the process's resident memory. Elements stay
+    /// valid.
     pub fn release_pages(&self) {
         self.pages().source.map().release();
     }
@@ -72,7 +73,7 @@ impl ReadTx {
         self.root()?.bucket(name)
     }
 
-    /// A cursor over the top-level bucket `name`, before its first row.
+    /// A cursor over the top-level bucket `name`, before its first element.
     pub fn cursor(&self, name: &[u8]) -> Result<Option<Cursor<'_>>, Error> {
         Ok(self.bucket(name)?.map(|bucket| bucket.cursor()))
     }
@@ -118,7 +119,7 @@ impl ReadTx {
         &self.pages().path
     }
 
-    /// The id of the transaction that committed this state.
+    /// The ID of the transaction that committed this state.
     #[must_use]
     pub fn txid(&self) -> u64 {
         self.pages().meta.txid
@@ -141,7 +142,8 @@ impl ReadTx {
         self.pages().has_met_damage.store(false, Ordering::Relaxed);
     }
 
-    /// Whether any transaction has met a damaged page since the file was opened, or since [`ReadTx::forget_damage`].
+    /// Whether any transaction has hit a corrupted page since the file was opened, or since
+    /// [`ReadTx::forget_damage`].
     #[must_use]
     pub fn has_met_damage(&self) -> bool {
         self.pages().has_met_damage.load(Ordering::Relaxed)
@@ -196,7 +198,7 @@ pub struct Bucket<'tx> {
 }
 
 impl<'tx> Bucket<'tx> {
-    /// Opens a bucket, given the value of its row and the page of that row.
+    /// Opens a bucket, given the value of its element and the page of that element.
     pub(crate) fn open(pages: &'tx Pages, page: u64, value: &'tx [u8]) -> Result<Self, Error> {
         let stored = pages.stored_bucket(page, value)?;
         let root = match stored.root.id {
@@ -228,13 +230,13 @@ impl<'tx> Bucket<'tx> {
         }
     }
 
-    /// A cursor before the first row.
+    /// A cursor before the first element.
     #[must_use]
     pub fn cursor(&self) -> Cursor<'tx> {
         Cursor::new(self.pages, self.root)
     }
 
-    /// The id of the root page; `None` if the bucket is stored inline.
+    /// The ID of the root page; `None` if the bucket is stored inline.
     pub(crate) fn root_page(&self) -> Option<u64> {
         Some(self.stored.root.id).filter(|id| *id != 0)
     }

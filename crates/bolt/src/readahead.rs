@@ -2,7 +2,7 @@
 //!
 //! By default, the kernel handles each page fault by reading the surrounding hundreds of kilobytes
 //! while the scan waits. That reads the whole file, one chunk at a time, and its free pages too. A
-//! page that was asked for causes no such read.
+//! page that was prefetched causes no such read.
 
 use std::ops::Range;
 
@@ -10,23 +10,24 @@ use crate::ReadTx;
 use crate::layout::Pointer;
 use crate::pages::Pages;
 
-/// How many pages of the tree are asked for together.
+/// How many pages of the tree are prefetched together.
 const BATCH_PAGES: usize = 512;
-/// How much of a long page is asked for. Beyond that, the kernel's own reads are as good.
+/// How much of a long page is prefetched. Beyond that, the kernel's own reads are as good.
 const LONG_PAGE_BYTES_MAX: usize = 256 << 10;
 /// A gap up to this size between two wanted ranges is read too, because that is cheaper than another request.
 pub(crate) const GAP_BYTES_MAX: u64 = 16 << 10;
 
-/// Runs ahead of a scan that visits all rows of a bucket in order. It only gives hints, so it verifies no checksum, and just
-/// stops at a damaged page, which the scan then reports.
+/// Runs ahead of a scan that visits all elements of a bucket in order. It only gives hints, so it
+/// verifies no checksum, and just stops at a corrupted page, which the scan then reports.
 #[derive(Debug)]
 pub struct Readahead<'tx> {
     pages: &'tx Pages,
-    /// The pages that are still to be visited, for each level of the tree. The first batch of each level was asked for.
+    /// The pages that are still to be visited, for each level of the tree. The first batch of each
+    /// level was prefetched.
     levels: Vec<std::vec::IntoIter<u64>>,
     /// How many more pages the tree can have, unless it has a cycle.
     pages_left: u64,
-    /// How many rows were asked for that the scan has not reached.
+    /// How many elements were prefetched that the scan has not reached.
     rows_ahead: usize,
 }
 
@@ -45,10 +46,10 @@ impl ReadTx {
 }
 
 impl Readahead<'_> {
-    /// Notes that the scan has reached its next row.
+    /// Records that the scan has reached its next element.
     #[inline]
     pub fn next_row(&mut self) {
-        // A cursor looks at the row after its current one.
+        // A cursor looks at the element after its current one.
         while self.rows_ahead <= 1 && !self.levels.is_empty() {
             if self.visit_batch().is_none() {
                 self.levels.clear();
@@ -58,7 +59,7 @@ impl Readahead<'_> {
     }
 
     /// Visits the next pages of the lowest level, and prefetches what they refer to. `None` if one
-    /// is damaged.
+    /// is corrupted.
     fn visit_batch(&mut self) -> Option<()> {
         let mut level = self.levels.pop()?;
         let batch: Vec<u64> = level.by_ref().take(BATCH_PAGES).collect();
@@ -131,7 +132,7 @@ mod tests {
     use crate::read::Snapshot;
     use crate::{Db, Options};
 
-    /// A file that records which of its pages were asked for.
+    /// A file that records which of its pages were prefetched.
     #[derive(Debug)]
     struct Noting(Arc<dyn Source>, Vec<AtomicBool>);
 

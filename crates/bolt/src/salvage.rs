@@ -1,10 +1,13 @@
-//! Copies every row that a damaged file still has, and names those that are missing or in doubt.
+//! Copies every element that a corrupted file still has, and names those that are missing or in
+//! doubt.
 //!
 //! [`Salvage::plan`] only reads. It takes these steps, each for what the ones before have left:
 //!
 //! 1. A checksum locates a single flipped bit, so such a page is corrected.
-//! 2. The rows of any other damaged page are read as far as they make sense. A branch only has to lead to its leaves.
-//! 3. Missing rows are taken from the state before the last transaction, or from pages that the tree does not use.
+//! 2. The elements of any other corrupted page are read as far as they make sense. A branch only
+//!    has to lead to its leaves.
+//! 3. Missing elements are taken from the state before the last transaction, or from pages that the
+//!    tree does not use.
 //!
 //! If the list of buckets itself is beyond repair, the state before the last transaction is copied instead.
 
@@ -22,7 +25,7 @@ use crate::layout::{LeafRow, Page, Pointer};
 use crate::raw::RawFile;
 use crate::{BucketMut, Db, Error, WriteTx};
 
-/// How many bytes of rows a transaction of the copy holds.
+/// How many bytes of elements a transaction of the copy holds.
 const TX_BYTES: usize = 16 << 20;
 /// How many unused pages are tried as the list of buckets, if no meta page leads to one.
 const FOUND_ROOTS_MAX: usize = 8;
@@ -30,24 +33,25 @@ const FOUND_ROOTS_MAX: usize = 8;
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// What the owner of a file knows about its rows. The default methods know nothing.
+/// What the owner of a file knows about its elements. The default methods know nothing.
 pub trait Schema {
     /// The top-level buckets that the file should have. They hold only values.
     fn buckets(&self) -> Vec<&'static [u8]> {
         Vec::new()
     }
 
-    /// Whether the owner can use this row of one of its buckets.
+    /// Whether the owner can use this element of one of its buckets.
     fn accepts(&self, _bucket: &[u8], _key: &[u8], _value: &[u8]) -> bool {
         true
     }
 
-    /// What a row that is not accepted may have been, in the order of the keys.
+    /// What an element that is not accepted may have been, in the order of the keys.
     fn guesses(&self, _bucket: &[u8], _key: &[u8], _value: &[u8]) -> Vec<Row> {
         Vec::new()
     }
 
-    /// The bucket of a row on an unused page, if the row can only be of that bucket and an old copy is better than none.
+    /// The bucket of an element on an unused page, if the element can only be of that bucket and an
+    /// old copy is better than none.
     fn bucket_of(&self, _key: &[u8], _value: &[u8]) -> Option<&'static [u8]> {
         None
     }
@@ -68,42 +72,47 @@ pub enum State {
     Unknown,
 }
 
-/// A range of keys in which rows may be missing or wrong.
+/// A range of keys in which elements may be missing or wrong.
 #[derive(Debug)]
 pub struct Loss {
-    /// The damaged pages. There are none if rows were found after the end of an outdated state.
+    /// The corrupted pages. There are none if elements were found after the end of an outdated
+    /// state.
     pub pages: Vec<u64>,
-    /// The names of the buckets around the rows, from the top-level one down. Empty if the rows are top-level buckets.
+    /// The names of the buckets around the elements, from the top-level one down. Empty if the
+    /// elements are top-level buckets.
     pub bucket: Vec<Vec<u8>>,
-    /// The last sound key before the range, and the first one after it; `None` at an end of the bucket.
+    /// The last intact key before the range, and the first one after it; `None` at an end of the
+    /// bucket.
     pub between: [Option<Vec<u8>>; 2],
-    /// The rows that are copied from the damaged pages.
+    /// The elements that are copied from the corrupted pages.
     pub doubtful: Vec<Row>,
-    /// The keys of the rows that are copied from unused pages or from an earlier state. They may have been deleted since.
+    /// The keys of the elements that are copied from unused pages or from an earlier state. They
+    /// may have been deleted since.
     pub found: Vec<Vec<u8>>,
-    /// Whether some rows could not be read.
+    /// Whether some elements could not be read.
     lacks_rows: bool,
 }
 
-/// The rows that can be copied from a file, and what is lost.
+/// The elements that can be copied from a file, and what is lost.
 #[derive(Debug)]
 pub struct Salvage<'a> {
-    /// The transaction whose rows are copied.
+    /// The transaction whose elements are copied.
     pub state: State,
-    /// The damaged pages that cost no row: those with a corrected bit, and branches without checksums.
+    /// The corrupted pages that cost no element: those with a corrected bit, and branches without
+    /// checksums.
     pub corrected: Vec<u64>,
     /// The list of top-level buckets, and then each bucket after the one around it.
     buckets: Vec<SalvagedBucket<'a>>,
 }
 
-/// The rows that can be copied from one bucket.
+/// The elements that can be copied from one bucket.
 #[derive(Debug)]
 pub struct SalvagedBucket<'a> {
     contents: Contents<'a>,
-    /// The rows that are not on its sound leaves.
+    /// The elements that are not on its intact leaves.
     others: BTreeMap<Cow<'a, [u8]>, Cow<'a, [u8]>>,
     losses: Vec<Loss>,
-    /// The indexes of the losses that lack rows, in the order of their keys.
+    /// The indexes of the losses that lack elements, in the order of their keys.
     gaps: Vec<usize>,
 }
 
@@ -158,7 +167,7 @@ impl<'a> Salvage<'a> {
         bucket.others.get(key).map(|value| &**value).or_else(sound)
     }
 
-    /// Whether any row can be copied.
+    /// Whether any element can be copied.
     #[must_use]
     pub fn has_rows(&self) -> bool {
         self.buckets().iter().any(|bucket| bucket.rows().next().is_some())
@@ -170,13 +179,14 @@ impl<'a> Salvage<'a> {
         losses.filter(|loss| !loss.pages.is_empty() || !loss.found.is_empty())
     }
 
-    /// Whether the copy is known to have exactly the rows that the file had.
+    /// Whether the copy is known to have exactly the elements that the file had.
     #[must_use]
     pub fn is_lossless(&self) -> bool {
         self.state == State::Last && self.losses().next().is_none()
     }
 
-    /// Writes the rows to `dst`, which should be empty, and fills its pages to `fill_percent`. Returns the number of rows.
+    /// Writes the elements to `dst`, which should be empty, and fills its pages to `fill_percent`.
+    /// Returns the number of elements.
     pub fn write<D: Disk>(&self, dst: &mut Db<D>, fill_percent: f64) -> Result<u64, Error> {
         let mut count = 0;
         for source in self.buckets() {
@@ -205,7 +215,8 @@ impl<'a> Salvage<'a> {
         Ok(count)
     }
 
-    /// Looks for missing rows in the state before the last transaction, and on the unused leaves.
+    /// Looks for missing elements in the state before the last transaction, and on the unused
+    /// leaves.
     fn fill_gaps(
         &mut self,
         unused: impl Iterator<Item = Page<'a>>,
@@ -218,7 +229,8 @@ impl<'a> Salvage<'a> {
         if incomplete.is_empty() {
             return;
         }
-        // Unused pages also have rows that were deleted long ago. So they count only beyond the last key of a sound bucket.
+        // Unused pages also have elements that were deleted long ago. So they count only beyond the
+        // last key of an intact bucket.
         let mut last_keys = BTreeMap::new();
         for contents in previous.iter().flat_map(|tree| &tree.buckets) {
             let Some(bucket) = incomplete.get_mut(&contents.path) else { continue };
@@ -260,13 +272,14 @@ impl<'a> SalvagedBucket<'a> {
         &self.contents.path
     }
 
-    /// The keys and values. Those of sound leaves come first, so that a row with a damaged key cannot take the place of one.
+    /// The keys and values. Those of intact leaves come first, so that an element with a corrupted
+    /// key cannot take the place of one.
     pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let sound = self.contents.rows().filter(|row| !row.bucket).map(|row| (row.key, row.value));
         sound.chain(self.others.iter().map(|(key, value)| (&**key, &**value)))
     }
 
-    /// Keeps the first row that is offered for a key in a gap.
+    /// Keeps the first element that is offered for a key in a gap.
     fn offer(&mut self, key: &[u8], row: impl FnOnce() -> (Cow<'a, [u8]>, Cow<'a, [u8]>)) {
         let begun =
             self.gaps.partition_point(|gap| self.losses[*gap].between[0].as_deref() < Some(key));
@@ -279,7 +292,7 @@ impl<'a> SalvagedBucket<'a> {
         }
     }
 
-    /// Adds the rows of damaged leaves, unless an undamaged copy was found.
+    /// Adds the elements of corrupted leaves, unless an intact copy was found.
     fn add_doubtful_rows(&mut self) {
         for (key, value) in self.contents.doubtful_values() {
             self.others.entry(key.to_vec().into()).or_insert_with(|| value.to_vec().into());
@@ -296,7 +309,7 @@ fn unused_lists(file: &RawFile, schema: &dyn Schema, tree: &Tree<'_>) -> Vec<Poi
     let unused = page::unused_leaves(file, &tree.used, page::count(file));
     let mut lists: Vec<Page<'_>> = unused.filter(|leaf| buckets(leaf) > 0).collect();
     lists.sort_by_key(|leaf| Reverse(buckets(leaf)));
-    // The rows of its buckets show whether they have checksums.
+    // The elements of its buckets show whether they have checksums.
     lists.iter().take(FOUND_ROOTS_MAX).map(|leaf| Pointer::sealed(leaf.id, leaf.bytes())).collect()
 }
 

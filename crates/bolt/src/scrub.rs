@@ -11,14 +11,15 @@ use crate::{Damage, Error, ReadTx};
 /// The names of the buckets around a key, from the top-level one down, and then the key.
 type Position = Vec<Vec<u8>>;
 
-/// A damaged page, and the rows that cannot be read because of it.
+/// A corrupted page, and the elements that cannot be read because of it.
 #[derive(Debug)]
 pub struct Hole {
-    /// The names of the buckets around the rows, from the top-level one down. Empty if the rows are top-level buckets.
+    /// The names of the buckets around the elements, from the top-level one down. Empty if the
+    /// elements are top-level buckets.
     pub bucket: Vec<Vec<u8>>,
-    /// The least key that the rows may have.
+    /// The least key that the elements may have.
     pub from: Vec<u8>,
-    /// The key of the next row after them; `None` at the end of the bucket.
+    /// The key of the next element after them; `None` at the end of the bucket.
     pub to: Option<Vec<u8>>,
     /// The page, and what is wrong with it.
     pub damage: Damage,
@@ -28,7 +29,7 @@ pub struct Hole {
 }
 
 impl ReadTx {
-    /// All damaged pages that reads can meet.
+    /// All corrupted pages that reads can hit.
     #[must_use]
     pub fn holes(&self) -> Vec<Hole> {
         Scrub::new(Medium::Map).step(self, u64::MAX)
@@ -40,7 +41,7 @@ impl ReadTx {
 pub enum Medium {
     /// In the memory map, as readers do.
     Map,
-    /// Also on the disk itself. The system's cache can hide damage there until the next boot.
+    /// Also on the disk itself. The page cache can hide corruption there until the next boot.
     Disk,
 }
 

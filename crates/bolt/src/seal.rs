@@ -1,7 +1,8 @@
 //! Gives every page of a file a checksum.
 //!
-//! The leaves stay where they are, except those that hold buckets. Each bucket gets new branches above its leaves, and one
-//! ordinary commit puts them in the place of the old ones. So a crash leaves the file either sealed or as it was.
+//! The leaves stay where they are, except those that hold buckets. Each bucket gets new branches
+//! above its leaves, and one ordinary commit puts them in the place of the old ones. So a crash
+//! leaves the file either checksummed or as it was.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ impl<D: Disk> Db<D> {
     /// second copy of the branch pages.
     ///
     /// # Errors
-    /// As a commit. If the tree is damaged or its keys are out of order, nothing is written.
+    /// As a commit. If the tree is corrupted or its keys are out of order, nothing is written.
     pub fn seal(&mut self, mut progress: impl FnMut(u64)) -> Result<(), Error> {
         let tx = self.begin_read();
         if tx.is_sealed() {

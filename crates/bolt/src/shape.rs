@@ -1,8 +1,8 @@
-//! Finds pages that bbolt can read, but on which it panics or loses rows when it changes them.
+//! Finds pages that bbolt can read, but on which it panics or loses elements when it changes them.
 //!
-//! Such a page is *misshapen*, and not damaged: its rows are all there. Releases up to 0.2.0 have
-//! written branches with a single child, and a surgery can leave the other flaws. The first commit
-//! after [`Db::open`](crate::Db::open) rewrites them all.
+//! Such a page is *misshapen*, and not corrupted: its elements are all there. Releases up to 0.2.0
+//! have written branches with a single child, and a surgery can leave the other flaws. The first
+//! commit after [`Db::open`](crate::Db::open) rewrites them all.
 
 use crate::layout::{FREELIST_NONE, Page, PageHeader, Pointer};
 use crate::page_set::PageSet;
@@ -26,18 +26,18 @@ enum Flaw {
     /// bbolt merges a small page with a neighbour, and asserts that there is one.
     #[error("the branch has a single child")]
     SingleChild,
-    /// bbolt finds the row of a page in its parent by the page's first key. Without a match, it leaves that row in place when it
-    /// frees the page.
+    /// bbolt finds the element of a page in its parent by the page's first key. Without a match, it
+    /// leaves that element in place when it frees the page.
     #[error("the leaf is empty, but is not the root of its bucket")]
     EmptyLeaf,
     #[error("its first key is above the key of the branch that leads to it")]
     FirstKey,
-    /// bbolt frees the page of that id when the bucket outgrows its row.
+    /// bbolt frees the page of that ID when the bucket outgrows its element.
     #[error("an inline bucket on it has the id of a page")]
     InlineId,
 }
 
-/// The misshapen pages of a database. Fails at the first damaged page.
+/// The misshapen pages of a database. Fails at the first corrupted page.
 pub fn misshapen_pages(tx: &ReadTx) -> Result<Vec<Misshapen>, Error> {
     Ok(survey(tx.pages(), None)?.1)
 }

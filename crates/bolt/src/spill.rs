@@ -13,7 +13,7 @@ use crate::node::{Node, Rows, Written};
 use crate::page_buffer::PageBuffer;
 use crate::pages::Pages;
 
-/// The minimum number of rows that a split leaves on a page.
+/// The minimum number of elements that a split leaves on a page.
 const SPLIT_ROWS_MIN: usize = 2;
 
 /// The pages that a commit writes and frees.
@@ -39,8 +39,9 @@ struct Threshold {
     page_size: usize,
 }
 
-/// Merges the nodes under `root` that have lost rows and become too small: at most half of what a split leaves on a
-/// page, as in bbolt. Afterwards no loaded branch has fewer than two children, and no loaded leaf but the root is empty.
+/// Merges the nodes under `root` that have lost elements and become too small: at most half of what
+/// a split leaves on a page, as in bbolt. Afterwards no loaded branch has fewer than two children,
+/// and no loaded leaf but the root is empty.
 pub(crate) fn rebalance(
     root: &mut Node,
     pages: &Pages,
@@ -79,8 +80,9 @@ fn rebalance_children(
         rebalance_children(child, pages, freed, threshold)?;
         has_small |= is_small(child, threshold);
     }
-    // Each child is visited once. The order determines how densely the rows are packed: bbolt uses the order of a Go map,
-    // which is random. Odd pages before even ones give the same result on average, and the same result in every run.
+    // Each child is visited once. The order determines how densely the elements are packed: bbolt
+    // uses the order of a Go map, which is random. Odd pages before even ones give the same result
+    // on average, and the same result in every run.
     for turn in if has_small { [1, 0].as_slice() } else { &[] } {
         let mut index = 0;
         while index < node.len() {
@@ -130,8 +132,9 @@ fn merge_narrow(
     Ok(())
 }
 
-/// Whether the node has lost rows and should be merged with a neighbour. Unlike in bbolt, a row that is longer than a page
-/// may stay alone: a merge would write it and the neighbour again, and save one page at most.
+/// Whether the node has lost elements and should be merged with a neighbour. Unlike in bbolt, an
+/// element that is longer than a page may stay alone: a merge would write it and the neighbour
+/// again, and save one page at most.
 fn is_small(node: &Node, threshold: Threshold) -> bool {
     let has_few_rows = || match node.is_leaf() {
         true => node.len() <= 1 && node.size() <= threshold.page_size,
@@ -140,8 +143,9 @@ fn is_small(node: &Node, threshold: Threshold) -> bool {
     node.unbalanced && (has_few_rows() || node.size() <= threshold.bytes)
 }
 
-/// Moves the rows of the child `index + 1` of a branch to the child `index`. Returns false if it leaves them apart, because one
-/// is a leaf of several pages in which the other would not save any, or because one is damaged.
+/// Moves the elements of the child `index + 1` of a branch to the child `index`. Returns false if
+/// it leaves them apart, because one is a leaf of several pages in which the other would not save
+/// any, or because one is corrupted.
 fn merge(
     node: &mut Node,
     index: usize,
@@ -220,7 +224,7 @@ impl Spill<'_> {
         parts.into_iter().map(write).collect::<Result<_, _>>().map(Written::Pages)
     }
 
-    /// Writes some rows of a node to a page of their own.
+    /// Writes some elements of a node to a page of their own.
     fn write_page(&mut self, node: &Node, rows: Range<usize>) -> Result<Pointer, Error> {
         let page_size = self.pages.meta.page_size as usize;
         let size = rows.clone().map(|at| node.row_size(at)).sum::<usize>() + PAGE_HEADER_BYTES;
@@ -255,8 +259,8 @@ impl Spill<'_> {
     }
 }
 
-/// Encodes an inline bucket, which is stored in the value of its row; `None` if the bucket is too
-/// large for that or contains buckets.
+/// Encodes an inline bucket, which is stored in the value of its element; `None` if the bucket is
+/// too large for that or contains buckets.
 pub(crate) fn inline(root: &Node, sequence: u64, page_size: usize) -> Option<Vec<u8>> {
     let Rows::Leaf(rows) = &root.rows else { return None };
     if rows.iter().any(|row| row.bucket) || root.size() > page_size / 4 {
@@ -272,7 +276,8 @@ pub(crate) fn encode(node: &Node, rows: Range<usize>, id: u64, overflow: u32, ou
     let flags = if node.is_leaf() { FLAG_LEAF } else { FLAG_BRANCH };
     let count = u16::try_from(rows.len()).expect("a split leaves no more rows than fit");
     PageHeader { id, flags, count, overflow }.encode(out);
-    // The distance from a row's header to its key: the headers from this one on, and the data of the rows before it.
+    // The distance from an element's header to its key: the headers from this one on, and the data
+    // of the elements before it.
     let mut position = (rows.len() * ROW_HEADER_BYTES) as u32;
     for at in rows.clone() {
         let key_len = node.key(at).len() as u32;
@@ -308,9 +313,9 @@ fn fill_bytes(page_size: usize, fill_percent: f64) -> usize {
     (page_size as f64 * fill_percent.clamp(0.1, 1.0)) as usize
 }
 
-/// Distributes the rows of a leaf of which some are longer than a page. Rows share a page only if that saves space, because
-/// the removal of one means writing the others again.
-// DIFF(etcd): bbolt puts two to four rows on each page, however long they are.
+/// Distributes the elements of a leaf of which some are longer than a page. Elements share a page
+/// only if that saves space, because the removal of one means writing the others again.
+// DIFF(etcd): bbolt puts two to four elements on each page, however long they are.
 fn split_long(node: &Node, page_size: usize, threshold: usize) -> Vec<Range<usize>> {
     let pages = |rows_bytes: usize| (PAGE_HEADER_BYTES + rows_bytes).div_ceil(page_size);
     let mut parts = Vec::new();
@@ -334,8 +339,8 @@ fn split_long(node: &Node, page_size: usize, threshold: usize) -> Vec<Range<usiz
     parts
 }
 
-/// Distributes a node's rows over pages. Unless they are long, it does so as bbolt does: from the left, each page is filled up to
-/// `fill_percent` and has at least two rows.
+/// Distributes a node's elements over pages. Unless they are long, it does so as bbolt does: from
+/// the left, each page is filled up to `fill_percent` and has at least two elements.
 fn split(node: &Node, page_size: usize, fill_percent: f64) -> Vec<Range<usize>> {
     let threshold = fill_bytes(page_size, fill_percent);
     let len = node.len();

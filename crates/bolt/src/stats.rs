@@ -1,4 +1,4 @@
-//! Counts the rows, pages and bytes of each bucket.
+//! Counts the elements, pages and bytes of each bucket.
 
 use crate::layout::{PAGE_HEADER_BYTES, Page};
 use crate::pages::Pages;
@@ -21,7 +21,7 @@ pub struct BucketStats<'tx> {
 pub struct Stats {
     /// The number of buckets.
     pub buckets: u64,
-    /// The rows of leaves: values and buckets.
+    /// The elements of leaves: values and buckets.
     pub rows: u64,
     /// The levels of the deepest tree.
     pub depth: u64,
@@ -72,7 +72,8 @@ impl Stats {
     }
 }
 
-/// Measures the bucket that holds the top-level buckets, which has no name. Fails at the first damaged page.
+/// Measures the bucket that holds the top-level buckets, which has no name. Fails at the first
+/// corrupted page.
 pub fn stats(tx: &ReadTx) -> Result<BucketStats<'_>, Error> {
     let pages = tx.pages();
     let mut walk = Walk::new(pages, pages.meta.root.root);

@@ -56,7 +56,7 @@ pub fn unseal(file: &RawFile) -> Result<Vec<Patch>, PageError> {
     Ok(patches)
 }
 
-/// Removes the list of free pages from the valid meta pages. A damaged one must not get a valid checksum.
+/// Removes the freelist from the valid meta pages. A corrupted one must not get a valid checksum.
 pub fn abandon_freelist(file: &RawFile) -> Result<Vec<Patch>, PageError> {
     let mut patches = Vec::new();
     for page in [0, 1] {
@@ -72,8 +72,8 @@ pub fn abandon_freelist(file: &RawFile) -> Result<Vec<Patch>, PageError> {
     Ok(patches)
 }
 
-/// Adds a list of free pages to a file that has none, as a new transaction. The list takes the first free pages that
-/// are enough for it, or new ones.
+/// Adds a freelist to a file that has none, as a new transaction. The list takes the first free
+/// pages that are enough for it, or new ones.
 pub fn rebuild_freelist(tx: &ReadTx) -> Result<Vec<Patch>, Error> {
     let old = tx.pages().meta;
     let page_size = tx.page_size() as usize;
@@ -95,16 +95,17 @@ pub fn rebuild_freelist(tx: &ReadTx) -> Result<Vec<Patch>, Error> {
     ])
 }
 
-/// A page that has lost rows.
+/// A page that has lost elements.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cleared {
     /// The new page.
     pub patch: Patch,
-    /// Whether other pages may no longer be reached, so that the file's list of free pages lacks them.
+    /// Whether other pages may no longer be reached, so that the file's freelist lacks them.
     pub abandons_pages: bool,
 }
 
-/// Replaces a page by a leaf without rows, whatever it held. A branch without rows would be damage.
+/// Replaces a page by a leaf without elements, whatever it held. A branch without elements would be
+/// corruption.
 pub fn clear_page(file: &RawFile, id: u64) -> Result<Cleared, PageError> {
     let old = file.header(id)?;
     let header = PageHeader { id, flags: FLAG_LEAF, count: 0, overflow: 0 };
@@ -114,7 +115,7 @@ pub fn clear_page(file: &RawFile, id: u64) -> Result<Cleared, PageError> {
     })
 }
 
-/// Removes rows from a branch or a leaf. Only the other rows need to be readable.
+/// Removes elements from a branch or a leaf. Only the other elements need to be readable.
 pub fn clear_rows(file: &RawFile, id: u64, rows: Range<usize>) -> Result<Cleared, PageError> {
     let page = file.page(id)?;
     let old = page.header;
@@ -130,7 +131,7 @@ pub fn clear_rows(file: &RawFile, id: u64, rows: Range<usize>) -> Result<Cleared
     })
 }
 
-/// Lays out some rows of a page without gaps, after space for the header.
+/// Lays out some elements of a page without gaps, after space for the header.
 fn pack_rows(page: RawPage<'_>, kept: &[usize]) -> Result<Vec<u8>, PageError> {
     let rows = page.rows()?;
     let row_header = |index: usize| PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES;

@@ -36,11 +36,11 @@ pub(crate) struct Place<'a> {
 pub(crate) enum Origin<'a> {
     /// The walk begins here.
     Start,
-    /// The `index`-th row of a branch.
+    /// The `index`-th element of a branch.
     Branch { page: Page<'a>, index: usize },
-    /// The row of a bucket with pages of its own.
+    /// The element of a bucket with pages of its own.
     Bucket { name: &'a [u8], stored: StoredBucket },
-    /// The row of a bucket that holds its only page.
+    /// The element of a bucket that holds its only page.
     Inline { name: &'a [u8], page: Page<'a> },
 }
 
@@ -66,7 +66,7 @@ impl<'a> Place<'a> {
     }
 }
 
-/// A walk under way.
+/// A walk in progress.
 #[derive(Debug)]
 pub(crate) struct Walk<'a> {
     pages: &'a Pages,
@@ -78,7 +78,7 @@ pub(crate) struct Walk<'a> {
     pub(crate) reached: PageSet,
     /// Leaves that count as reached without being visited.
     pub(crate) known: Option<&'a Leaves>,
-    /// Keeps a file that is too large for the system's cache from filling it.
+    /// Keeps a file that is too large for the page cache from filling it.
     pub(crate) bulk: Option<BulkRead>,
     /// Whether the children of a branch are prefetched.
     pub(crate) reads_ahead: bool,
@@ -177,7 +177,7 @@ impl<'a> Walk<'a> {
         self.descend(place, page).map(|()| page)
     }
 
-    /// Notes that `count` pages from `id` on are used. This is the guard against cycles.
+    /// Records that `count` pages from `id` on are used. This is the guard against cycles.
     pub(crate) fn claim(&mut self, id: u64, count: u64) -> Result<(), Error> {
         match (id..id + count).find(|id| !self.reached.insert(*id)) {
             Some(id) => Err(self.pages.damaged(id, "page is reached twice")),
@@ -234,7 +234,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The page of an inline bucket, given the value of its row on `leaf`.
+/// The page of an inline bucket, given the value of its element on `leaf`.
 fn inline<'a>(pages: &Pages, leaf: Page<'_>, value: &'a [u8]) -> Result<Page<'a>, Error> {
     let page = Page::inline(leaf.id, value).map_err(|what| pages.damaged(leaf.id, what))?;
     for index in 0..page.count() {

@@ -25,7 +25,7 @@ pub struct WriteTx<'db, D: Disk> {
     before: Before,
     /// Whether nothing was changed since [`WriteTx::rebalance`].
     is_balanced: bool,
-    /// Whether the file is sealed after the commit.
+    /// Whether the file is checksummed after the commit.
     is_sealed: bool,
 }
 
@@ -70,7 +70,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         Ok(Self { db, root, before, is_balanced: false, is_sealed })
     }
 
-    /// The pages that this transaction reshapes, besides the caller's changes.
+    /// The pages that this transaction rewrites, besides the caller's changes.
     #[must_use]
     pub fn misshapen(&self) -> &[Misshapen] {
         &self.db.misshapen
@@ -118,7 +118,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
     /// Writes the changes and makes them durable. A transaction without changes writes nothing.
     ///
     /// The data pages are durable before the meta page that leads to them is written. After an
-    /// error the database refuses further writes: what is on the disk is not known.
+    /// error the database rejects further writes: what is on the disk is not known.
     pub fn commit(self) -> Result<(), Error> {
         self.write()?.misshapen = Vec::new();
         Ok(())
@@ -217,7 +217,7 @@ impl BucketState {
         Ok((after != stored).then_some(after))
     }
 
-    /// Writes the bucket; returns the new value of its row, `None` if that has not changed.
+    /// Writes the bucket; returns the new value of its element, `None` if that has not changed.
     fn write(mut self, spill: &mut Spill<'_>) -> Result<Option<Vec<u8>>, Error> {
         self.settle(spill)?;
         if self.sequence != self.stored.sequence && self.stored.root.id == 0 {
@@ -265,7 +265,7 @@ impl<'tx> BucketMut<'tx> {
         self.state.fill_percent = fill_percent;
     }
 
-    /// Sets a row.
+    /// Sets an element.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.leaf_for(key, value)?.put(key, value, false)
     }
@@ -284,13 +284,14 @@ impl<'tx> BucketMut<'tx> {
         self.state.root_mut(pages)?.leaf_mut(pages, key)
     }
 
-    /// Removes a row; `false` if the row does not exist.
+    /// Removes an element; `false` if the element does not exist.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
         Ok(self.delete_many(&[key])? > 0)
     }
 
-    /// Removes rows, and returns how many of them existed. If the keys are in ascending order,
-    /// leaves are loaded without copying these rows. After an error, any of them may be removed.
+    /// Removes elements, and returns how many of them existed. If the keys are in ascending order,
+    /// leaves are loaded without copying these elements. After an error, any of them may be
+    /// removed.
     pub fn delete_many(&mut self, keys: &[&[u8]]) -> Result<usize, Error> {
         if keys.is_empty() {
             return Ok(0);
@@ -394,7 +395,7 @@ impl<'tx> BucketMut<'tx> {
     }
 }
 
-/// Opens the bucket that a row's value describes.
+/// Opens the bucket that an element's value describes.
 fn open(pages: &Pages, value: &[u8]) -> Result<BucketState, Error> {
     let root_page = pages.meta.root.root.id;
     let mut state = BucketState::in_file(pages.stored_bucket(root_page, value)?);

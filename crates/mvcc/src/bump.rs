@@ -14,10 +14,11 @@ pub const BUMPED_REVISION_MAX: i64 = REVISION_MAX / 2;
 
 /// The latest revision in the committed part of a database; 0 if no key was ever written.
 ///
-/// DIFF(etcd): etcd's tool ignores the compact revision. Old releases remove the newest rows if they are deletions.
+/// DIFF(etcd): etcd's tool ignores the compact revision. Old releases remove the newest records if
+/// they are deletions.
 ///
 /// # Errors
-/// If the backend fails or is damaged.
+/// If the backend fails or is corrupted.
 pub fn stored_revision(rows: &backend::Reader) -> Result<i64, Error> {
     let file = rows.snapshot();
     let last_row = file
@@ -33,13 +34,13 @@ pub fn stored_revision(rows: &backend::Reader) -> Result<i64, Error> {
 /// The revision of the last compaction that was requested in a database.
 ///
 /// # Errors
-/// If the backend fails or is damaged.
+/// If the backend fails or is corrupted.
 pub fn stored_compact_revision(rows: &backend::Reader) -> Result<Option<i64>, Error> {
     compact_mark(rows, SCHEDULED_COMPACT_KEY)
 }
 
 /// Makes `revision` the current and the compact revision. The next startup removes the compacted
-/// rows.
+/// records.
 pub fn bump_revision(backend: &mut Backend, revision: i64) {
     backend.put(Bucket::Key, &Rev::first_of(revision).to_key(), Bytes::new());
     put_compact_mark(backend, SCHEDULED_COMPACT_KEY, revision);

@@ -53,7 +53,7 @@ impl Census {
     /// Reads some more keys. The last step returns prefixes that cover all keys, with the most new bytes first.
     ///
     /// # Errors
-    /// If the backend fails or is damaged.
+    /// If the backend fails or is corrupted.
     pub fn step(&mut self, store: &Store) -> Result<Option<Vec<PrefixSize>>, Error> {
         self.keys.step(&store.reader, |_, row| self.directories.add(row))?;
         Ok(self.keys.is_done().then(|| self.directories.finish()))

@@ -1,8 +1,8 @@
 //! Incremental compaction: first the key index, then the backend.
 //!
-//! Pruning the index yields the revisions to remove. The rows are then walked in revision order and
-//! compared with them, so no list of the revisions to keep is needed. The walk covers all rows up
-//! to the compact revision, because it also computes the hash that the members compare.
+//! Pruning the index yields the revisions to remove. The records are then walked in revision order
+//! and compared with them, so no list of the revisions to keep is needed. The walk covers all
+//! records up to the compact revision, because it also computes the hash that the members compare.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -20,7 +20,8 @@ use crate::{Error, KvHash, Reader, Rev};
 /// no entry is applied.
 const WALKS_PER_STEP: usize = 4;
 
-/// The most rows that one step looks at. A larger batch takes several steps, and its rows are removed by the last one.
+/// The most records that one step looks at. A larger batch takes several steps, and its records are
+/// removed by the last one.
 const STEP_ROWS_MAX: usize = 250;
 
 /// The number of revisions that are sorted at once.
@@ -33,14 +34,14 @@ pub enum CompactionProgress {
     Idle,
     /// There is more to do.
     Working,
-    /// The compaction to `revision` has removed its last row. Another compaction may be waiting.
+    /// The compaction to `revision` has removed its last record. Another compaction may be waiting.
     Finished {
         /// The requested compact revision.
         revision: i64,
         /// The hash of this compaction; `None` if the previous one was not finished when this one
         /// was requested.
         hash: Option<KvHash>,
-        /// The number of rows removed; after a restart, only those removed since then.
+        /// The number of records removed; after a restart, only those removed since then.
         rows: u64,
     },
 }
@@ -81,7 +82,7 @@ enum Phase {
     Rows(RowWalk),
 }
 
-/// A walk over the rows up to the compact revision, which deletes those to remove.
+/// A walk over the records up to the compact revision, which deletes those to remove.
 #[derive(Debug)]
 struct RowWalk {
     next: Rev,
@@ -91,20 +92,20 @@ struct RowWalk {
     kept: bool,
     hasher: Hasher,
     rows_removed: u64,
-    /// How many rows of the current batch were looked at.
+    /// How many records of the current batch were looked at.
     batch_rows: usize,
     /// The keys of those of them that are to be removed.
     gone: Vec<Vec<u8>>,
     neighbours: Neighbours,
 }
 
-/// The rows that stay directly before or after a removed one.
+/// The records that stay directly before or after a removed one.
 #[derive(Debug, Default)]
 struct Neighbours {
     /// Their size in the current batch.
     bytes: usize,
     follows_removed: bool,
-    /// The size of the previous row, if it stays and is not counted yet.
+    /// The size of the previous record, if it stays and is not counted yet.
     previous: usize,
 }
 
@@ -256,8 +257,9 @@ fn prune(reader: &Reader, job: &Job, cursor: &mut Cursor, removed: &mut Removed,
 }
 
 impl RowWalk {
-    /// Looks at the next rows, and deletes those to remove once the batch is full: after `batch_limit` rows, or earlier
-    /// if their neighbours are large. Returns whether there are no more rows.
+    /// Looks at the next records, and deletes those to remove once the batch is full: after
+    /// `batch_limit` records, or earlier if their neighbours are large. Returns whether there are
+    /// no more records.
     fn step(
         &mut self,
         reader: &Reader,
@@ -293,7 +295,7 @@ impl RowWalk {
         Ok(is_last)
     }
 
-    /// Adds a row to the hash; returns whether the row is to be removed.
+    /// Adds a record to the hash; returns whether the record is to be removed.
     fn look(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
         let (rev, _) = parse(key)?;
         self.next = Rev { sub: rev.sub + 1, ..rev };

@@ -4,8 +4,8 @@
 //! From the start, the index hides the keys from reads at that revision or later. Other transactions may run between the
 //! steps if they change none of these keys ([`Store::is_doomed`]). The result is that of [`WriteTxn::delete_range`].
 //!
-//! Until the last step the backend lacks rows of the revision. So the caller must not commit, must
-//! not compact, and must buffer the events of later revisions. The hub and the hash look at
+//! Until the last step the backend lacks records of the revision. So the caller must not commit,
+//! must not compact, and must buffer the events of later revisions. The hub and the hash look at
 //! `Shared::unfinished_revision` themselves.
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use crate::index::{Cursor, Doomed, Keys, Span};
 use crate::shared::{Shared, WALK_KEYS};
 use crate::{DeleteRange, Event, EventBatch, Reader, Store, WriteTxn};
 
-/// A deletion under way. A store has at most one.
+/// A deletion in progress. A store has at most one.
 #[derive(Debug)]
 pub struct Deletion {
     revision: i64,
@@ -26,13 +26,14 @@ pub struct Deletion {
     want_prev: bool,
     prev_kv: bool,
     events: Vec<Event>,
-    /// The size of its rows so far.
+    /// The size of its records so far.
     bytes: usize,
     is_done: bool,
 }
 
 impl Store {
-    /// The number of keys that exist in a range. Call it only while no deletion of these keys is under way, or it visits them all.
+    /// The number of keys that exist in a range. Call it only while no deletion of these keys is in
+    /// progress, or it visits them all.
     #[must_use]
     pub fn count(&self, key: &[u8], range_end: &[u8]) -> usize {
         let index = self.reader.shared.index.read();
@@ -40,7 +41,7 @@ impl Store {
             .map_or(0, |span| index.count(&span, &mut Cursor::default(), i64::MAX, usize::MAX))
     }
 
-    /// Whether a change of a key or a range must wait for the end of the deletion under way.
+    /// Whether a change of a key or a range must wait for the end of the deletion in progress.
     #[must_use]
     pub fn is_doomed(&self, key: &[u8], range_end: &[u8]) -> bool {
         let index = self.reader.shared.index.read();
@@ -50,7 +51,7 @@ impl Store {
     /// Begins to delete a range at the next revision. For the flags, see [`Store::begin`] and [`WriteTxn::delete_range`].
     ///
     /// # Panics
-    /// If the range has no keys, or another deletion is under way.
+    /// If the range has no keys, or another deletion is in progress.
     pub fn begin_range_deletion(
         &mut self,
         backend: &mut Backend,
@@ -67,7 +68,7 @@ impl Store {
     /// Begins to delete these keys at the next revision. They must exist.
     ///
     /// # Panics
-    /// If there are none, or another deletion is under way.
+    /// If there are none, or another deletion is in progress.
     pub fn begin_set_deletion(
         &mut self,
         backend: &mut Backend,
@@ -180,14 +181,15 @@ impl Deletion {
 }
 
 impl Shared {
-    /// The revision of the deletion under way. Ranges see all of it, but the backend lacks some of its rows.
+    /// The revision of the deletion in progress. Ranges see all of it, but the backend lacks some
+    /// of its records.
     pub(crate) fn unfinished_revision(&self) -> Option<i64> {
         self.index.read().doomed.as_ref().map(|doomed| doomed.revision)
     }
 }
 
 impl Reader {
-    /// The revision up to which the backend has all rows.
+    /// The revision up to which the backend has all records.
     pub(crate) fn written_revision(&self) -> i64 {
         // In this order, because a deletion is known to the index before its revision is current.
         let current = self.current_revision();

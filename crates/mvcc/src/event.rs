@@ -22,8 +22,8 @@ pub struct Event {
     /// The serialized `mvccpb.KeyValue` of the event. After a delete it holds only key and
     /// `mod_revision`.
     pub kv: Bytes,
-    /// The serialized `KeyValue` before the change. `None` if the key did not exist, or if the row
-    /// was not read when the change was made (see [`EventBatch::with_prev`]).
+    /// The serialized `KeyValue` before the change. `None` if the key did not exist, or if the
+    /// record was not read when the change was made (see [`EventBatch::with_prev`]).
     pub prev_kv: Option<Bytes>,
 }
 
@@ -46,7 +46,7 @@ pub struct EventBatch {
     pub with_prev: bool,
 }
 
-/// The key of a row that this crate has written or checked.
+/// The key of a record that this crate has written or checked.
 pub(crate) fn key_of(kv: &[u8]) -> &[u8] {
     KeyValueRef::decode(kv).expect("a row was checked when it came in").key
 }

@@ -22,11 +22,11 @@ pub struct KvHash {
     pub hash: u32,
     /// The compact revision at which the hash was computed, -1 if none.
     pub compact_revision: i64,
-    /// The revision up to which rows are hashed.
+    /// The revision up to which records are hashed.
     pub revision: i64,
 }
 
-/// An unfinished hash. The rows of bucket `key` are added in order.
+/// An unfinished hash. The records of bucket `key` are added in order.
 #[derive(Clone, Debug)]
 pub(crate) struct Hasher {
     crc: u32,
@@ -40,8 +40,9 @@ impl Hasher {
         Self { crc: crc32c::crc32c(Bucket::Key.name()), compact, revision }
     }
 
-    /// Adds a row. `kept` is called only for rows at or below `compact`, and says whether to hash
-    /// the row: yes if the compaction keeps it, or if the compaction keeps no rows at all.
+    /// Adds a record. `kept` is called only for records at or below `compact`, and says whether to
+    /// hash the record: yes if the compaction keeps it, or if the compaction keeps no records at
+    /// all.
     pub(crate) fn write(
         &mut self,
         key: &[u8],
@@ -70,7 +71,7 @@ pub(crate) fn parse(key: &[u8]) -> Result<(Rev, bool), Error> {
     Rev::from_key(key).ok_or(Error::Damaged { bucket: "key", what: "a key is not a revision" })
 }
 
-/// Hashes all rows up to `revision`, except those that the compaction to the compact revision
+/// Hashes all records up to `revision`, except those that the compaction to the compact revision
 /// removes, whether they are already gone or not.
 pub(crate) fn hash_kv(view: &View<'_>, revision: i64) -> Result<(KvHash, i64), Error> {
     let compact = view.shared.compact();
@@ -83,9 +84,9 @@ pub(crate) fn hash_kv(view: &View<'_>, revision: i64) -> Result<(KvHash, i64), E
     let revision = if revision == 0 { view.current } else { revision };
     let Survivors { any_key_exists, revisions: mut kept } = kept_until(view, revision, compact);
     if !any_key_exists {
-        // With no rows to keep, etcd's members hash all rows that they have.
-        // DIFF(etcd): there, the hash then depends on how many rows the compaction has removed so
-        // far. Here, rows that the compaction does not keep are never hashed.
+        // With no records to keep, etcd's members hash all records that they have.
+        // DIFF(etcd): in etcd, the hash then depends on how many records the compaction has removed
+        // so far. Here, records that the compaction does not keep are never hashed.
         kept = kept_until(view, compact, compact).revisions;
     }
     Ok((hash_rows(view, compact, revision, kept)?, view.current))
@@ -101,7 +102,7 @@ pub(crate) fn hash_of_compaction_without_keys(view: &View<'_>) -> Result<Option<
     hash_rows(view, compact, view.current, kept).map(Some)
 }
 
-/// Hashes the rows after `compact` up to `revision`, and the earlier ones in `kept`.
+/// Hashes the records after `compact` up to `revision`, and the earlier ones in `kept`.
 fn hash_rows(
     view: &View<'_>,
     compact: i64,
@@ -113,7 +114,7 @@ fn hash_rows(
     let mut add_rows = |hasher: &mut Hasher, from: &[u8], to: &[u8]| {
         let mut added = Ok(());
         view.backend.scan_in_bulk(Bucket::Key, from, to, |key, value| {
-            // Both the rows and `kept` are in revision order.
+            // Both the records and `kept` are in revision order.
             added = hasher.write(key, value, |rev| {
                 while kept.next_if(|next| *next < rev).is_some() {}
                 kept.peek() == Some(&rev)
@@ -132,7 +133,8 @@ fn hash_rows(
     Ok(hasher.finish())
 }
 
-/// Adds the rows that the deletion under way at `revision` will have: one for each key that it removes, in the order of keys.
+/// Adds the records that the deletion in progress at `revision` will have: one for each key that it
+/// removes, in the order of keys.
 fn add_tombstones(view: &View<'_>, revision: i64, hasher: &mut Hasher) -> Result<(), Error> {
     let span = Span::new(b"", b"\0").expect("a span without end is never empty");
     let mut cursor = Cursor::default();

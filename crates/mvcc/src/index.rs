@@ -38,7 +38,7 @@ pub(crate) struct Index {
     /// The records that a deletion puts into a leaf, and the key that it is at. Their memory is reused, too.
     records: Leaf,
     key: Vec<u8>,
-    /// The keys of the deletion under way.
+    /// The keys of the deletion in progress.
     pub(crate) doomed: Option<Doomed>,
 }
 
@@ -181,12 +181,12 @@ impl Index {
         self.tree.tally().live.saturating_sub(self.doomed.as_ref().map_or(0, |doomed| doomed.left))
     }
 
-    /// Whether `span` has keys of the deletion under way.
+    /// Whether `span` has keys of the deletion in progress.
     pub(crate) fn is_doomed(&self, span: &Span<'_>) -> bool {
         self.hidden_in(span, i64::MAX).is_some()
     }
 
-    /// The deletion under way, if it hides keys of `span` at revision `at`.
+    /// The deletion in progress, if it hides keys of `span` at revision `at`.
     #[inline]
     fn hidden_in(&self, span: &Span<'_>, at: i64) -> Option<&Doomed> {
         self.doomed.as_ref().filter(|doomed| doomed.revision <= at && doomed.overlaps(span))

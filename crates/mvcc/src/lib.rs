@@ -1,7 +1,7 @@
 //! etcd's MVCC key-value store on top of the backend, and its watchers.
 //!
-//! Apply owns the [`Store`], which takes writes, and the watch thread owns the [`watch::Hub`]. Any thread may hold a
-//! [`Reader`]. The crate knows nothing of raft or gRPC and reads no clock.
+//! Apply owns the [`Store`], which takes writes, and the watch thread owns the [`watch::Hub`]. Any
+//! thread may hold a [`Reader`]. The crate knows nothing of Raft or gRPC and reads no clock.
 //!
 //! Each revision of a key is stored as one backend record (`row` in the code), whose value is a
 //! serialized `mvccpb.KeyValue`. Ranges and watches return these bytes unchanged; the caller
@@ -46,7 +46,7 @@ pub use rev::Rev;
 pub use store::{FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY, Store};
 pub use txn::{DeleteRange, KeyMeta, Put, WriteTxn};
 
-/// Why a read, a compaction or a hash was refused or failed.
+/// Why a read, a compaction or a hash was rejected or failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The requested revision is below the compact revision.
@@ -58,21 +58,22 @@ pub enum Error {
     /// The store has freed its index before installing a snapshot, see [`Store::retire`].
     #[error("mvcc: this member is installing a snapshot; try again, or use another member")]
     Retired,
-    /// The backend is damaged or its disk failed. A read is refused; apply stops the process.
+    /// The backend is corrupted or its disk failed. A read is rejected; apply stops the process.
     #[error(transparent)]
     Backend(#[from] backend::Error),
-    /// The backend holds a row that etcd would not write. That is handled like damage.
+    /// The backend holds a record that etcd would not write. That is handled like corruption.
     #[error("mvcc: damaged row in bucket {bucket}: {what}")]
     Damaged {
         /// The bucket's name.
         bucket: &'static str,
-        /// What is wrong with the row.
+        /// What is wrong with the record.
         what: &'static str,
     },
 }
 
 impl Error {
-    /// Whether the store is damaged. All other errors are caused by the request, or are transient.
+    /// Whether the store is corrupted. All other errors are caused by the request, or are
+    /// transient.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Backend(_) | Self::Damaged { .. })

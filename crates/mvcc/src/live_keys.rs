@@ -10,7 +10,7 @@ use crate::shared::WALK_KEYS;
 use crate::view::decode;
 use crate::{Error, Reader, Rev};
 
-/// A step ends when it has read so many bytes.
+/// A step ends when it has read this many bytes.
 const STEP_BYTES: usize = 1 << 20;
 
 /// A pass over keys in ascending order. Each step sees the newest revision, so the pass does not
@@ -31,7 +31,8 @@ impl LiveKeys {
         self.cursor.is_done()
     }
 
-    /// Visits the next rows. After an error, the next step begins with the row that has failed.
+    /// Visits the next records. After an error, the next step begins with the record that has
+    /// failed.
     pub(crate) fn step(
         &mut self,
         reader: &Reader,

@@ -12,7 +12,7 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 pub(crate) struct Cost {
     /// The nodes, records and revisions of the index that were looked at.
     pub(crate) steps: usize,
-    /// The rows that were decoded.
+    /// The records that were decoded.
     pub(crate) decoded: usize,
     /// The bytes that were moved within leaves.
     pub(crate) moved_bytes: usize,

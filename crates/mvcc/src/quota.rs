@@ -85,7 +85,7 @@ impl SharedLedger {
     }
 
     /// Accounts for a put that `index` inserts. Both happen under one lock, so that admission finds
-    /// the size of each current row.
+    /// the size of each current record.
     #[inline(never)]
     pub(crate) fn on_put(
         &self,
@@ -149,7 +149,7 @@ impl Reader {
         self.shared.index.read().get(key, i64::MAX).map(|found| found.modified)
     }
 
-    /// Counts the current rows of a restored store, in the order of the file.
+    /// Counts the current records of a restored store, in the order of the file.
     fn count_restored(&self) -> Result<(), backend::Error> {
         self.shared.quotas.change(|ledger| {
             self.backend.scan_at_start(Bucket::Key, &Rev::first_of(1).to_key(), |name, row| {

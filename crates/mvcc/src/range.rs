@@ -1,4 +1,5 @@
-//! Range requests, and their results without the rows. [`View`](crate::view::View) executes them.
+//! Range requests, and their results without the key-value pairs. [`View`](crate::view::View)
+//! executes them.
 
 pub use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 
@@ -13,7 +14,7 @@ pub struct RangeArgs<'a> {
     pub key: &'a [u8],
     /// Empty: `key` alone. `"\0"`: all keys from `key` on. Otherwise the first key after the range.
     pub range_end: &'a [u8],
-    /// The maximum number of rows; 0 or less means no limit.
+    /// The maximum number of key-value pairs; 0 or less means no limit.
     pub limit: i64,
     /// The revision to read at; 0 or less means the current one.
     pub revision: i64,
@@ -25,34 +26,35 @@ pub struct RangeArgs<'a> {
     pub keys_only: bool,
     /// Only counts the keys.
     pub count_only: bool,
-    /// Drops rows modified before this revision; 0 means no filter, also in the next three fields.
+    /// Drops key-value pairs modified before this revision; 0 means no filter, also in the next
+    /// three fields.
     pub min_mod_revision: i64,
-    /// Drops rows modified after this revision.
+    /// Drops key-value pairs modified after this revision.
     pub max_mod_revision: i64,
-    /// Drops rows created before this revision.
+    /// Drops key-value pairs created before this revision.
     pub min_create_revision: i64,
-    /// Drops rows created after this revision.
+    /// Drops key-value pairs created after this revision.
     pub max_create_revision: i64,
 }
 
-/// The result of a range, without the rows.
+/// The result of a range, without the key-value pairs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RangeResult {
     /// The current revision of the view, for the response header.
     pub revision: i64,
     /// The number of keys in the range at that revision, before filters and limit.
     pub count: i64,
-    /// Whether the limit left out rows.
+    /// Whether the limit left out key-value pairs.
     pub more: bool,
 }
 
-/// The result of one chunk of a range stream, without the rows.
+/// The result of one chunk of a range stream, without the key-value pairs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeChunk {
     /// The current revision when the chunk was read. If the request names no revision, later chunks
     /// must be read at this one.
     pub revision: i64,
-    /// The number of rows in the chunk.
+    /// The number of key-value pairs in the chunk.
     pub rows: usize,
     /// The first key of the next chunk; `None` if no key of the range is left.
     pub next: Option<Vec<u8>>,
@@ -95,8 +97,8 @@ impl RangeArgs<'_> {
         self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
     }
 
-    /// The number of rows to fetch in key order before the sort. With sort order NONE, etcd sorts
-    /// the first rows in key order, not the whole range, and so does this.
+    /// The number of key-value pairs to fetch in key order before the sort. With sort order NONE,
+    /// etcd sorts the first key-value pairs in key order, not the whole range, and so does this.
     pub(crate) fn fetch_limit(&self) -> usize {
         if self.sort_order == SortOrder::None && !self.is_filtered() {
             self.limit().saturating_add(1)
@@ -105,7 +107,7 @@ impl RangeArgs<'_> {
         }
     }
 
-    /// Whether rows are built from the index, without reading the backend.
+    /// Whether key-value pairs are built from the index, without reading the backend.
     pub(crate) fn is_from_index(&self) -> bool {
         self.keys_only && self.sort_target != SortTarget::Value
     }

@@ -12,8 +12,8 @@ use crate::{Error, KvHash, RangeArgs, RangeChunk, RangeResult, hash};
 
 /// A handle for reading the store from any thread, concurrently with writes. It may be cloned.
 ///
-/// Every call reads at one revision. A compaction requested during a call removes no rows until the
-/// call has ended, so the result is complete or [`Error::Compacted`].
+/// Every call reads at one revision. A compaction requested during a call removes no records until
+/// the call has ended, so the result is complete or [`Error::Compacted`].
 #[derive(Clone, Debug)]
 pub struct Reader {
     pub(crate) shared: Arc<Shared>,
@@ -47,11 +47,11 @@ impl Reader {
         self.shared.index.read().live()
     }
 
-    /// Reads a range and passes each row, a serialized `mvccpb.KeyValue`, to `sink`.
+    /// Reads a range and passes each record, a serialized `mvccpb.KeyValue`, to `sink`.
     ///
     /// # Errors
-    /// [`Error::Compacted`] or [`Error::Future`], before `sink` gets a row; [`Error::Retired`]
-    /// or [damage](Error::is_damage), after any part of the rows.
+    /// [`Error::Compacted`] or [`Error::Future`], before `sink` gets a record; [`Error::Retired`]
+    /// or [corruption](Error::is_damage), after any part of the records.
     pub fn range(
         &self,
         args: &RangeArgs<'_>,
@@ -67,8 +67,9 @@ impl Reader {
         self.view().is_short(args)
     }
 
-    /// Like [`Reader::range`], but calls `is_over` after every few keys, while it holds no lock. Once that returns `true`, it
-    /// must keep doing so. The result is then `None`, and `sink` may have got any part of the rows.
+    /// Like [`Reader::range`], but calls `is_over` after every few keys, while it holds no lock.
+    /// Once that returns `true`, it must keep doing so. The result is then `None`, and `sink` may
+    /// have got any part of the records.
     ///
     /// # Errors
     /// As [`Reader::range`].
@@ -85,7 +86,7 @@ impl Reader {
         })
     }
 
-    /// Reads one chunk of a range stream: the next `args.limit` rows in key order. `args.key` is
+    /// Reads one chunk of a range stream: the next `args.limit` records in key order. `args.key` is
     /// the first key of the chunk, and after the first chunk the caller sets `args.revision` to
     /// that chunk's revision. Sorting applies within the chunk. Filters and `count_only` are
     /// ignored, and keys after the chunk are not counted.
@@ -100,7 +101,7 @@ impl Reader {
         self.read(|view| view.range_chunk(args, &mut sink))
     }
 
-    /// Reads one row at the current revision.
+    /// Reads one record at the current revision.
     ///
     /// # Errors
     /// If the backend fails.
@@ -109,8 +110,8 @@ impl Reader {
     }
 
     /// The hash of the key space at `revision` (0 for the current one), and the current revision.
-    /// This reads every row, so do not call it on a thread that others wait for. For the revision
-    /// of a recent compaction, the hash that the compaction computed is returned.
+    /// This reads every record, so do not call it on a thread that others wait for. For the
+    /// revision of a recent compaction, the hash that the compaction computed is returned.
     ///
     /// # Errors
     /// As [`Reader::range`].
@@ -123,8 +124,9 @@ impl Reader {
         self.read(|view| hash::hash_kv(&view, revision))
     }
 
-    /// The hash that a compaction at the current revision would record, or `None` if a key exists. Only without keys can it
-    /// differ from [`Reader::hash_kv`], which then includes the rows that the previous compaction has kept, as in etcd.
+    /// The hash that a compaction at the current revision would record, or `None` if a key exists.
+    /// Only without keys can it differ from [`Reader::hash_kv`], which then includes the records
+    /// that the previous compaction has kept, as in etcd.
     ///
     /// # Errors
     /// As [`Reader::range`].
@@ -141,7 +143,7 @@ impl Reader {
         self.shared.hashes.read().clone()
     }
 
-    /// Runs a read, during which no compaction removes rows.
+    /// Runs a read, during which no compaction removes records.
     fn read<T>(&self, read: impl FnOnce(View<'_>) -> Result<T, Error>) -> Result<T, Error> {
         let _guard = self.shared.enter();
         let result = read(self.view());
@@ -159,7 +161,8 @@ impl Reader {
         self.has_met_damaged_row() || self.backend.has_met_damage()
     }
 
-    /// Whether a read has failed at a row that is missing or malformed, although its page is sound.
+    /// Whether a read has failed at a record that is missing or malformed, although its page is
+    /// intact.
     #[must_use]
     pub fn has_met_damaged_row(&self) -> bool {
         self.shared.has_met_damage.load(Ordering::Relaxed)

@@ -1,8 +1,8 @@
-//! Builds the index from the rows of the backend.
+//! Builds the index from the records of the backend.
 //!
-//! Rows come in revision order, but the index needs key order. So they are sorted in batches, each
-//! batch is packed into a run, and the runs are merged. The runs shrink while the index grows, so
-//! that startup needs little more memory than the index itself.
+//! Records come in revision order, but the index needs key order. So they are sorted in batches,
+//! each batch is packed into a run, and the runs are merged. The runs shrink while the index grows,
+//! so that startup needs little more memory than the index itself.
 
 mod batch;
 mod merge;
@@ -21,13 +21,13 @@ use crate::index::{Builder, Change, Index, Mark, Origin};
 use crate::view::decode;
 use crate::{Error, Rev};
 
-/// The size of a batch: small enough for the processor's cache.
+/// The size of a batch: small enough for the CPU's cache.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The content of bucket `key`.
 pub(crate) struct Restored {
     pub(crate) index: Index,
-    /// The revision of the newest row; 1 if there are no rows.
+    /// The revision of the newest record; 1 if there are no records.
     pub(crate) revision: i64,
     /// The existing keys that have a lease, in ascending order.
     pub(crate) leases: Vec<(Bytes, i64)>,
@@ -55,7 +55,7 @@ pub(crate) fn restore(backend: &backend::Reader) -> Result<Restored, Error> {
     Ok(Restored { index, revision, leases, leaves })
 }
 
-/// Calls `visit` with each row and its key, in revision order.
+/// Calls `visit` with each record and its key, in revision order.
 fn scan(
     backend: &backend::Reader,
     mut visit: impl FnMut(&[u8], Row),
@@ -88,7 +88,8 @@ fn build(runs: Vec<Run>) -> (Index, Vec<(Bytes, i64)>) {
     let mut key = Vec::new();
     while let Some((next_key, first)) = rows.peek() {
         next_key.clone_into(&mut key);
-        // The first row of a key tells how many puts came before it, and the last one has the current lease.
+        // The first record of a key tells how many puts came before it, and the last one has the
+        // current lease.
         let mut lease = 0;
         let same = rows.take_key().inspect(|row| lease = row.lease);
         index.push(&key, |history| history.refill(Some(first.origin), same.map(|row| row.change)));

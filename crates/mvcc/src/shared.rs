@@ -17,17 +17,17 @@ pub(crate) const WALK_KEYS: usize = 256;
 /// The index is behind a lock, as an exception to the rule "no locks below `server`": it is too big
 /// to copy, and apply and all readers need it for every request. Apply holds the lock for one key,
 /// or for [`WALK_KEYS`] keys of a bulk operation. Readers hold it to collect revisions, and release
-/// it before they read rows.
+/// it before they read records.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) index: RwLock<Index>,
     pub(crate) quotas: SharedLedger,
     /// The hashes of the last compactions, oldest first.
     pub(crate) hashes: RwLock<Vec<KvHash>>,
-    /// Whether a read has failed at a damaged page or row.
+    /// Whether a read has failed at a corrupted page or record.
     pub(crate) has_met_damage: AtomicBool,
-    /// The revision of the last finished transaction. It is set after all rows of the transaction
-    /// are visible.
+    /// The revision of the last finished transaction. It is set after all records of the
+    /// transaction are visible.
     current: AtomicI64,
     compact: AtomicI64,
     epoch: AtomicU64,

@@ -1,7 +1,7 @@
 //! Top-k selection for a sorted range, in one pass and with memory for about twice its limit.
 //!
-//! Rows that compare equal stay in key order, whatever the direction: etcd does not define their order, but its sort does the
-//! same with short results.
+//! Records that compare equal stay in key order, whatever the direction: etcd does not define their
+//! order, but its sort does the same with short results.
 
 use std::cmp::Ordering;
 use std::ops::{ControlFlow, Range};
@@ -23,15 +23,17 @@ pub(crate) struct Sorter<'a> {
     items: Vec<Item>,
     /// Whether items were dropped. Then `items` begins with as many sorted ones as the limit allows.
     is_cut: bool,
-    /// In a sort by value, the rows of the keys that were pushed since the last [`Sorter::settle`].
+    /// In a sort by value, the records of the keys that were pushed since the last
+    /// [`Sorter::settle`].
     unread: Vec<(Bucket, [u8; REV_KEY_BYTES])>,
 }
 
 /// A key that is to be sorted.
 pub(crate) struct Item {
-    /// The revision of the row.
+    /// The revision of the record.
     pub(crate) modified: Rev,
-    /// The row if the sort is by value, or the part of it to send if it is built from the index. Otherwise it is empty.
+    /// The record if the sort is by value, or the part of it to send if it is built from the index.
+    /// Otherwise it is empty.
     pub(crate) row: Bytes,
     /// The number to sort by. The values decide between equal numbers.
     rank: i64,
@@ -82,13 +84,13 @@ impl<'a> Sorter<'a> {
         self.items
     }
 
-    /// Reads the rows without a copy: all values of a range may be far more than the memory.
+    /// Reads the records without a copy: all values of a range may be far more than the memory.
     fn read_values(&mut self, backend: &backend::Reader) -> Result<(), Error> {
         let mut keys = std::mem::take(&mut self.unread);
         backend.get_many(&keys, |position, row| {
             let modified = rev_of(&keys[position].1);
             let row = row.unwrap_or_else(|| missing(modified));
-            // Rows that cannot be decoded are refused when the store is restored.
+            // Records that cannot be decoded are rejected when the store is restored.
             let value = decode(&row).map_or(b"".as_slice(), |kv| kv.value);
             let rank = rank_of(value);
             if self.admits(rank, value) {
@@ -139,7 +141,7 @@ fn rank_of(value: &[u8]) -> i64 {
     i64::from_be_bytes(std::array::from_fn(|at| value.get(at).copied().unwrap_or(0))) ^ i64::MIN
 }
 
-/// Where `value` is in `row`. An empty value need not be a part of its row.
+/// Where `value` is in `row`. An empty value need not be a part of its record.
 fn place_in(row: &[u8], value: &[u8]) -> Range<usize> {
     let start = if value.is_empty() { 0 } else { value.as_ptr().addr() - row.as_ptr().addr() };
     start..start + value.len()

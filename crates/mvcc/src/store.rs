@@ -21,8 +21,8 @@ pub const FINISHED_COMPACT_KEY: &[u8] = b"finishedCompactRev";
 /// The highest revision accepted from disk: no real store reaches it, and it is far from overflow.
 pub(crate) const REVISION_MAX: i64 = i64::MAX / 2;
 
-/// The key space. It stores its rows in the backend passed to each call, which must always be the
-/// same one.
+/// The key space. It stores its records in the backend passed to each call, which must always be
+/// the same one.
 #[derive(Debug)]
 pub struct Store {
     pub(crate) reader: Reader,
@@ -36,7 +36,7 @@ impl Store {
     /// [`Store::compaction_step`].
     ///
     /// # Errors
-    /// If the backend fails or is damaged.
+    /// If the backend fails or is corrupted.
     pub fn restore(backend: &mut Backend) -> Result<(Self, Vec<(Bytes, i64)>), Error> {
         let rows = backend.reader();
         let Restored { index, revision, leases, leaves } = restore::restore(&rows)?;
@@ -47,18 +47,18 @@ impl Store {
     /// Builds the index of a database that is only read.
     ///
     /// # Errors
-    /// If the backend fails or is damaged.
+    /// If the backend fails or is corrupted.
     pub fn read_only(rows: backend::Reader) -> Result<Reader, Error> {
         let Restored { index, revision, .. } = restore::restore(&rows)?;
         Ok(Self::load(rows, index, revision)?.reader)
     }
 
-    /// `revision` is that of the newest row.
+    /// `revision` is that of the newest record.
     fn load(rows: backend::Reader, index: Index, revision: i64) -> Result<Self, Error> {
         let scheduled = compact_mark(&rows, SCHEDULED_COMPACT_KEY)?;
         let finished = compact_mark(&rows, FINISHED_COMPACT_KEY)?;
-        // A compaction may have removed all rows up to its revision, including those of the newest
-        // one, so the store must not start below it.
+        // A compaction may have removed all records up to its revision, including those of the
+        // newest one, so the store must not start below it.
         let marks = finished.into_iter().chain(scheduled).max();
         let current = marks.map_or(revision, |mark| mark.max(revision));
         if current > REVISION_MAX {
@@ -107,14 +107,14 @@ impl Store {
         self.reader.compact_revision()
     }
 
-    /// Begins a transaction. `want_prev` says whether events carry the previous row (see
+    /// Begins a transaction. `want_prev` says whether events carry the previous key-value pair (see
     /// [`crate::watch::WantPrev`]).
     pub fn begin<'a>(&'a mut self, backend: &'a mut Backend, want_prev: bool) -> WriteTxn<'a> {
         WriteTxn::new(&self.reader, backend, want_prev)
     }
 
     /// Makes `revision` the compact revision: reads below it fail from now on.
-    /// [`Store::compaction_step`] removes the rows, after those of earlier compactions.
+    /// [`Store::compaction_step`] removes the records, after those of earlier compactions.
     ///
     /// # Errors
     /// [`Error::Compacted`] if `revision` is not above the compact revision, [`Error::Future`] if
@@ -134,12 +134,12 @@ impl Store {
         Ok(())
     }
 
-    /// Continues the requested compactions, oldest first. Each call looks at some hundred rows or keys
-    /// of the index, and rows are removed in batches of `batch_limit`. Call it between entries until it returns
-    /// [`CompactionProgress::Idle`].
+    /// Continues the requested compactions, oldest first. Each call looks at some hundred records
+    /// or keys of the index, and records are removed in batches of `batch_limit`. Call it between
+    /// entries until it returns [`CompactionProgress::Idle`].
     ///
     /// # Errors
-    /// If the backend fails or is damaged.
+    /// If the backend fails or is corrupted.
     pub fn compaction_step(
         &mut self,
         backend: &mut Backend,

@@ -24,7 +24,7 @@ fn all() -> RangeArgs<'static> {
 }
 
 impl Member {
-    /// A member with so many keys, each created at a revision of its own.
+    /// A member with this many keys, each created at a revision of its own.
     fn with(keys: usize) -> Self {
         let (mut backend, _) =
             Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default())
@@ -53,7 +53,7 @@ impl Member {
         self.write(|txn| drop(txn.delete_range(key, range_end, false).expect("a deletion")))
     }
 
-    /// The cost of a range that returns so many rows.
+    /// The cost of a range that returns this many records.
     fn range(&self, args: &RangeArgs<'_>, expected_rows: usize) -> Cost {
         let reader = self.store.reader();
         let mut rows = 0;

@@ -31,7 +31,7 @@ pub struct WriteTxn<'a> {
 pub struct Put {
     /// The lease that the key had; 0 if it had none or did not exist.
     pub prev_lease: i64,
-    /// The previous row, if requested.
+    /// The previous key-value pair, if requested.
     pub prev_kv: Option<Bytes>,
 }
 
@@ -42,11 +42,11 @@ pub struct DeleteRange {
     pub count: usize,
     /// Those that had a lease, with that lease, in key order.
     pub leased: Vec<(Bytes, i64)>,
-    /// The deleted rows in key order, if requested.
+    /// The deleted records in key order, if requested.
     pub prev_kvs: Vec<Bytes>,
 }
 
-/// A key that has been deleted in the index, and has no row for that yet.
+/// A key that has been deleted in the index, and has no record for that yet.
 pub(crate) struct Tombstone {
     rev: Rev,
     /// Its last state.
@@ -57,7 +57,7 @@ pub(crate) struct Tombstone {
     prev_kv: Option<Bytes>,
 }
 
-/// The metadata of a key that the index holds, without the row.
+/// The metadata of a key that the index holds, without the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyMeta {
     /// The revision that created the key.
@@ -96,10 +96,11 @@ impl<'a> WriteTxn<'a> {
         self.before + i64::from(!self.events.is_empty())
     }
 
-    /// Sets a key. `prev_kv` says whether to return the previous row.
+    /// Sets a key. `prev_kv` says whether to return the previous key-value pair.
     ///
     /// # Errors
-    /// If the backend fails while the previous row is read; the caller stops the process.
+    /// If the backend fails while the previous key-value pair is read; the caller stops the
+    /// process.
     pub fn put(
         &mut self,
         key: &[u8],
@@ -135,7 +136,7 @@ impl<'a> WriteTxn<'a> {
     }
 
     /// Deletes a key or a range (see [`RangeArgs::range_end`]). `prev_kv` says whether to return
-    /// the deleted rows.
+    /// the deleted records.
     ///
     /// # Errors
     /// As [`WriteTxn::put`].
@@ -164,8 +165,9 @@ impl<'a> WriteTxn<'a> {
         Ok(deleted)
     }
 
-    /// Lets `delete` remove some keys from the index, from the given revision on, and writes their rows and events.
-    /// `changes` is empty before and after; the caller keeps it so that its memory is reused.
+    /// Lets `delete` remove some keys from the index, from the given revision on, and writes their
+    /// records and events. `changes` is empty before and after; the caller keeps it so that its
+    /// memory is reused.
     pub(crate) fn delete_chunk(
         &mut self,
         changes: &mut Vec<Tombstone>,
@@ -211,7 +213,7 @@ impl<'a> WriteTxn<'a> {
         self.view().is_short(args)
     }
 
-    /// Reads one row, including the changes of this transaction.
+    /// Reads one record, including the changes of this transaction.
     ///
     /// # Errors
     /// If the backend fails.
@@ -220,7 +222,7 @@ impl<'a> WriteTxn<'a> {
     }
 
     /// The metadata of a key, including the changes of this transaction. Reads only the index, no
-    /// row.
+    /// record.
     #[must_use]
     pub fn meta(&self, key: &[u8]) -> Option<KeyMeta> {
         let found = self.reader.shared.index.read().get(key, i64::MAX)?;
@@ -265,7 +267,8 @@ impl<'a> WriteTxn<'a> {
         self.backend.write().reserve(Bucket::Key, keys);
     }
 
-    /// Reads the previous rows that the caller or a watcher wants, and those that have a lease.
+    /// Reads the previous key-value pairs that the caller or a watcher wants, and those that have a
+    /// lease.
     fn fetch_prev(&self, changes: &mut [Tombstone], prev_kv: bool) -> Result<(), Error> {
         let all = prev_kv || self.want_prev;
         let mut wanted: Vec<_> = changes.iter_mut().filter(|it| all || it.found.leased).collect();
@@ -283,14 +286,14 @@ impl<'a> WriteTxn<'a> {
         Ok(())
     }
 
-    /// Turns `changes` into rows and events.
+    /// Turns `changes` into records and events.
     fn write_deletes(
         &mut self,
         changes: &mut Vec<Tombstone>,
         wants_prev_kvs: bool,
         deleted: &mut DeleteRange,
     ) -> Result<(), Error> {
-        // The events and the rows of a chunk share one buffer, which has no spare capacity.
+        // The events and the records of a chunk share one buffer, which has no spare capacity.
         let encoded = Bytes::copy_from_slice(&self.encoded);
         let mut writer = self.backend.write();
         deleted.count += changes.len();
@@ -306,7 +309,8 @@ impl<'a> WriteTxn<'a> {
             if wants_prev_kvs {
                 deleted.prev_kvs.extend(prev_kv.clone());
             }
-            // A row that was read only for its lease is freed now, and not with all events at once.
+            // A record that was read only for its lease is freed now, and not with all events at
+            // once.
             let prev_kv = if self.want_prev { prev_kv } else { None };
             self.events.push(Event { kind: EventKind::Delete, kv: encoded.slice(kv), prev_kv });
         }
@@ -325,7 +329,7 @@ fn position(len: usize) -> i64 {
     i64::try_from(len).expect("a vector is shorter than 2^63")
 }
 
-/// The lease of a replaced row. The row was read if the index marks it as leased.
+/// The lease of a replaced record. The record was read if the index marks it as leased.
 fn lease_of(found: Option<&Found>, row: Option<&Bytes>) -> Result<i64, Error> {
     match (found, row) {
         (Some(found), Some(row)) if found.leased => Ok(decode(row)?.lease),

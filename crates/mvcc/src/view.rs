@@ -1,4 +1,5 @@
-//! Executes range requests: finds the revisions in the key index, then reads their rows from the backend.
+//! Executes range requests: finds the revisions in the key index, then reads their records from the
+//! backend.
 
 use std::ops::ControlFlow;
 
@@ -16,7 +17,7 @@ use crate::{Error, Rev};
 
 /// The most keys that a short range visits in the index.
 const SHORT_KEYS_MAX: usize = 1024;
-/// The most rows that a short range reads from the backend.
+/// The most records that a short range reads from the backend.
 const SHORT_ROWS_MAX: usize = 128;
 
 /// What a read sees: the shared index and the backend, at one revision.
@@ -39,7 +40,7 @@ impl View<'_> {
         Ok((at, Span::new(args.key, args.range_end)))
     }
 
-    /// Whether a range has few keys to count, and few rows to read. An error is short, too.
+    /// Whether a range has few keys to count, and few records to read. An error is short, too.
     pub(crate) fn is_short(&self, args: &RangeArgs<'_>) -> bool {
         let Ok((at, Some(span))) = self.resolve(args) else { return true };
         if span.single().is_some() {
@@ -53,7 +54,7 @@ impl View<'_> {
         cursor.is_done() && (args.count_only || args.is_from_index() || rows <= SHORT_ROWS_MAX)
     }
 
-    /// Reads a range and passes each row to `sink`.
+    /// Reads a range and passes each record to `sink`.
     pub(crate) fn range(
         &self,
         args: &RangeArgs<'_>,
@@ -62,7 +63,8 @@ impl View<'_> {
         let mut result = RangeResult { revision: self.current, count: 0, more: false };
         let (at, Some(span)) = self.resolve(args)? else { return Ok(result) };
         if let Some(key) = span.single() {
-            // The index lock is released here: apply must not wait while the row is read and sent.
+            // The index lock is released here: apply must not wait while the record is read and
+            // sent.
             let found = self.shared.index.read().get(key, at);
             if let Some(found) = found {
                 result.count = 1;
@@ -80,7 +82,7 @@ impl View<'_> {
         Ok(result)
     }
 
-    /// Reads the next rows of a range, without counting the keys after the limit.
+    /// Reads the next records of a range, without counting the keys after the limit.
     pub(crate) fn range_chunk(
         &self,
         args: &RangeArgs<'_>,
@@ -116,7 +118,7 @@ impl View<'_> {
         Ok(chunk)
     }
 
-    /// Reads the row of a key at revision `at`, which the caller has checked.
+    /// Reads the record of a key at revision `at`, which the caller has checked.
     pub(crate) fn row_at(&self, key: &[u8], at: i64) -> Result<Option<Bytes>, Error> {
         let Some(found) = self.shared.index.read().get(key, at) else {
             return Ok(None);
@@ -124,7 +126,7 @@ impl View<'_> {
         self.row(found.modified).map(Some)
     }
 
-    /// Reads a row that is in the index.
+    /// Reads a record that is in the index.
     pub(crate) fn row(&self, rev: Rev) -> Result<Bytes, Error> {
         let row = self.backend.get(Bucket::Key, &rev.to_key())?;
         Ok(row.unwrap_or_else(|| missing(rev)))
@@ -144,7 +146,8 @@ impl View<'_> {
         i64::try_from(count).expect("there are fewer than 2^63 keys")
     }
 
-    /// Sends the rows while it walks the index, forwards or backwards, so that memory does not grow with the range.
+    /// Sends the records while it walks the index, forwards or backwards, so that memory does not
+    /// grow with the range.
     fn range_in_key_order(
         &self,
         args: &RangeArgs<'_>,
@@ -177,7 +180,7 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Sorts by another field than the key. Rows can be sent only after the walk.
+    /// Sorts by another field than the key. Records can be sent only after the walk.
     fn range_sorted(
         &self,
         args: &RangeArgs<'_>,
@@ -215,8 +218,8 @@ impl View<'_> {
                 if args.is_from_index() {
                     sink(Row::Made(&item.row));
                 } else if args.sort_target == SortTarget::Value {
-                    // The row may point into the memory map, so a receiver that keeps it must copy
-                    // it.
+                    // The record may point into the memory map, so a receiver that keeps it must
+                    // copy it.
                     send_row(args, Row::Made(&item.row), sink)?;
                 } else {
                     rows.keys.push((Bucket::Key, item.modified.to_key()));
@@ -248,11 +251,11 @@ impl View<'_> {
     }
 }
 
-/// The rows found while the index lock was held, to be read and sent after its release.
+/// The records found while the index lock was held, to be read and sent after its release.
 #[derive(Default)]
 struct Rows {
     keys: Vec<(Bucket, [u8; REV_KEY_BYTES])>,
-    /// Rows that are built from the index, one after the other; `ends` has the end of each.
+    /// Records that are built from the index, one after the other; `ends` has the end of each.
     made: Vec<u8>,
     ends: Vec<usize>,
 }
@@ -293,8 +296,8 @@ impl Rows {
     }
 }
 
-/// Sends a row that was read from the backend. The value is left out if only keys are wanted, which
-/// happens here when the sort was by value.
+/// Sends a record that was read from the backend. The value is left out if only keys are wanted,
+/// which happens here when the sort was by value.
 fn send_row(
     args: &RangeArgs<'_>,
     row: Row<'_>,

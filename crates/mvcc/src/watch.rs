@@ -1,17 +1,17 @@
 //! Watchers and the events that they receive.
 //!
-//! [`Hub`] is a state machine: commands from the front door and events from apply go in, responses
+//! [`Hub`] is a state machine: commands from the RPC layer and events from apply go in, responses
 //! for the streams come out. It runs on its own thread, reads the store only for watchers that are
 //! behind, and never waits.
 //!
 //! A watcher is *synced*, *behind* (etcd's "unsynced") or *stalled*. Synced watchers are looked up
 //! by key for each event. Watchers that are behind catch up from the store, and share the reading
-//! of its rows. Stalled watchers are behind too, but wait because their stream has too many
+//! of its records. Stalled watchers are behind too, but wait because their stream has too many
 //! unacknowledged responses. No event is kept in memory for a watcher that is not synced.
 //!
 //! For flow control, each stream has a window (*allowance*) of unacknowledged responses. Beyond it,
 //! the stream borrows from a shared memory pool (the *reserve*), and its watchers stall only when
-//! it can borrow no more. The front door keeps the responses in an [`Outbox`], which also decides
+//! it can borrow no more. The RPC layer keeps the responses in an [`Outbox`], which also decides
 //! when they are acknowledged.
 //!
 //! The hub's revision is that of the last batch from apply. Watchers catch up to this revision and
@@ -47,18 +47,18 @@ pub use outbox::{Commands, Outbox, Unsent};
 
 use crate::Event;
 
-/// A stream of watch requests and responses. The front door chooses the id and keeps the number of
+/// A stream of watch requests and responses. The RPC layer chooses the ID and keeps the number of
 /// its reactor in the high bits.
 pub type StreamId = u64;
 
-/// The watcher id of responses that are not about one watcher.
+/// The watcher ID of responses that are not about one watcher.
 const NO_WATCHER: i64 = -1;
 
 /// Options of the hub. The defaults are etcd's, except for the limits on unacknowledged responses.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How often a watcher that asked for progress notices gets one if it has no events; at least
-    /// 100 ms.
+    /// How often a watcher that asked for progress notifications gets one if it has no events; at
+    /// least 100 ms.
     pub progress_notify_interval: Duration,
     /// Seed for the random delay of up to 10 % that is added to each stream's interval.
     pub seed: u64,
@@ -100,7 +100,7 @@ impl Default for Options {
 pub struct Create {
     /// The stream to create it on.
     pub stream: StreamId,
-    /// The id of the watcher; 0 lets the hub choose one.
+    /// The ID of the watcher; 0 lets the hub choose one.
     pub watch_id: i64,
     /// The key, or the first key of the range. Empty means `"\0"`.
     pub key: Bytes,
@@ -108,22 +108,22 @@ pub struct Create {
     pub range_end: Bytes,
     /// The first revision to send; 0 means the next one.
     pub start_revision: i64,
-    /// Whether to send progress notices when there are no events.
+    /// Whether to send progress notifications when there are no events.
     pub progress_notify: bool,
     /// Leaves out puts.
     pub no_put: bool,
     /// Leaves out deletes.
     pub no_delete: bool,
-    /// Whether events carry the previous row.
+    /// Whether events carry the previous key-value pair.
     pub prev_kv: bool,
-    /// Whether the front door may split large responses; copied into each response with events.
+    /// Whether the RPC layer may split large responses; copied into each response with events.
     pub fragment: bool,
     /// The user, if authentication is on. The watcher is cancelled when this user may no longer
     /// read its keys.
     pub user: Option<Arc<str>>,
 }
 
-/// A command from the front door to the hub.
+/// A command from the RPC layer to the hub.
 #[derive(Clone, Debug)]
 pub enum Command {
     /// Creates a watcher.
@@ -132,7 +132,7 @@ pub enum Command {
     Cancel {
         /// The stream of the watcher.
         stream: StreamId,
-        /// The id of the watcher.
+        /// The ID of the watcher.
         watch_id: i64,
     },
     /// Asks for one progress response for the stream, sent when all its watchers are up to date. Requests that are made
@@ -172,7 +172,7 @@ pub struct Response {
 }
 
 impl Response {
-    /// The size of its events in bytes, without previous rows that are not sent.
+    /// The size of its events in bytes, without previous key-value pairs that are not sent.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let Kind::Events { events, prev_kv, .. } = &self.kind else { return 0 };
@@ -187,7 +187,7 @@ impl Response {
 pub enum Kind {
     /// `created`: the watcher exists.
     Created,
-    /// `created` and `canceled`: the request was refused for this reason.
+    /// `created` and `canceled`: the request was rejected for this reason.
     Refused(Refusal),
     /// `canceled`: the client has asked for it.
     Canceled,
@@ -198,8 +198,8 @@ pub enum Kind {
     },
     /// `canceled`: the watcher's user may no longer read its keys.
     Denied(api::Error),
-    /// The watcher was cancelled because of damaged rows. Its stream must fail, so that the client
-    /// resumes at another member.
+    /// The watcher was cancelled because of corrupted records. Its stream must fail, so that the
+    /// client resumes at another member.
     Damaged,
     /// No events: everything up to the header's revision has been sent.
     Progress,
@@ -222,7 +222,7 @@ pub enum Refusal {
     /// The start revision is negative.
     #[error("etcdserver: mvcc: required revision has been compacted")]
     Compacted,
-    /// The id is already in use on this stream.
+    /// The ID is already in use on this stream.
     #[error("mvcc: duplicate watch ID provided on the WatchStream")]
     DuplicateId,
     /// `key` is not below `range_end`.
@@ -230,13 +230,13 @@ pub enum Refusal {
     EmptyRange,
 }
 
-/// Tells apply whether any watcher wants previous rows.
+/// Tells apply whether any watcher wants previous key-value pairs.
 #[derive(Clone, Debug, Default)]
 pub struct WantPrev(Arc<AtomicUsize>);
 
 impl WantPrev {
-    /// Whether events should carry the previous row. The value may be slightly stale: the hub reads
-    /// previous rows that are missing.
+    /// Whether events should carry the previous key-value pair. The value may be slightly stale:
+    /// the hub reads previous key-value pairs that are missing.
     #[must_use]
     pub fn get(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0

@@ -1,4 +1,4 @@
-//! A disk that wraps another one, to count, measure, record or refuse the calls that it gets.
+//! A disk that wraps another one, to count, measure, record or reject the calls that it gets.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -60,7 +60,7 @@ pub trait Layer: Clone + std::fmt::Debug + Send + Sync + 'static {
         Ok(())
     }
 
-    /// Makes the call with `go`, if [`Layer::before`] does not refuse it.
+    /// Makes the call with `go`, if [`Layer::before`] does not reject it.
     fn around<T>(
         &self,
         path: &Path,

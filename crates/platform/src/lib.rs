@@ -170,12 +170,13 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
 
     /// Like [`File::write_all_at`], for the WAL: the file has only zeros from `offset` on, nothing
     /// else writes to it, and the next call is [`File::sync_data`]. The bytes may reach the file
-    /// only during that call, and bypass the system's cache.
+    /// only during that call, and bypass the page cache.
     fn append_for_sync(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.write_all_at(buf, offset)
     }
 
-    /// Like [`File::read_exact_at`], but from the disk itself instead of the system's cache, where the system can do that.
+    /// Like [`File::read_exact_at`], but from the disk itself instead of the page cache, where the
+    /// system can do that.
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.read_exact_at(buf, offset)
     }
@@ -239,8 +240,8 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     fn uncached(&self, _range: Range<u64>) -> Vec<Range<u64>> {
         Vec::new()
     }
-    /// Evicts these bytes from the system's cache, unless they are dirty. Slices stay valid. This
-    /// is only a hint.
+    /// Evicts these bytes from the page cache, unless they are dirty. Slices stay valid. This is
+    /// only a hint.
     fn evict(&self, _range: Range<u64>) {}
 }
 

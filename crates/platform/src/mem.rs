@@ -42,7 +42,7 @@ pub enum Operation {
     Read,
     /// Writing a file, or changing its length.
     Write,
-    /// Syncing a file or a directory.
+    /// Fsyncing a file or a directory.
     Sync,
     /// Creating, renaming or removing a file or directory.
     Name,
@@ -56,7 +56,7 @@ type Name = OsString;
 struct State {
     names: BTreeMap<Name, Node>,
     durable_names: BTreeMap<Name, Node>,
-    /// Changes of directory entries since the last sync of their directory, oldest first: the
+    /// Changes of directory entries since the last fsync of their directory, oldest first: the
     /// number of the operation, the name, and its new node, which is `None` if the name was
     /// removed. The changes of one operation survive together or not at all.
     name_changes: Vec<(u64, Name, Option<Node>)>,
@@ -70,7 +70,7 @@ struct State {
     shown_capacity: Option<u64>,
     /// Counts operations that have failed, because of a simulated failure or a full disk.
     failures: u64,
-    /// Counts operations that change the disk: write, set_len, preallocate, sync, rename, remove.
+    /// Counts operations that change the disk: write, set_len, preallocate, fsync, rename, remove.
     operations: u64,
     /// The state of the disk before each of these operations, if that is recorded.
     moments: Option<Vec<Moment>>,
@@ -124,7 +124,7 @@ impl MemDisk {
         self.state.lock().capacity
     }
 
-    /// Lets [`Disk::free_bytes`] report what is left of so many bytes. The real capacity may be
+    /// Lets [`Disk::free_bytes`] report what is left of this many bytes. The real capacity may be
     /// lower, as under the quota of a volume.
     pub fn show_capacity(&self, bytes: Option<u64>) {
         self.state.lock().shown_capacity = bytes;

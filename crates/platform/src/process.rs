@@ -68,7 +68,7 @@ pub struct ProcessStart {
 }
 
 impl ProcessStart {
-    /// Reads that of a process. Only Linux tells.
+    /// Reads that of a process. Linux only.
     ///
     /// # Errors
     /// If there is no such process, or it belongs to another user.
@@ -92,7 +92,8 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Identifies this boot of the machine, and the namespaces that give processes their ids and times. Only Linux tells.
+/// Identifies this boot of the machine, and the namespaces that give processes their IDs and times.
+/// Linux only.
 #[must_use]
 pub fn process_scope() -> Option<String> {
     if !crate::is_linux() {
@@ -113,18 +114,18 @@ pub fn process_state(process: u32) -> Option<(bool, u64)> {
     Some((is_running, fields.nth(18)?.parse().ok()?))
 }
 
-/// The processes whose parent is one of these. Only Linux tells.
+/// The processes whose parent is one of these. Linux only.
 #[must_use]
 pub fn children_of(parents: &[u32]) -> Vec<u32> {
     let is_child = |id: &u32| parent_of(*id).is_some_and(|parent| parents.contains(&parent));
     processes().filter(is_child).collect()
 }
 
-/// The descendants of this process, each after its parent. Only Linux tells.
+/// The descendants of this process, each after its parent. Linux only.
 #[must_use]
 pub fn descendants() -> Vec<u32> {
     let own = std::process::id();
-    // If /proc was mounted for another PID namespace, its ids would name the wrong processes.
+    // If /proc was mounted for another PID namespace, its IDs would name the wrong processes.
     if fs::read_link("/proc/self").ok() != Some(own.to_string().into()) {
         return Vec::new();
     }
@@ -146,7 +147,7 @@ pub fn descendants() -> Vec<u32> {
 /// Makes this process a subreaper, so that a descendant whose parent exits becomes its child. Linux
 /// only.
 pub fn adopt_orphans() {
-    // A sandbox may refuse the call. Orphans then go to init, as on other systems.
+    // A sandbox may reject the call. Orphans then go to init, as on other systems.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
 }

@@ -35,10 +35,10 @@ pub struct Program {
 }
 
 impl Program {
-    /// Notes the binary's path and the name of the process. The main thread must call this.
+    /// Records the binary's path and the name of the process. The main thread must call this.
     ///
     /// # Errors
-    /// If the system does not tell the path.
+    /// If the system does not report the path.
     pub fn find() -> io::Result<Self> {
         let path = env::current_exe()?;
         Ok(Self { id: file_id(&path), path, name: name() })

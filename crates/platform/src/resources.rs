@@ -1,29 +1,31 @@
-//! How many processors and how much memory this process may use.
+//! How many CPUs and how much memory this process may use.
 
 mod cgroup;
 
 use std::num::NonZero;
 use std::path::Path;
 
-/// Replaces the memory limit of the cgroup. `GOMEMLIMIT` does not: etcd refuses no request because of that variable.
+/// Replaces the memory limit of the cgroup. `GOMEMLIMIT` does not: etcd rejects no request because
+/// of that variable.
 const MEMORY_VARIABLE: &str = "QUORATE_MEMORY_LIMIT";
 /// A smaller limit has most likely lost its unit.
 const MEMORY_MIB_MIN: u64 = 32;
 
-/// The processors and the memory that this process should plan with.
+/// The CPUs and the memory that this process should plan with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Resources {
-    /// The processors that the process may run on, or fewer if the CPU quota of its cgroup is less. At least 1.
+    /// The CPUs that the process may run on, or fewer if the CPU quota of its cgroup is less. At
+    /// least 1.
     pub available_processors: usize,
-    /// `GOMAXPROCS` if it is set, otherwise the available processors.
+    /// `GOMAXPROCS` if it is set, otherwise the available CPUs.
     pub processors: usize,
     /// `QUORATE_MEMORY_LIMIT`, or else the lowest limit of the process's cgroups, in bytes; `None` if there is no limit.
     pub memory_bytes: Option<u64>,
 }
 
 impl Resources {
-    /// The resources of a process that may use all of these processors.
+    /// The resources of a process that may use all of these CPUs.
     #[must_use]
     pub const fn new(processors: usize, memory_bytes: Option<u64>) -> Self {
         Self { available_processors: processors, processors, memory_bytes }

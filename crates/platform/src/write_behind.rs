@@ -9,7 +9,7 @@ const STEP_BYTES: u64 = 2 << 20;
 /// Prevents a large sequential write from stalling other I/O on the disk.
 ///
 /// By default, the kernel accumulates gigabytes of dirty pages and then writes them at once, while
-/// the syncs of other files wait. This makes nothing durable, and does nothing outside Linux.
+/// the fsyncs of other files wait. This makes nothing durable, and does nothing outside Linux.
 #[derive(Debug)]
 pub struct WriteBehind {
     /// The length of the file.
@@ -20,7 +20,7 @@ pub struct WriteBehind {
 }
 
 impl WriteBehind {
-    /// For a file that is not read soon. It leaves the system's cache as it is written.
+    /// For a file that is not read soon. It leaves the page cache as it is written.
     #[must_use]
     pub const fn uncached() -> Self {
         Self { len: 0, begun: 0, keeps_cache: false }
@@ -32,10 +32,10 @@ impl WriteBehind {
         Self { len: 0, begun: 0, keeps_cache: true }
     }
 
-    /// Notes that `bytes` more bytes were appended to `file`, and waits if the disk is behind.
+    /// Records that `bytes` more bytes were appended to `file`, and waits if the disk is behind.
     ///
     /// # Errors
-    /// If the disk has failed to write. A later sync would not report that again.
+    /// If the disk has failed to write. A later fsync would not report that again.
     pub fn appended(&mut self, file: &File, bytes: usize) -> io::Result<()> {
         self.len += bytes as u64;
         while self.len - self.begun >= STEP_BYTES {

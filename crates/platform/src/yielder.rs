@@ -1,15 +1,15 @@
-//! Lets long computations share a processor with threads that serve requests.
+//! Lets long computations share a CPU with threads that serve requests.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// How long a computation runs before it yields its processor to other threads.
+/// How long a computation runs before it yields its CPU to other threads.
 const RUN_TIME: Duration = Duration::from_micros(300);
 /// The system rounds this up to about 50 microseconds.
 const PAUSE: Duration = Duration::from_micros(1);
 
-/// Yields the processor to waiting threads at short intervals. The scheduler would otherwise let a
-/// thread that has just woken wait for some milliseconds.
+/// Yields the CPU to waiting threads at short intervals. The scheduler would otherwise let a thread
+/// that has just woken wait for some milliseconds.
 ///
 /// It sleeps, because Linux returns from `sched_yield` at once if the waiting threads have lately had more than their share.
 /// A lower priority does not help either, and a thread with one could be interrupted for long while it holds a lock.

@@ -1,4 +1,5 @@
-//! Replays the log in the folder `replay.etcd`, and appends an entry: `cargo run -p wal --example replay`.
+//! Replays the WAL in the directory `replay.etcd`, and appends an entry:
+//! `cargo run -p wal --example replay`.
 //!
 //! Each run finds the entries of the runs before it.
 
@@ -18,7 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         Wal::create(disk, dir, &metadata, Options::default())?.close()?;
     }
 
-    // A replay begins after a snapshot. The empty one stands for the start of the log.
+    // A replay begins after a snapshot. The empty one stands for the start of the WAL.
     let (mut wal, replay) = Wal::open(disk, dir, &SnapshotRecord::default(), Options::default())?;
     for entry in &replay.entries {
         println!("replayed entry {}: {:?}", entry.index, entry.data);

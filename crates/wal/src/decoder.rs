@@ -1,4 +1,4 @@
-//! Reads the records of consecutive segments, and distinguishes a torn tail from damage.
+//! Reads the records of consecutive segments, and distinguishes a torn tail from corruption.
 
 use std::ops::Range;
 use std::path::Path;
@@ -17,7 +17,7 @@ const SECTOR_BYTES: u64 = 512;
 const WINDOW_BYTES: u64 = 1 << 20;
 /// Upper bound for the bytes of a record before its data: type, checksum, tag and length of the data.
 const RECORD_HEAD_MAX: u64 = 32;
-/// How many bytes after the end of the log are searched for records that prove a hole.
+/// How many bytes after the end of the WAL are searched for records that prove a hole.
 const HOLE_BYTES_MAX: u64 = 1 << 20;
 /// How many consecutive records are examined in that search.
 const CHAIN_MAX: usize = 64;
@@ -30,13 +30,13 @@ pub(crate) struct Source<'a, F> {
     pub(crate) len: u64,
 }
 
-/// The next record, or how the log ends.
+/// The next record, or how the WAL ends.
 #[derive(Debug)]
 pub(crate) enum Next<'a> {
     Record(RecordType, &'a [u8]),
-    /// The log ends here.
+    /// The WAL ends here.
     End,
-    /// The log ends here with a record that a crash left unfinished.
+    /// The WAL ends here with a record that a crash left unfinished.
     Torn,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Decoder<'a, F> {
     /// Whether a record has been read. From then on, each `crc` record must match the checksum so far.
     is_chained: bool,
     /// Whether the metadata of the current segment has been read. A segment is renamed into place
-    /// only after its head is synced, so a torn write cannot affect anything before this point.
+    /// only after its header is fsynced, so a torn write cannot affect anything before this point.
     is_head_read: bool,
     window: Vec<u8>,
     window_offset: u64,
@@ -116,7 +116,7 @@ impl<'a, F: File> Decoder<'a, F> {
         Error::Corrupt { file: file.unwrap_or_default(), offset: self.record_offset, reason }
     }
 
-    /// Returns the next record, or how the log ends.
+    /// Returns the next record, or how the WAL ends.
     pub(crate) fn next(&mut self) -> Result<Next<'_>, Error> {
         loop {
             self.record_offset = self.offset;
@@ -219,7 +219,7 @@ impl<'a, F: File> Decoder<'a, F> {
     }
 
     /// Fails if other bytes follow a length of zero in the same sector: sectors are written whole,
-    /// so the rest of the sector in which the log ends must be zero.
+    /// so the rest of the sector in which the WAL ends must be zero.
     fn expect_zero_sector(&mut self) -> Result<(), Error> {
         let len = self.sources.get(self.at).map_or(0, |source| source.len);
         let end = self.offset.next_multiple_of(SECTOR_BYTES).min(len);
@@ -231,11 +231,11 @@ impl<'a, F: File> Decoder<'a, F> {
         Ok(())
     }
 
-    /// Fails if the records after the end of the log prove that the missing ones had been synced.
+    /// Fails if the records after the end of the WAL prove that the missing ones had been fsynced.
     /// Then the end is not a torn write, and acknowledged entries are lost.
     ///
-    /// The proof relies on the order of writes: a save ends with at most one hard state, and a save with entries is synced
-    /// before the next one begins, as is a snapshot record.
+    /// The proof relies on the order of writes: a save ends with at most one hard state, and a save
+    /// with entries is fsynced before the next one begins, as is a snapshot record.
     /// DIFF(etcd): etcd silently truncates everything from there on.
     fn expect_no_hole(&mut self, broken: Option<(RecordType, u64)>) -> Result<(), Error> {
         let len = self.sources.get(self.at).map_or(0, |source| source.len);
@@ -301,7 +301,8 @@ impl<'a, F: File> Decoder<'a, F> {
         Ok(type_of(head, frame.record))
     }
 
-    /// Decides what a broken record means: the end of the log if a crash can explain it, otherwise an error.
+    /// Decides what a broken record means: the end of the WAL if a crash can explain it, otherwise
+    /// an error.
     ///
     /// `range` is the part of the window that holds the available bytes of the record.
     fn damaged(&self, frame: Frame, range: &Range<usize>, reason: Reason) -> Result<Found, Error> {
@@ -321,7 +322,7 @@ impl<'a, F: File> Decoder<'a, F> {
     }
 
     /// Whether a crash can have broken a record here: only in the last segment, and only after its
-    /// head, which is synced before the segment is renamed into place.
+    /// header, which is fsynced before the segment is renamed into place.
     fn may_be_torn(&self) -> bool {
         self.at + 1 == self.sources.len() && self.is_head_read
     }
@@ -348,10 +349,10 @@ impl<'a, F: File> Decoder<'a, F> {
 /// Whether a crash can explain a record that cannot be read. `record` holds at least its first
 /// bytes; `is_short` means that the file ends before the record does.
 ///
-/// A write that was not synced may be missing from the file, or some of its sectors may still be
+/// A write that was not fsynced may be missing from the file, or some of its sectors may still be
 /// zero. But a length is never torn, and it can be checked: the length in the frame must agree with
 /// the fields of the record. If they disagree, bits have changed, which no crash explains.
-/// DIFF(etcd): etcd does not compare the lengths, and truncates the log at a record whose length
+/// DIFF(etcd): etcd does not compare the lengths, and truncates the WAL at a record whose length
 /// has changed.
 fn is_torn(frame_offset: u64, declared: u64, record: &[u8], is_short: bool) -> bool {
     let zeros = zero_sector(frame_offset + FRAME_BYTES, record);
@@ -361,8 +362,8 @@ fn is_torn(frame_offset: u64, declared: u64, record: &[u8], is_short: bool) -> b
     (is_short || zeros.is_some()) && is_possible
 }
 
-/// Whether consecutive records prove that the first of them had been synced: another record follows
-/// a save that had entries, or a snapshot.
+/// Whether consecutive records prove that the first of them had been fsynced: another record
+/// follows a save that had entries, or a snapshot.
 fn is_sync_proven(types: impl Iterator<Item = RecordType>) -> bool {
     let mut has_entry = false;
     let mut is_synced = false;

@@ -1,4 +1,4 @@
-//! Errors of the log and of snapshot files.
+//! Errors of the WAL and of snapshot files.
 
 use std::fmt;
 use std::io;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::SnapshotRecord;
 
-/// A failure of the log or of a snapshot file.
+/// A failure of the WAL or of a snapshot file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The disk failed. After an error of [`Wal`](crate::Wal)'s writing methods the process must stop.
@@ -19,10 +19,10 @@ pub enum Error {
         /// The error of the disk.
         source: io::Error,
     },
-    /// An earlier write or sync failed, so nothing is known about what is on disk.
+    /// An earlier write or fsync failed, so nothing is known about what is on disk.
     #[error("wal: an earlier write failed")]
     Poisoned,
-    /// [`Wal::create`](crate::Wal::create) found an existing log.
+    /// [`Wal::create`](crate::Wal::create) found an existing WAL.
     #[error("file already exists: {}", .0.display())]
     Exists(PathBuf),
     /// Another process has the segment open.
@@ -53,7 +53,7 @@ pub enum Error {
         /// What is wrong.
         reason: Reason,
     },
-    /// The log has no record of the snapshot that it was opened at.
+    /// The WAL has no record of the snapshot that it was opened at.
     #[error("wal: snapshot not found")]
     SnapshotNotFound,
     /// A snapshot record after the initial one must contain the members.
@@ -107,7 +107,7 @@ pub enum Reason {
     /// No member writes such a record, although it can be read. Its type may have changed, which the checksum does not cover.
     /// DIFF(etcd): etcd accepts it as a record of the changed type.
     Impossible(&'static str),
-    /// Records that must have been synced are missing, although later ones exist.
+    /// Records that must have been fsynced are missing, although later ones exist.
     Hole {
         /// Offset of the first record after the missing ones.
         next: u64,

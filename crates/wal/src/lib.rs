@@ -20,9 +20,9 @@
 //! ```
 //!
 //! A crash can leave the last write incomplete: some of its sectors are zero or lie beyond the end
-//! of the file. Opening the log truncates such a torn tail, after copying the segment to
-//! `<name>.broken`. Damage anywhere else is an error, because the member may have lost entries that
-//! it acknowledged.
+//! of the file. Opening the WAL truncates such a torn tail, after copying the segment to
+//! `<name>.broken`. Corruption anywhere else is an error, because the member may have lost entries
+//! that it acknowledged.
 
 mod decoder;
 mod error;

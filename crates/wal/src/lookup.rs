@@ -1,7 +1,7 @@
 //! Reads entries from WAL segments, concurrently with the writer.
 //!
-//! A log can have several records for one index, because a new leader may replace entries. A lookup
-//! therefore names the term, too: in raft, all entries with the same index and term are equal. Only
+//! A WAL can have several records for one index, because a new leader may replace entries. A lookup
+//! therefore names the term, too: in Raft, all entries with the same index and term are equal. Only
 //! `--force-new-cluster` breaks that rule, for entries that were not committed. So a lookup
 //! continues until the WAL shows that its entries are committed.
 
@@ -31,7 +31,7 @@ pub struct Lookup {
     pub bookmark: Option<Bookmark>,
 }
 
-/// The position in a log after the record of an entry.
+/// The position in a WAL after the record of an entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Bookmark {
     index: u64,
@@ -44,7 +44,7 @@ pub struct Bookmark {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Excerpt {
-    /// The entries from the first one on; empty if the log does not have that one.
+    /// The entries from the first one on; empty if the WAL does not have that one.
     pub entries: Vec<Entry>,
     /// The position after the last of them.
     pub bookmark: Option<Bookmark>,
@@ -58,10 +58,10 @@ impl Lookup {
         Self { first, last_index, bytes_max, bookmark: None }
     }
 
-    /// Reads the entries from the log in `dir`. It takes no locks.
+    /// Reads the entries from the WAL in `dir`. It takes no locks.
     ///
     /// # Errors
-    /// If the segment with the first entry has been removed or is damaged, or the disk fails.
+    /// If the segment with the first entry has been removed or is corrupted, or the disk fails.
     pub fn read<D: Disk>(&self, disk: &D, dir: &Path) -> Result<Excerpt, Error> {
         // The writer truncates a segment when it is full, so a read that has begun before that can
         // fail once.
@@ -76,7 +76,7 @@ impl Lookup {
         for &name in names.iter().skip(marked.unwrap_or(0)) {
             match self.search(disk, dir, name, bookmark, &mut excerpt) {
                 Ok(false) => {}
-                // Beyond its entries, the lookup can meet a record that is being written.
+                // Beyond its entries, the lookup can hit a record that is being written.
                 Err(error) if !self.is_full(&excerpt) => return Err(error),
                 _ => break,
             }

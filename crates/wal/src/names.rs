@@ -36,7 +36,7 @@ pub(crate) fn parse_hex16(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
-/// Whether `dir` holds a log.
+/// Whether `dir` holds a WAL.
 pub fn exists<D: Disk>(disk: &D, dir: &Path) -> Result<bool, Error> {
     match disk.list(dir) {
         Ok(names) => Ok(names.iter().any(|name| name.ends_with(".wal"))),

@@ -1,4 +1,4 @@
-//! The part of protobuf's wire format that log records need.
+//! The part of protobuf's wire format that WAL records need.
 
 /// One field of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

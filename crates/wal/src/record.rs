@@ -166,17 +166,18 @@ fn varint32(mut value: u32) -> ([u8; CRC_VARINT_MAX], usize) {
     (bytes, len + 1)
 }
 
-/// The member that a log belongs to, recorded at the head of every segment. Both fields are always encoded, even if zero.
+/// The member that a WAL belongs to, recorded at the header of every segment. Both fields are
+/// always encoded, even if zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
-    /// Id of the member.
+    /// ID of the member.
     pub node_id: u64,
-    /// Id of its cluster.
+    /// ID of its cluster.
     pub cluster_id: u64,
 }
 
 impl Metadata {
-    /// Encodes the metadata as it is stored in the log.
+    /// Encodes the metadata as it is stored in the WAL.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut buf = Vec::with_capacity(22);
@@ -199,15 +200,16 @@ impl Metadata {
     }
 }
 
-/// Records that a snapshot was saved; a log can be opened at any of these records. Index and term are always
-/// encoded, even if zero.
+/// Records that a snapshot was saved; a WAL can be opened at any of these records. Index and term
+/// are always encoded, even if zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotRecord {
-    /// Last entry that the snapshot contains; 0 for the record that begins a log.
+    /// Last entry that the snapshot contains; 0 for the record that begins a WAL.
     pub index: u64,
     /// Term of that entry.
     pub term: u64,
-    /// The members as of `index`; `None` only in the record that begins a log, and in records of etcd before 3.5.
+    /// The members as of `index`; `None` only in the record that begins a WAL, and in records of
+    /// etcd before 3.5.
     pub conf_state: Option<ConfState>,
 }
 

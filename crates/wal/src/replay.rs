@@ -16,16 +16,16 @@ const ENTRY: &str = "raftpb.Entry";
 const HARD_STATE: &str = "raftpb.HardState";
 /// Term, vote and commit index.
 const HARD_STATE_FIELDS: u64 = 3;
-/// The highest plausible term: an election every millisecond would take more than thirty years to reach it. Member ids, which
-/// are hashes, are larger.
+/// The highest plausible term: an election every millisecond would take more than thirty years to
+/// reach it. Member IDs, which are hashes, are larger.
 const TERM_MAX: u64 = 1 << 40;
 
-/// The contents of a log after a snapshot.
+/// The contents of a WAL after a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replay {
-    /// The member that the log belongs to.
+    /// The member that the WAL belongs to.
     pub metadata: Metadata,
-    /// The last hard state; empty if the log has no hard state.
+    /// The last hard state; empty if the WAL has no hard state.
     pub hard_state: HardState,
     /// The entries after the snapshot, without gaps and without those that were overwritten.
     /// Entries above `hard_state.commit` may still be overwritten.
@@ -34,7 +34,7 @@ pub struct Replay {
     pub is_repaired: bool,
 }
 
-/// Collects the contents of a log while it is read.
+/// Collects the contents of a WAL while it is read.
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
     pub(crate) replay: Replay,
@@ -111,7 +111,7 @@ impl Reading {
         Ok(())
     }
 
-    /// Handles the record of the snapshot that the log is opened at. If the log has an entry of
+    /// Handles the record of the snapshot that the WAL is opened at. If the WAL has an entry of
     /// another term at the snapshot's index, the snapshot came from a leader and replaced a
     /// conflicting Raft log, so the entries after that index are dropped.
     // DIFF(etcd): in etcd, such entries come back.
@@ -135,7 +135,7 @@ impl Reading {
 
     fn entry(&mut self, data: &[u8], from: u64) -> Result<(), Reason> {
         let entry = Entry::decode_slice(data).map_err(|_| Reason::Malformed(ENTRY))?;
-        // A hard state that is misread as an entry has the id of a member, the vote, as its term.
+        // A hard state that is misread as an entry has the ID of a member, the vote, as its term.
         if !(1..=TERM_MAX).contains(&entry.term) {
             return Err(Reason::Impossible(ENTRY));
         }
@@ -161,8 +161,9 @@ impl Reading {
 
 fn state(data: &[u8]) -> Result<HardState, Reason> {
     let state = HardState::decode_slice(data).map_err(|_| Reason::Malformed(HARD_STATE))?;
-    // An entry that is misread as a hard state has its type as the term, which is 0 for a normal entry, and a fourth field if
-    // it has data. Misread metadata has the id of a member as the term.
+    // An entry that is misread as a hard state has its type as the term, which is 0 for a normal
+    // entry, and a fourth field if it has data. Misread metadata has the ID of a member as the
+    // term.
     let is_possible = match state.term {
         0 => state == HardState::default(),
         term => term <= TERM_MAX,
@@ -199,7 +200,7 @@ fn sources<F>(files: &[(SegmentName, F, u64)]) -> Vec<Source<'_, F>> {
     files.iter().map(|(name, file, len)| Source { name: *name, file, len: *len }).collect()
 }
 
-/// Reads a log that another process may be writing: takes no lock, changes nothing, and treats a
+/// Reads a WAL that another process may be writing: takes no lock, changes nothing, and treats a
 /// torn tail as the end.
 ///
 /// # Errors
@@ -214,8 +215,8 @@ pub fn open_for_read<D: Disk>(
     Ok(Reading::read(&mut decoder, from)?.replay)
 }
 
-/// Like [`open_for_read`], but reads the entries after any index, whether it has a snapshot or not. If the log is
-/// damaged, it returns what comes before the damage, together with the error.
+/// Like [`open_for_read`], but reads the entries after any index, whether it has a snapshot or not.
+/// If the WAL is corrupted, it returns what comes before the corruption, together with the error.
 ///
 /// # Errors
 /// If the segments for this index are missing or cannot be opened.
@@ -250,11 +251,11 @@ pub fn read_until_damage<D: Disk>(
     Ok((reading.replay, damage))
 }
 
-/// Returns the snapshots recorded in a log, oldest first, up to its last commit index. Only for
-/// these is it certain that the log continues from them.
+/// Returns the snapshots recorded in a WAL, oldest first, up to its last commit index. Only for
+/// these is it certain that the WAL continues from them.
 ///
 /// # Errors
-/// If the disk fails or the log is damaged other than by a torn tail.
+/// If the disk fails or the WAL is corrupted other than by a torn tail.
 pub fn valid_snapshots<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SnapshotRecord>, Error> {
     let files = open_files(disk, dir, &names::newest_segments(disk, dir)?)?;
     let mut decoder = Decoder::new(dir, sources(&files));

@@ -1,7 +1,7 @@
-//! Lists the records of a segment, including those after damage.
+//! Lists the records of a segment, including those after corruption.
 //!
-//! This is for inspection tools. A member must not use it: after damage it searches for the next
-//! record, and may find one inside a client's value.
+//! This is for inspection tools. A member must not use it: after corruption it searches for the
+//! next record, and may find one inside a client's value.
 
 use crate::Reason;
 use crate::decoder::type_of;
@@ -19,7 +19,7 @@ pub struct Record<'a> {
     pub data: &'a [u8],
 }
 
-/// What is at one offset of a segment: a record, damage, or a record with a wrong checksum.
+/// What is at one offset of a segment: a record, corruption, or a record with a wrong checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding<'a> {
     /// The position in the segment, in bytes.
@@ -76,7 +76,8 @@ impl<'a> Scanner<'a> {
         Ok(Record { kind, crc, data })
     }
 
-    /// Continues the chain with the stored checksum, so that one damaged record does not fail all later ones.
+    /// Continues the chain with the stored checksum, so that one corrupted record does not fail all
+    /// later ones.
     fn crc_mismatch(&mut self, record: Record<'_>) -> Option<Reason> {
         let computed = crc32c::crc32c_append(self.crc.replace(record.crc)?, record.data);
         (computed != record.crc).then_some(Reason::Crc { expected: record.crc, computed })

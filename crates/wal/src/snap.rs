@@ -17,8 +17,8 @@ const SNAP_MODE: u32 = 0o644;
 const DB_MODE: u32 = 0o600;
 /// Largest snapshot file that is read. A real one holds the membership, which takes kilobytes.
 const SNAP_BYTES_MAX: u64 = 512 << 20;
-/// A database that is being received is synced whenever it has grown by this much. The log's syncs wait behind those of
-/// other files on the same disk, so these must be short.
+/// A database that is being received is fsynced whenever it has grown by this much. The WAL's
+/// fsyncs wait behind those of other files on the same disk, so these must be short.
 const SYNC_BYTES: u64 = 2 << 20;
 
 /// The directory `member/snap`.
@@ -66,8 +66,8 @@ impl<D: Disk> Snapshotter<D> {
         let file = self.disk.open(path, Open::Truncate(SNAP_MODE)).context("create", path)?;
         file.write_all_at(bytes, 0).context("write", path)?;
         file.sync_all().context("sync", path)?;
-        // DIFF(etcd): etcd does not sync the directory (etcd issue 22314), so that the file may
-        // vanish although the log has a record of it.
+        // DIFF(etcd): etcd does not fsync the directory (etcd issue 22314), so that the file may
+        // vanish although the WAL has a record of it.
         self.disk.sync_dir(&self.dir).context("sync", &self.dir)
     }
 
@@ -79,7 +79,7 @@ impl<D: Disk> Snapshotter<D> {
         self.load_matching(|_| true)
     }
 
-    /// Loads the newest snapshot that is listed in `records`, the snapshot records of the log.
+    /// Loads the newest snapshot that is listed in `records`, the snapshot records of the WAL.
     ///
     /// # Errors
     /// As [`load`](Self::load).
@@ -125,10 +125,10 @@ impl<D: Disk> Snapshotter<D> {
         self.remove_all(names)
     }
 
-    /// Removes the oldest snapshot files until `keep` are left, and returns their names. Only files up to the index
-    /// `recorded` ([`Wal::snapshot_index`](crate::Wal::snapshot_index)) are counted and removed: a newer file has no record
-    /// in the log, because of a crash, and a restart cannot use it. Of the files that were renamed `.broken`, the newest `keep`
-    /// stay, and at least one.
+    /// Removes the oldest snapshot files until `keep` are left, and returns their names. Only files
+    /// up to the index `recorded` ([`Wal::snapshot_index`](crate::Wal::snapshot_index)) are counted
+    /// and removed: a newer file has no record in the WAL, because of a crash, and a restart cannot
+    /// use it. Of the files that were renamed `.broken`, the newest `keep` stay, and at least one.
     ///
     /// DIFF(etcd): etcd counts such files, too, and also removes databases that are waiting to be installed.
     ///
@@ -286,7 +286,7 @@ pub fn encode(snapshot: &Snapshot) -> Vec<u8> {
 /// Reads a snapshot file.
 ///
 /// # Errors
-/// If the disk fails or the file is damaged.
+/// If the disk fails or the file is corrupted.
 pub fn read<D: Disk>(disk: &D, path: &Path) -> Result<Snapshot, Error> {
     let file = disk.open(path, Open::Read).context("open", path)?;
     let len = file.len().context("stat", path)?;

@@ -13,14 +13,14 @@ use crate::record::Encoder;
 use crate::replay::Reading;
 use crate::{Error, Metadata, Replay, SnapshotRecord};
 
-/// Space preallocated for a segment. When a segment reaches this size, the log continues in the
+/// Space preallocated for a segment. When a segment reaches this size, the WAL continues in the
 /// next one.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
 /// The alternating temporary names of segments whose headers are not yet durable.
 pub const PREPARED_NAMES: [&str; 2] = ["0.tmp", "1.tmp"];
 /// A short segment has the usual size divided by this.
 const SHORT_PARTS: u64 = 8;
-/// How many encoded bytes may wait in memory for the next sync.
+/// How many encoded bytes may wait in memory for the next fsync.
 const PENDING_BYTES_MAX: usize = 128 << 10;
 /// A write buffer that has grown beyond this size is shrunk after use.
 const BUFFER_BYTES_KEPT: usize = 4 << 20;
@@ -28,12 +28,12 @@ const BUFFER_BYTES_KEPT: usize = 4 << 20;
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
 
-/// Options of a log.
+/// Options of a WAL.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// Size of a segment in bytes; other than [`SEGMENT_BYTES`] only in tests.
     pub segment_bytes: u64,
-    /// Whether syncs are skipped (`--unsafe-no-fsync`).
+    /// Whether fsyncs are skipped (`--unsafe-no-fsync`).
     pub unsafe_no_fsync: bool,
 }
 
@@ -43,7 +43,7 @@ impl Default for Options {
     }
 }
 
-/// A log open for appending. Dropping it closes the files and syncs nothing.
+/// A WAL open for appending. Dropping it closes the files and fsyncs nothing.
 ///
 /// After an error of a method that writes, nothing is known about what is on disk: all later calls
 /// fail with [`Error::Poisoned`], and the member must stop and replay.
@@ -52,13 +52,13 @@ pub struct Wal<D: Disk> {
     disk: D,
     dir: PathBuf,
     options: Options,
-    /// The encoded metadata, which is written at the head of each segment.
+    /// The encoded metadata, which is written at the header of each segment.
     metadata: Vec<u8>,
-    /// The last state written, repeated at the head of the next segment.
+    /// The last state written, repeated at the header of the next segment.
     state: HardState,
     /// Index of the last entry, or of a snapshot beyond it.
     last_index: u64,
-    /// The newest snapshot that a restart would find in the log.
+    /// The newest snapshot that a restart would find in the WAL.
     snapshot_index: u64,
     /// A newer snapshot that is recorded, but which a restart would ignore, because the commit
     /// index on disk is below it.
@@ -98,14 +98,14 @@ struct Prepared<F> {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Creates a log in `dir`, which may already exist; other files in it are kept. The first
-    /// segment is renamed into place once its head is on disk, so that a crash leaves either a
-    /// complete log or none.
+    /// Creates a WAL in `dir`, which may already exist; other files in it are kept. The first
+    /// segment is renamed into place once its header is on disk, so that a crash leaves either a
+    /// complete WAL or none.
     ///
     /// # Errors
     /// [`Error::Exists`] if there is one already; or the disk fails.
-    // DIFF(etcd): etcd builds the log in a temporary directory, removes `dir` with everything in it, and renames
-    // the new directory.
+    // DIFF(etcd): etcd builds the WAL in a temporary directory, removes `dir` with everything in
+    // it, and renames the new directory.
     pub fn create(
         disk: D,
         dir: &Path,
@@ -158,12 +158,12 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Opens the log at a snapshot that was recorded in it (`SnapshotRecord::default()` for its
+    /// Opens the WAL at a snapshot that was recorded in it (`SnapshotRecord::default()` for its
     /// beginning), reads all that follows and truncates a torn tail.
     ///
     /// # Errors
     /// If the disk fails, another process has locked the WAL, there is no record of the snapshot,
-    /// or the log is damaged in a way that no crash explains. Nothing is changed then.
+    /// or the WAL is corrupted in a way that no crash explains. Nothing is changed then.
     pub fn open(
         disk: D,
         dir: &Path,
@@ -199,8 +199,8 @@ impl<D: Disk> Wal<D> {
             tail.file.sync_all().context("sync", &path)?;
             reading.replay.is_repaired = true;
         } else {
-            // Records of a write that was never synced may follow the end. They are truncated,
-            // because they would look like damage once they are partly overwritten.
+            // Records of a write that was never fsynced may follow the end. They are truncated,
+            // because they would look like corruption once they are partly overwritten.
             tail.file.set_len(offset).context("truncate", &path)?;
             // Another process may have used the space meanwhile. Preallocation is optional.
             match tail.file.preallocate(len) {
@@ -239,12 +239,12 @@ impl<D: Disk> Wal<D> {
     /// Appends entries and then the hard state, if it is not empty, in one write; rolls to the next
     /// segment when this one is full.
     ///
-    /// With `must_sync`, everything is on disk on return; it must be true if there are
-    /// entries or if the term or the vote has changed. Without it, the bytes may stay in
-    /// memory until the next sync.
+    /// With `must_sync`, everything is on disk on return; it must be true if there are entries or
+    /// if the term or the vote has changed. Without it, the bytes may stay in memory until the next
+    /// fsync.
     ///
     /// # Errors
-    /// If the disk fails, after which the log cannot be used.
+    /// If the disk fails, after which the WAL cannot be used.
     pub fn save(
         &mut self,
         state: &HardState,
@@ -264,10 +264,11 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Like [`Wal::save`] with a sync, but a power failure keeps either all of it or nothing. It begins a new segment for that.
+    /// Like [`Wal::save`] with an fsync, but a power failure keeps either all of it or nothing. It
+    /// begins a new segment for that.
     ///
     /// # Errors
-    /// If the disk fails, after which the log cannot be used.
+    /// If the disk fails, after which the WAL cannot be used.
     pub fn save_atomically(&mut self, state: &HardState, entries: &[Entry]) -> Result<(), Error> {
         self.guarded(|wal| wal.roll(state, entries).map(|()| wal.handle_synced()))
     }
@@ -283,10 +284,10 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Records that a snapshot was saved, and syncs.
+    /// Records that a snapshot was saved, and fsyncs.
     ///
     /// # Errors
-    /// [`Error::MissingConfState`]; or the disk fails, after which the log cannot be used.
+    /// [`Error::MissingConfState`]; or the disk fails, after which the WAL cannot be used.
     pub fn save_snapshot(&mut self, snapshot: &SnapshotRecord) -> Result<(), Error> {
         if snapshot.index > 0 && snapshot.conf_state.is_none() {
             return Err(Error::MissingConfState(snapshot.clone()));
@@ -302,7 +303,7 @@ impl<D: Disk> Wal<D> {
     /// Makes everything that was saved durable.
     ///
     /// # Errors
-    /// If the disk fails, after which the log cannot be used.
+    /// If the disk fails, after which the WAL cannot be used.
     pub fn sync(&mut self) -> Result<(), Error> {
         self.guarded(Self::flush_and_sync)
     }
@@ -311,7 +312,7 @@ impl<D: Disk> Wal<D> {
     /// that switching to it is quick.
     ///
     /// # Errors
-    /// If the disk fails, after which the log cannot be used.
+    /// If the disk fails, after which the WAL cannot be used.
     pub fn prepare_next(&mut self) -> Result<(), Error> {
         self.deferred = None;
         self.guarded(|wal| {
@@ -324,11 +325,11 @@ impl<D: Disk> Wal<D> {
 
     /// The opposite of [`Wal::prepare_next`], for a disk whose space is scarce. A prepared file is
     /// removed, and the next segment is created only when it is needed. With `is_short` it gets an
-    /// eighth of the usual size, so that the log can be purged sooner. If preallocation fails, it
+    /// eighth of the usual size, so that the WAL can be purged sooner. If preallocation fails, it
     /// is written anyway.
     ///
     /// # Errors
-    /// If the disk fails, after which the log cannot be used.
+    /// If the disk fails, after which the WAL cannot be used.
     pub fn defer_next(&mut self, is_short: bool) -> Result<(), Error> {
         let bytes = self.options.segment_bytes / if is_short { SHORT_PARTS } else { 1 };
         if self.deferred.replace(bytes).is_some() {
@@ -346,7 +347,7 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Releases the locks of the segments that are not needed to open the log at `index`, so that
+    /// Releases the locks of the segments that are not needed to open the WAL at `index`, so that
     /// [`purge`] may remove them. The last segment that begins before `index` stays locked. If the
     /// durable commit index is below the last recorded snapshot, a restart would ignore that
     /// snapshot, so the release is deferred to the fsync that commits it.
@@ -363,7 +364,7 @@ impl<D: Disk> Wal<D> {
         self.segments.drain(..kept);
     }
 
-    /// Syncs, removes the prepared segment and closes all files.
+    /// Fsyncs, removes the prepared segment and closes all files.
     ///
     /// # Errors
     /// If the disk fails.
@@ -375,8 +376,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Index of the newest snapshot that a restart would use: the one that the log was opened at, or a later one that the commit index
-    /// on disk has reached.
+    /// Index of the newest snapshot that a restart would use: the one that the WAL was opened at,
+    /// or a later one that the commit index on disk has reached.
     pub fn snapshot_index(&self) -> u64 {
         self.snapshot_index
     }
@@ -386,7 +387,7 @@ impl<D: Disk> Wal<D> {
         self.bytes_written
     }
 
-    /// Runs an operation that writes, and poisons the log if it fails.
+    /// Runs an operation that writes, and poisons the WAL if it fails.
     fn guarded(&mut self, write: impl FnOnce(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
         if self.is_poisoned {
             return Err(Error::Poisoned);
@@ -414,7 +415,7 @@ impl<D: Disk> Wal<D> {
         self.dir.join(self.tail().name.to_string())
     }
 
-    /// Writes the encoded records to the last segment, without syncing it.
+    /// Writes the encoded records to the last segment, without fsyncing it.
     fn flush(&mut self) -> Result<(), Error> {
         self.flush_with(File::write_all_at)
     }
@@ -470,7 +471,7 @@ impl<D: Disk> Wal<D> {
         Error::Io { action, path: self.tail_path(), source }
     }
 
-    /// Finishes the segment and begins the next one, which is renamed into place when its head,
+    /// Finishes the segment and begins the next one, which is renamed into place when its header,
     /// `entries` and `state` are on disk.
     fn roll(&mut self, state: &HardState, entries: &[Entry]) -> Result<(), Error> {
         self.flush()?;
@@ -518,10 +519,10 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-/// Syncs everything that was read. A process that was killed, or whose sync failed, may have left
-/// records and file names that are in the system's cache but not on disk. This process treats them
-/// as stored and other members rely on that, so a power failure must not lose them.
-// DIFF(etcd): etcd does not sync here.
+/// Fsyncs everything that was read. A process that was killed, or whose fsync failed, may have left
+/// records and file names that are in the page cache but not on disk. This process treats them as
+/// stored and other members rely on that, so a power failure must not lose them.
+// DIFF(etcd): etcd does not fsync here.
 fn sync_inherited<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -535,8 +536,8 @@ fn sync_inherited<D: Disk>(
     sync_parent(disk, dir)
 }
 
-/// Makes the existence of the log's directory durable, by syncing its parent. If this process may not read the parent, as
-/// with many mount points, another user created the directory beforehand.
+/// Makes the existence of the WAL's directory durable, by fsyncing its parent. If this process may
+/// not read the parent, as with many mount points, another user created the directory beforehand.
 fn sync_parent<D: Disk>(disk: &D, dir: &Path) -> Result<(), Error> {
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or_else(|| Path::new("."));
@@ -546,8 +547,8 @@ fn sync_parent<D: Disk>(disk: &D, dir: &Path) -> Result<(), Error> {
     }
 }
 
-/// Returns the temporary name that a segment has until its head is on disk. `count` is the number of segments
-/// prepared before it.
+/// Returns the temporary name that a segment has until its header is on disk. `count` is the number
+/// of segments prepared before it.
 fn prepared_name(count: u64) -> &'static str {
     PREPARED_NAMES[(count % 2) as usize]
 }
@@ -628,7 +629,7 @@ pub fn purge<D: Disk>(disk: &D, dir: &Path, keep: usize) -> Result<Vec<String>, 
 
 /// Removes the oldest segment, unless it is locked or a restart from the snapshot at the index
 /// `recorded` ([`Wal::snapshot_index`]) would need it. Returns whether it did. Unlike [`purge`],
-/// this is safe after the log was closed.
+/// this is safe after the WAL was closed.
 ///
 /// # Errors
 /// If the disk fails.

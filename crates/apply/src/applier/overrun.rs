@@ -1,8 +1,9 @@
 //! Prevents a member from raising NOSPACE while it catches up on missed writes.
 //!
-//! The other members may have reached their quota and been defragmented meanwhile, which the log does not show. So a member
-//! whose file reaches its quota while it catches up defragments that file before it serves clients. If the file is still too
-//! large then, the next write raises the alarm.
+//! The other members may have reached their quota and been defragmented meanwhile, which the Raft
+//! log does not show. So a member whose file reaches its quota while it catches up defragments that
+//! file before it serves clients. If the database file is still too large then, the next write
+//! raises the alarm.
 // DIFF(etcd): etcd raises the alarm at once.
 
 use std::time::Duration;

@@ -24,7 +24,8 @@ use crate::execute::NOSPACE;
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// The same for an urgent compaction, which does not pause between batches either.
 const URGENT_STEP_INTERVAL: Duration = Duration::from_micros(200);
-/// An urgent compaction takes a step after at most this many entries. A step looks at several times as many rows.
+/// An urgent compaction takes a step after at most this many entries. A step looks at several times
+/// as many records.
 const ENTRIES_PER_STEP: usize = 64;
 
 /// The budget is the data in use divided by this.
@@ -44,7 +45,8 @@ const EXTENSION_PARTS: u64 = 8;
 const CHECK_BYTES_MAX: u64 = 256 << 10;
 const QUOTA_PARTS: u64 = 256;
 
-/// Until it serves clients, a member keeps rows of at most `snapshot_bytes` divided by this in memory.
+/// Until it serves clients, a member keeps records of at most `snapshot_bytes` divided by this in
+/// memory.
 const UNWRITTEN_PARTS: usize = 8;
 
 /// How far the data in use may grow until the requested compactions are committed to the backend.

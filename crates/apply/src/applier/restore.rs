@@ -34,11 +34,11 @@ pub enum RestoreError {
 }
 
 impl Applier {
-    /// Restores the state from a backend. `conf_state` is raft's configuration at the backend's
+    /// Restores the state from a backend. `conf_state` is Raft's configuration at the backend's
     /// consistent index, and `snapshot_index` is the index of the newest `.snap` file.
     ///
     /// # Errors
-    /// If the backend is damaged or its disk failed.
+    /// If the backend is corrupted or its disk failed.
     pub fn restore(
         mut backend: Backend,
         options: Options,
@@ -164,7 +164,7 @@ impl Applier {
         self.store = restore_keys(backend, &mut lessor)?;
         self.lessor.replace(lessor);
         let mut cluster = Cluster::restore(backend)?;
-        // The member rows in a database from an older leader may be wrong.
+        // The member records in a database from an older leader may be wrong.
         let logged = cluster::LoggedMembers::new(&snapshot.metadata.conf_state, &snapshot.data);
         cluster.correct(&logged, backend)?;
         cluster.set_ids(self.cluster.local_id(), self.cluster.id());
@@ -185,7 +185,7 @@ impl Applier {
 fn restore_keys(backend: &mut Backend, lessor: &mut Lessor) -> Result<Store, RestoreError> {
     let (store, attachments) = Store::restore(backend)?;
     for (key, lease) in attachments {
-        // A key whose lease no longer exists keeps the lease id and never expires, as in etcd.
+        // A key whose lease no longer exists keeps the lease ID and never expires, as in etcd.
         lessor.attach(lease, &key);
     }
     Ok(store)

@@ -181,7 +181,7 @@ impl Applier {
         let census = self.space.census.as_mut();
         if let Some(result) = census.and_then(|census| census.step(&self.store).transpose()) {
             self.space.census = None;
-            // Reads and the scrub report damage.
+            // Reads and the scrub report corruption.
             out.space_events.extend(result.map(SpaceEvent::Census));
         }
     }

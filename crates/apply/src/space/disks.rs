@@ -86,9 +86,10 @@ pub(super) struct Disks {
     pub(super) limit: Option<u64>,
     /// Until then the disk may hold a second copy of the database.
     released_at: Duration,
-    /// The size of the file and the state of the disks when there was no such copy.
+    /// The size of the database file and the state of the disks when there was no such copy.
     without_copy: (u64, DiskSpace),
-    /// The size of the file at the last check, and the last estimate of its copy unless a new file has followed.
+    /// The size of the database file at the last check, and the last estimate of its copy unless a
+    /// new file has followed.
     size: u64,
     copy: Option<u64>,
     /// The high-water marks of the WAL's size plus its free space, and of the database size.
@@ -177,7 +178,7 @@ impl Disks {
         self.crowded_since = is_crowded.then(|| self.crowded_since.unwrap_or(now));
     }
 
-    /// Handles that a defragmentation or a snapshot writes a new file, or has written it.
+    /// Records that a defragmentation or a snapshot writes a new file, or has written it.
     pub(super) fn handle_new_file(&mut self, now: Duration) {
         self.released_at = now + RELEASE_TIME;
         self.copy = None;

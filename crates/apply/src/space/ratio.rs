@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-/// Less free space than this is not worth a rewrite: the file grows in steps of this size.
+/// Less free space than this is not worth a rewrite: the database file grows in steps of this size.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
 /// The share of free space in the database at which it is defragmented. The default is 0, which means never.

@@ -55,7 +55,8 @@ impl RevisionTimes {
         (now + self.offset).saturating_sub(sampled_at)
     }
 
-    /// Encodes the cluster's id, the age in milliseconds and the revision of each sample, and a checksum.
+    /// Encodes the cluster's ID, the age in milliseconds and the revision of each sample, and a
+    /// checksum.
     pub(crate) fn save(&self, cluster_id: u64, now: Duration) -> Vec<u8> {
         let mut record = cluster_id.to_be_bytes().to_vec();
         for &(at, revision) in &self.samples {
@@ -67,7 +68,7 @@ impl RevisionTimes {
     }
 
     /// Loads the saved samples that belong to this cluster and are not beyond the `current`
-    /// revision. Returns false for a damaged record. The downtime does not count, so that a wrong
+    /// revision. Returns false for a corrupted record. The downtime does not count, so that a wrong
     /// wall clock cannot shorten the history.
     pub(crate) fn resume(
         &mut self,

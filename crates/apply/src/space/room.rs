@@ -48,7 +48,8 @@ impl DiskSpace {
 pub struct Room {
     /// The size of the database's file.
     pub size: u64,
-    /// The part of it that new rows cannot take. That includes replaced pages which a reader may still need.
+    /// The part of it that new records cannot take. That includes replaced pages which a reader may
+    /// still need.
     pub in_use: u64,
     /// The applied values that are not yet committed to the backend.
     pub unwritten: u64,
@@ -77,7 +78,7 @@ impl Room {
         backend::defrag_space(self.in_use)
     }
 
-    /// The free pages of the file.
+    /// The free pages of the database file.
     pub(super) fn unused(&self) -> u64 {
         self.size.saturating_sub(self.in_use)
     }

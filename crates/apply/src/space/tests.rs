@@ -116,7 +116,7 @@ fn a_member_without_room_keeps_the_alarm_of_the_cluster_raised() {
 #[test]
 fn a_disk_is_full_only_where_a_member_without_the_setting_has_ended() {
     let separate = |log_free| DiskSpace { log_free, ..disk(3 * GIB) };
-    // The disks, the free pages of the file, and whether writes stop.
+    // The disks, the free pages of the database file, and whether writes stop.
     let cases = [
         (disk(SEGMENT), 0, false),
         (disk(SEGMENT / 2), 0, true),

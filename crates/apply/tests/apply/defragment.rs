@@ -1,5 +1,5 @@
-//! A defragmentation must rewrite the file without the rows whose deletion was acknowledged before
-//! the request.
+//! A defragmentation must rewrite the database file without the records whose deletion was
+//! acknowledged before the request.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ struct Driver {
     /// The pending work of the commit thread, in order.
     work: Vec<Work>,
     answers: Vec<u64>,
-    /// The number of rows in bucket `key` after each defragmentation.
+    /// The number of records in bucket `key` after each defragmentation.
     rewritten: Vec<usize>,
     index: u64,
     now: Duration,

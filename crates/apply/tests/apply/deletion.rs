@@ -1,4 +1,5 @@
-//! A member that deletes in steps cannot be told from one that does not, and each of its turns is short.
+//! An incremental deletion is indistinguishable from an immediate one, and each of its steps is
+//! short.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -105,7 +106,7 @@ impl Driver {
         backend::Reader::of_file(bolt::ReadTx::clone(&self.applier.backend().reader().snapshot()))
     }
 
-    /// The store that a start after a crash would find.
+    /// The store that a restart after a crash would find.
     fn restored(&self) -> mvcc::Reader {
         mvcc::Store::read_only(self.file()).expect("a sound store")
     }
@@ -144,7 +145,7 @@ impl Driver {
         format!("{result:?} {chunk:?} {rows:?}")
     }
 
-    /// What others can read in the table of leases.
+    /// What others can read in the lessor.
     fn leases(&self, from: &[u8]) -> String {
         let leases = self.applier.leases();
         let table = leases.table();
@@ -154,7 +155,7 @@ impl Driver {
     }
 }
 
-/// The hash of the keys, the revision, and the rows of the leases.
+/// The hash of the keys, the revision, and the records of the leases.
 fn state(store: &mvcc::Reader) -> String {
     let mut leases = Vec::new();
     let scanned = store.backend().scan(Bucket::Lease, b"", b"", 0, |_, row| {
@@ -272,7 +273,8 @@ fn compare_reads(rng: &mut Rng, stepping: &Driver, plain: &Driver) {
     }
 }
 
-/// Runs one history. Returns how many entries were applied in the middle of a deletion, and have left it under way.
+/// Runs one history. Returns how many entries were applied in the middle of a deletion, and have
+/// left it in progress.
 fn run(seed: u64) -> usize {
     let rng = &mut Rng::with_seed(seed);
     let mut stepping = Driver::new(rng.usize(1..4));
@@ -342,7 +344,7 @@ fn nobody_can_tell_that_a_member_deletes_in_steps() {
     assert!(passed > 250, "only {passed} entries have passed a deletion");
 }
 
-/// A member with so many keys, which all have lease 1.
+/// A member with this many keys, which all have lease 1.
 fn filled(keys: usize, step_keys: usize) -> Driver {
     let mut member = Driver::new(step_keys);
     let grant = pb::LeaseGrantRequest { id: 1, ttl: 9 }.encode_to_vec();
@@ -377,7 +379,7 @@ fn a_turn_writes_no_more_rows_for_ten_times_the_keys_and_puts_are_answered_in_be
     for (number, message) in large_requests() {
         for keys in [1000, 10_000] {
             let mut member = filled(keys, STEP_KEYS);
-            // The first batch is never written, so all rows stay in the open one.
+            // The first batch is never written, so all records stay in the open one.
             let rows = |member: &Driver| member.applier.backend().pending();
             let mut before = rows(&member);
             member.apply(number, &message);

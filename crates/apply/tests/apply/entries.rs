@@ -19,7 +19,7 @@ use raft::{ConfState, EntryType, Snapshot, SnapshotMetadata};
 
 use crate::member::{LOCAL, Member};
 
-/// The high bits of the request ids of another member.
+/// The high bits of the request IDs of another member.
 const OTHER: u64 = 2 << 48;
 
 /// The result of an entry.
@@ -27,9 +27,9 @@ const OTHER: u64 = 2 << 48;
 enum Outcome {
     Applied,
     Refused(api::Error),
-    /// The entry changes nothing on this member and gets no answer.
+    /// The entry changes nothing on this member and gets no response.
     Passed,
-    /// The entry cannot be read.
+    /// The entry cannot be decoded.
     Skipped,
 }
 
@@ -191,7 +191,8 @@ fn old_and_unreadable_entries_have_no_effect() {
     }
 }
 
-/// Two members, of which only one answers the client, must have the same state after random requests.
+/// Two members, of which only one responds to the client, must have the same state after random
+/// requests.
 #[test]
 fn random_requests_cause_no_crash_or_divergence() {
     let table = table();
@@ -237,8 +238,8 @@ fn nested(count: usize) -> Vec<u8> {
     testkit::txn::nest_txn(innermost.encode_to_vec(), count)
 }
 
-/// Go decodes transactions that are nested 5,000 deep. Entries with a local id may be in the log from the time when this
-/// member ran etcd.
+/// Go decodes transactions that are nested 5,000 deep. Entries with a local ID may be in the Raft
+/// log from the time when this member ran etcd.
 #[test]
 fn a_transaction_may_have_any_depth() {
     for id in [LOCAL, OTHER] {

@@ -45,7 +45,7 @@ fn full(
     member
 }
 
-/// Lets a member apply its own publication, which ends its start.
+/// Lets a member apply its own publish request, which completes its startup.
 fn catch_up(member: &mut Member) {
     let mut out = Output::default();
     member.applier.tick(member.now, &mut out);

@@ -16,7 +16,7 @@ use mvcc::watch::Hub;
 use platform::MemDisk;
 use raft::{ConfState, Entry, EntryType};
 
-/// The high bits of the request ids of member 1.
+/// The high bits of the request IDs of member 1.
 pub(crate) const LOCAL: u64 = 1 << 48;
 
 /// The state of a single voter on a new disk.
@@ -71,7 +71,7 @@ impl Member {
         Self { disk, applier, committer, index, now }
     }
 
-    /// Writes everything to the file, and restores the member from it.
+    /// Writes everything to the database file, and restores the member from it.
     pub(crate) fn restart(mut self) -> Self {
         while let Some(batch) = self.applier.close() {
             let done = self.committer.commit(batch).expect("a disk in memory");

@@ -137,8 +137,8 @@ impl Modelled {
         self.handle(Input::Command { token: 1, command }).answers.pop().expect("an answer").1
     }
 
-    /// Writes everything to the file and restores the member from it. No entry may be applied
-    /// twice.
+    /// Writes everything to the database file and restores the member from it. No entry may be
+    /// applied twice.
     fn restart(self) -> Self {
         let applied = self.index;
         let member = self.member.restart();
@@ -191,8 +191,8 @@ fn random_txn(rng: &mut fastrand::Rng, depth: usize) -> pb::TxnRequest {
     }
 }
 
-/// A transaction is permitted only if everything in it is: each compare and each operation of both branches, at any depth,
-/// with the rows that they return and the leases that they use.
+/// A transaction is permitted only if everything in it is: each compare and each operation of both
+/// branches, at any depth, with the records that they return and the leases that they use.
 #[test]
 fn a_request_is_permitted_if_all_of_it_is() {
     let mut permitted = 0;
@@ -231,7 +231,7 @@ fn a_request_is_permitted_if_all_of_it_is() {
     assert!(permitted > 400 && refused > 400, "{permitted} permitted, {refused} refused");
 }
 
-/// The keys of a lease, found by reading all rows.
+/// The keys of a lease, found by reading all records.
 fn keys_of(applier: &Applier, lease: i64) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
     let args = mvcc::RangeArgs { key: b"a", range_end: b"\0", ..Default::default() };

@@ -132,7 +132,7 @@ fn a_transaction_has_the_same_answer_and_the_same_effect_on_old_members() {
             let mut plain = new();
             let mut member = new();
             let expected = plain.apply_as_app(OpRef::Txn(&message));
-            // The front door may not have heard of the alarm yet.
+            // The RPC layer may not have heard of the alarm yet.
             let proposed = match is_due_for_txn(&txn, has_auth, || OLD, || false) {
                 true => member.prepare(OpRef::Txn(&message)),
                 false => Ok(message.clone()),

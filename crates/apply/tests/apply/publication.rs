@@ -1,4 +1,4 @@
-//! A process proposes its name until it has applied one of its own proposals.
+//! A process retries publishing its attributes until it has applied one of its own requests.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +18,7 @@ struct Follower {
 }
 
 impl Follower {
-    /// `started_at` stands for the time in its request ids.
+    /// `started_at` stands for the time in its request IDs.
     fn start(started_at: u64) -> Self {
         let first_request_id = (1 << 48) | (started_at << 8);
         let (applier, ..) = empty(Options { first_request_id, ..Options::default() });

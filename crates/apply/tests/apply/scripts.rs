@@ -1,10 +1,12 @@
 //! Runs the scripts `tests/scripts/*.txt` and compares the output. `UPDATE=1` rewrites the output.
 //!
-//! Each line is a request, which is committed and applied, or one of these commands: `lead`, `tick SECONDS`, `commit` (writes
-//! the frozen batch to the file), `settle` (ticks and commits until nothing is left to do), `reopen` (restarts from the
-//! content of the file), `quota BYTES` (restarts with this quota), `keys LEASE`, `leases`, `view` and `get KEY [END
-//! [REVISION]]`. The output follows after `----`. Transactions have the form `txn if CONDITIONS then OPS else OPS`, with
-//! semicolons between operations and brackets around nested transactions.
+//! Each line is a request, which is committed and applied, or one of these commands: `lead`,
+//! `tick SECONDS`, `commit` (writes the frozen batch to the database file), `settle` (ticks and
+//! commits until nothing is left to do), `reopen` (restarts from the content of the database file),
+//! `quota BYTES` (restarts with this quota), `keys LEASE`, `leases`, `view` and
+//! `get KEY [END [REVISION]]`. The output follows after `----`. Transactions have the form
+//! `txn if CONDITIONS then OPS else OPS`, with semicolons between operations and brackets around
+//! nested transactions.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -96,8 +98,8 @@ impl State {
         text
     }
 
-    /// Restarts from the file. A frozen batch that was not written is lost, and so is everything
-    /// after it.
+    /// Restarts from the database file. A frozen batch that was not written is lost, and so is
+    /// everything after it.
     fn reopen(&mut self) {
         self.frozen = None;
         self.member = Member::open(self.member.disk.crashed(), self.quota, self.member.now);

@@ -37,7 +37,7 @@ fn follower(small_batches_wait: bool, quota: Option<u64>) -> Member {
         Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO).expect("a state");
     let mut member = Member { disk, applier, committer, index: 0, now: Duration::ZERO };
     give(&mut member, Input::LeaderChanged { term: 1, leader: 2 });
-    // It would repeat its publication until that is applied.
+    // It would retry its publish request until that is applied.
     let mut out = Output::default();
     member.applier.tick(member.now, &mut out);
     let publication = out.proposals.pop().expect("a publication");
@@ -92,7 +92,7 @@ fn change_member(member: &mut Member, change_type: ConfChangeType, id: u64) {
     member.entry(EntryType::ConfChange, change.encode_to_vec());
 }
 
-/// Lets time pass, with ticks only at the times that the applier names.
+/// Lets time pass, with ticks only at the times that the applier requests.
 fn pass(member: &mut Member, time: Duration) {
     let end = member.now + time;
     while let Some(at) = member.applier.next_tick().filter(|at| *at <= end) {
@@ -104,7 +104,7 @@ fn pass(member: &mut Member, time: Duration) {
     member.now = end;
 }
 
-/// Makes so many puts, each with a pause after it. Returns the number of commits.
+/// Makes this many puts, each with a pause after it. Returns the number of commits.
 fn trickle(member: &mut Member, puts: u32) -> u64 {
     let before = member.committer.view().txid();
     for _ in 0..puts {
@@ -114,7 +114,7 @@ fn trickle(member: &mut Member, puts: u32) -> u64 {
     member.committer.view().txid() - before
 }
 
-/// The number of applied entries that a copy of the file would lack.
+/// The number of applied entries that a copy of the database file would lack.
 fn lag(member: &Member) -> u64 {
     let file = member.committer.view();
     let row = file.get(b"meta", backend::CONSISTENT_INDEX_KEY).expect("a sound file");
@@ -131,7 +131,7 @@ fn a_trickle_is_committed_once_in_five_seconds() {
     assert_eq!(member.applier.next_tick(), None);
 }
 
-/// etcd's own tests put a few keys, kill the member, and expect rows in its file.
+/// etcd's own tests put a few keys, kill the member, and expect records in its file.
 #[test]
 fn the_first_writes_after_a_start_or_a_rest_do_not_wait() {
     let mut member = follower(true, None);

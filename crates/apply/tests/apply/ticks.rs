@@ -1,4 +1,5 @@
-//! An applier that is ticked only at the times that it names leaves nothing undone, and names no time without work.
+//! An applier that is ticked only when it requests leaves no work undone, and requests no needless
+//! tick.
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,7 +27,7 @@ fn put() -> Bytes {
     request(OpRef::Put(&pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec()))
 }
 
-/// A lone leader whose proposals are committed at once.
+/// A single-member cluster whose proposals are committed at once.
 struct Driver {
     applier: Applier,
     committer: Committer<MemDisk>,

@@ -103,7 +103,7 @@ fn free_pages_are_given_back_and_reads_go_on() {
     let old = backend.reader().snapshot();
 
     // A batch is frozen while the file is rewritten: the new file does not contain the batch, but
-    // its rows stay visible.
+    // its records stay visible.
     backend.put(Bucket::Lease, b"open", Bytes::from_static(b"1"));
     let batch = backend.freeze().expect("a row");
     let done = committer.defrag().expect("defrag");
@@ -125,7 +125,7 @@ fn free_pages_are_given_back_and_reads_go_on() {
 }
 
 /// Whichever operation fails, either the old file stays in use and no other file is left, or the
-/// new file has replaced the old one and refuses further writes until the process has restarted.
+/// new file has replaced the old one and rejects further writes until the process has restarted.
 #[test]
 fn a_failed_defragmentation_leaves_the_old_file() {
     let expected: Vec<u32> = (0..400).step_by(8).collect();
@@ -167,8 +167,8 @@ fn a_failed_defragmentation_leaves_the_old_file() {
     }
 }
 
-/// The new file keeps the options of the old one: what is written after a
-/// defragmentation is synced.
+/// The new file keeps the options of the old one: what is written after a defragmentation is
+/// fsynced.
 #[test]
 fn commits_after_a_defragmentation_are_durable() {
     let disk = MemDisk::new();
@@ -182,8 +182,8 @@ fn commits_after_a_defragmentation_are_durable() {
     assert_eq!(backend.consistent_index(), ConsistentIndex { index: 9, term: 1 });
 }
 
-/// Two rows are always written together. Readers on other threads always see the same value in
-/// both, whichever layers the rows are in.
+/// Two records are always written together. Readers on other threads always see the same value in
+/// both, whichever layers the records are in.
 #[test]
 fn reads_stay_consistent_while_rows_move_between_layers() {
     const ROUNDS: u64 = 2000;
@@ -292,7 +292,7 @@ fn a_defragmentation_overtakes_commits_that_are_larger_than_its_steps() {
     assert_eq!(keys(&backend), expected);
 }
 
-/// Refuses writes to the new file of a defragmentation while it is set.
+/// Rejects writes to the new file of a defragmentation while it is set.
 #[derive(Clone, Debug, Default)]
 struct FullCopy(Arc<AtomicBool>);
 

@@ -1,4 +1,4 @@
-//! Tests of the backend: its batches, and the defragmentation, scrubbing and mending of its file.
+//! Tests of the backend: its batches, and the defragmentation, scrubbing and repair of its file.
 
 mod defrag;
 mod mender;

@@ -1,4 +1,4 @@
-//! Damaged pages are mended with the right rows, and with no others.
+//! Corrupted pages are repaired with the right records, and with no others.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -17,7 +17,8 @@ struct Database {
 }
 
 impl Database {
-    /// A sealed database with rows of many sizes. The size of its commits decides which rows share a page.
+    /// A checksummed database with records of many sizes. The size of its commits decides which
+    /// records share a page.
     fn new(rows: u32, batch: u32, fill: u8) -> Self {
         let disk = MemDisk::new();
         let options = Options { map_bytes: 16 << 20, alloc_bytes: 0, ..Options::default() };
@@ -64,7 +65,7 @@ impl Database {
         file.write_all_at(&[0; PAGE_BYTES], page * PAGE_BYTES as u64).expect("write");
     }
 
-    /// Returns the number of pages that are still damaged.
+    /// Returns the number of pages that are still corrupted.
     fn mend(&self, ask: impl FnMut(Bytes) -> Option<Bytes>) -> usize {
         let mut mender = Mender::new(self.committer.view());
         mender.mend(ask).expect("the disk works");

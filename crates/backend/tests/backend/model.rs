@@ -31,7 +31,7 @@ enum Op {
     /// Puts with ascending keys, like those of revisions.
     Append(u16),
     Delete(Bucket, u16),
-    /// Deletes many old rows at once, like a compaction.
+    /// Deletes many old records at once, like a compaction.
     DeleteRange(u16, u16),
     Freeze,
     Commit,
@@ -76,7 +76,7 @@ struct Run {
     done: Option<Committed>,
     appended: u16,
     writes: u64,
-    /// The rows that were lent, and copies of them from that time.
+    /// The records that were lent, and copies of them from that time.
     lent: Vec<(Bytes, Bytes)>,
 }
 
@@ -358,7 +358,7 @@ fn an_index_alone_is_written_when_asked() {
     assert_eq!(open(&disk).0.consistent_index(), ConsistentIndex { index: 0x0102, term: 3 });
 }
 
-/// Compares the hash of all rows with the CRC-32C of bytes that are put together by hand.
+/// Compares the hash of all records with the CRC-32C of bytes that are put together by hand.
 #[test]
 fn the_hash_goes_over_names_keys_and_values() {
     let disk = MemDisk::new();
@@ -380,8 +380,8 @@ fn the_hash_goes_over_names_keys_and_values() {
     assert_eq!(backend::hash(&tx, |_, _| false).expect("hash"), crc32c::crc32c(&all));
 }
 
-/// Lent rows, which may still be on their way to a client, do not keep the file locked, and the next database on the same
-/// file does not overwrite them.
+/// Lent records, which may still be on their way to a client, do not keep the file locked, and the
+/// next database on the same file does not overwrite them.
 fn check_lent_rows_outlive_the_backend<D: Disk>(disk: &D, path: &Path) {
     let open = || Backend::open(disk.clone(), path, options()).expect("open");
     let write = |(backend, committer): &mut (Backend, Committer<D>), letter: u8| {

@@ -1,4 +1,4 @@
-//! The pace of the scrub, and how long it remembers damage.
+//! The pace of the scrub, and how long it remembers corruption.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use platform::{Disk, File, MemDisk, Open};
 const PATH: &str = "/d/db";
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A sealed database of 2 MB.
+/// A checksummed database of 2 MB.
 fn filled(disk: &MemDisk) -> Committer<MemDisk> {
     let options = Options { map_bytes: 16 << 20, alloc_bytes: 0, ..Options::default() };
     let (mut backend, mut committer) =

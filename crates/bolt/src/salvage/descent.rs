@@ -1,7 +1,7 @@
-//! Follows one state of a damaged file down to its leaves.
+//! Follows one state of a corrupted file down to its leaves.
 //!
-//! Unlike [`Walk`](crate::walk::Walk), this goes on below a damaged page. So it trusts no key of a
-//! branch, and describes a damaged range by the sound leaves on both sides of it.
+//! Unlike [`Walk`](crate::walk::Walk), this goes on below a corrupted page. So it trusts no key of
+//! a branch, and describes a corrupted range by the intact leaves on both sides of it.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ use crate::pages::DEPTH_MAX;
 use crate::raw::RawFile;
 use crate::walk::NESTING_MAX;
 
-/// The page of a gap that no damage has caused. No page has this id.
+/// The page of a gap that no corruption has caused. No page has this ID.
 const OPEN_END: u64 = u64::MAX;
 
 /// What is left of one state.
@@ -24,7 +24,7 @@ pub(super) struct Tree<'a> {
     /// The list of top-level buckets, and then each bucket after the one around it.
     pub(super) buckets: Vec<Contents<'a>>,
     pub(super) corrected: Vec<u64>,
-    /// The pages that were read, and the overflow pages of the sound ones.
+    /// The pages that were read, and the overflow pages of the intact ones.
     pub(super) used: PageSet,
     root: u64,
 }
@@ -34,7 +34,7 @@ pub(super) struct Tree<'a> {
 pub(super) struct Contents<'a> {
     pub(super) path: Vec<Vec<u8>>,
     pub(super) sequence: u64,
-    /// The sound leaves in the order of their keys. None is empty.
+    /// The intact leaves in the order of their keys. None is empty.
     leaves: Vec<Leaf<'a>>,
     spots: Vec<Spot>,
 }
@@ -45,11 +45,11 @@ struct Leaf<'a> {
     bytes: Cow<'a, [u8]>,
 }
 
-/// A damaged page.
+/// A corrupted page.
 #[derive(Debug)]
 struct Spot {
     page: u64,
-    /// The sound leaves under it, by index. Without any, the range begins at the next sound leaf.
+    /// The intact leaves under it, by index. Without any, the range begins at the next intact leaf.
     leaves: Range<usize>,
     /// The elements recovered from the page itself.
     rows: Vec<Element>,
@@ -75,7 +75,7 @@ struct Hint<'k> {
     is_doubtful: bool,
 }
 
-/// A descent under way.
+/// A descent in progress.
 pub(super) struct Descent<'a, 's> {
     file: &'a RawFile,
     schema: &'s dyn Schema,
@@ -105,7 +105,7 @@ impl<'a, 's> Descent<'a, 's> {
         descent.tree
     }
 
-    /// The rows of the list of buckets, with the names that the schema expects.
+    /// The elements of the list of buckets, with the names that the schema expects.
     fn top_level_buckets(&mut self, root: u64) -> Vec<InnerBucket> {
         let mut buckets = self.current.inner_buckets();
         for name in self.schema.buckets() {
@@ -124,7 +124,7 @@ impl<'a, 's> Descent<'a, 's> {
         buckets
     }
 
-    /// Reads a bucket into `current`, given the value of its row on `page`.
+    /// Reads a bucket into `current`, given the value of its element on `page`.
     fn bucket(&mut self, path: Vec<Vec<u8>>, page: u64, value: &[u8], is_sealed: bool) {
         self.known = self.schema.buckets().into_iter().find(|name| path == [*name]);
         let stored = StoredBucket::decode(value, is_sealed).or(StoredBucket::decode(value, false));
@@ -227,7 +227,8 @@ impl<'a, 's> Descent<'a, 's> {
         }
     }
 
-    /// Adds a well-formed leaf. If its keys overlap those of the one before, the one that is not anchored in its parent is damaged.
+    /// Adds a well-formed leaf. If its keys overlap those of the one before, the one that is not
+    /// anchored in its parent is corrupted.
     fn add_leaf(&mut self, leaf: Leaf<'a>, is_anchored: bool) {
         let page = leaf.page();
         let Some(first) = leaf.rows().next().map(|row| row.key) else { return };
@@ -251,10 +252,10 @@ impl<'a, 's> Descent<'a, 's> {
         self.current.leaves.push(leaf);
     }
 
-    /// Keeps the rows of a leaf that can be read, and that the schema accepts or can guess.
+    /// Keeps the elements of a leaf that can be read, and that the schema accepts or can guess.
     fn add_damaged_leaf(&mut self, leaf: Page<'_>) {
         let mut rows: Vec<Element> = Vec::new();
-        // Rows that overlap could be far longer than their page.
+        // Elements that overlap could be far longer than their page.
         let mut bytes_left = 2 * leaf.bytes().len();
         for row in leaf.readable_rows() {
             let LeafRow { bucket, key, value } = row;
@@ -282,7 +283,7 @@ impl<'a, 's> Descent<'a, 's> {
     }
 }
 
-/// The path of a bucket, and the page and the value of its row.
+/// The path of a bucket, and the page and the value of its element.
 type InnerBucket = (Vec<Vec<u8>>, u64, Vec<u8>);
 
 impl Tree<'_> {
@@ -304,7 +305,7 @@ impl Tree<'_> {
         schema.buckets().into_iter().any(|name| self.buckets.iter().all(|it| it.path != [name]))
     }
 
-    /// Adds a gap for the rows of later transactions, at the end of each bucket of the schema.
+    /// Adds a gap for the elements of later transactions, at the end of each bucket of the schema.
     pub(super) fn open_ends(&mut self, schema: &dyn Schema) {
         for name in schema.buckets() {
             match self.buckets.iter_mut().find(|contents| contents.path == [name]) {
@@ -319,7 +320,7 @@ impl Tree<'_> {
         }
     }
 
-    /// Whether the list of buckets is sound, or some of it was read.
+    /// Whether the list of buckets is intact, or some of it was read.
     pub(super) fn has_list(&self) -> bool {
         self.buckets[0].is_sound() || !self.buckets[0].inner_buckets().is_empty()
     }
@@ -330,18 +331,18 @@ impl Contents<'_> {
         self.spots.is_empty()
     }
 
-    /// The rows of the sound leaves.
+    /// The elements of the intact leaves.
     pub(super) fn rows(&self) -> impl Iterator<Item = LeafRow<'_>> {
         self.leaves.iter().flat_map(Leaf::rows)
     }
 
-    /// The keys and values on damaged leaves.
+    /// The keys and values on corrupted leaves.
     pub(super) fn doubtful_values(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let rows = self.spots.iter().flat_map(|spot| &spot.rows).filter(|row| !row.is_bucket);
         rows.map(|row| (&row.key[..], &row.value[..]))
     }
 
-    /// One loss for the damaged pages between the same sound leaves.
+    /// One loss for the corrupted pages between the same intact leaves.
     pub(super) fn losses(&self) -> impl Iterator<Item = Loss> {
         self.spots.chunk_by(|left, right| left.leaves == right.leaves).map(|spots| {
             let Range { start, end } = spots[0].leaves;
@@ -362,7 +363,7 @@ impl Contents<'_> {
         })
     }
 
-    /// The buckets inside this one. In the list of top-level buckets, every row is one.
+    /// The buckets inside this one. In the list of top-level buckets, every element is one.
     fn inner_buckets(&self) -> Vec<InnerBucket> {
         let sound = self.leaves.iter().flat_map(|leaf| leaf.rows().map(|row| (leaf.id, row)));
         let doubtful = self.spots.iter().flat_map(|spot| {

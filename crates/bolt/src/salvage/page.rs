@@ -1,4 +1,4 @@
-//! Reads single pages of a damaged file, as far as their bytes allow.
+//! Reads single pages of a corrupted file, as far as their bytes allow.
 
 use std::cmp::Reverse;
 
@@ -11,8 +11,8 @@ use crate::raw::{PageKind, RawFile};
 
 /// The polynomial of CRC-32C, lowest bit first.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
-/// Other damage looks like one flipped bit with a chance of the page's bits in 2^32. Up to this length, that is below one in
-/// 8,000, and the corrected page must also be well-formed.
+/// Other corruption looks like one flipped bit with a chance of the page's bits in 2^32. Up to this
+/// length, that is below one in 8,000, and the corrected page must also be well-formed.
 const PROVEN_BYTES_MAX: usize = 64 << 10;
 
 /// What a pointer leads to.
@@ -25,7 +25,7 @@ pub(super) enum Read<'a> {
         bytes: Vec<u8>,
         is_proven: bool,
     },
-    /// Some of its rows can be read.
+    /// Some of its elements can be read.
     Damaged(Page<'a>),
     Unreadable,
 }
@@ -73,7 +73,8 @@ pub(super) fn read(file: &RawFile, Pointer { id, checksum }: Pointer) -> Read<'_
     let page_size = file.page_size() as usize;
     let rest = &file.bytes()[id as usize * page_size..];
     let guessed = guess(id, rest, page_size);
-    // The flipped bit may be in the header's length, or in the rows from which the length is guessed.
+    // The flipped bit may be in the header's length, or in the elements from which the length is
+    // guessed.
     for bytes in stated.into_iter().chain(guessed.map(|page| page.bytes())) {
         if let Some(bit) = checksum.and_then(|checksum| flipped_bit(bytes, checksum)) {
             let bytes = flip(bytes, bit);
@@ -85,24 +86,24 @@ pub(super) fn read(file: &RawFile, Pointer { id, checksum }: Pointer) -> Read<'_
     guessed.map_or(Read::Unreadable, Read::Damaged)
 }
 
-/// The page, if its header is right and all its rows can be read in order.
+/// The page, if its header is right and all its elements can be read in order.
 fn well_formed(id: u64, bytes: &[u8]) -> Option<Page<'_>> {
     let page = Page::new(id, bytes).ok()?;
     (PageHeader::decode(bytes)?.id == id && is_in_order(page)).then_some(page)
 }
 
-/// Whether all rows can be read, have ascending keys, and do not overlap.
+/// Whether all elements can be read, have ascending keys, and do not overlap.
 pub(super) fn is_in_order(page: Page<'_>) -> bool {
     let keys = || (0..page.count()).map(|index| page.key(index));
     separate_rows(page).count() == page.count() && keys().is_sorted_by(|left, right| left < right)
 }
 
-/// Whether the header counts fewer rows than the page has, which a reader does not notice.
+/// Whether the header counts fewer elements than the page has, which a reader does not notice.
 pub(super) fn hides_rows(page: Page<'_>) -> bool {
     guess(page.id, page.bytes(), 1).is_some_and(|guessed| guessed.count() > page.count())
 }
 
-/// The rows that have a key, and whose bytes lie after those of the row before.
+/// The elements that have a key, and whose bytes lie after those of the element before.
 fn separate_rows(page: Page<'_>) -> impl Iterator<Item = usize> {
     let mut end = PAGE_HEADER_BYTES + page.count() * ROW_HEADER_BYTES;
     (0..page.count()).filter(move |index| {
@@ -112,7 +113,8 @@ fn separate_rows(page: Page<'_>) -> impl Iterator<Item = usize> {
     })
 }
 
-/// How many rows begin where the one before ends, or after its checksum. Noise hardly ever looks like that.
+/// How many elements begin where the one before ends, or after its checksum. Noise hardly ever
+/// looks like that.
 fn adjacent_rows(page: Page<'_>) -> usize {
     let mut end = Some(PAGE_HEADER_BYTES + page.count() * ROW_HEADER_BYTES);
     let is_adjacent = |index: &usize| {
@@ -125,8 +127,9 @@ fn adjacent_rows(page: Page<'_>) -> usize {
     (0..page.count()).filter(is_adjacent).count()
 }
 
-/// Reads a page whose header may be wrong, given the bytes from its start on. The position of the first row tells how many rows
-/// there are and whether they are those of a leaf. The last row tells the length, in multiples of `page_size`.
+/// Reads a page whose header may be wrong, given the bytes from its start on. The position of the
+/// first element tells how many elements there are and whether they are those of a leaf. The last
+/// element tells the length, in multiples of `page_size`.
 pub(super) fn guess(id: u64, rest: &[u8], page_size: usize) -> Option<Page<'_>> {
     let header = PageHeader::decode(rest)?;
     let count_at = |at| u16::try_from(u32_at(rest, at)? as usize / ROW_HEADER_BYTES).ok();
@@ -137,11 +140,12 @@ pub(super) fn guess(id: u64, rest: &[u8], page_size: usize) -> Option<Page<'_>> 
     ];
     let pages =
         readings.into_iter().flatten().map(|(leaf, count)| Page::assume(id, rest, leaf, count));
-    // The interpretation with the largest share of adjacent rows wins. Of equal ones, this takes
-    // the last, which is the header's.
+    // The interpretation with the largest share of adjacent elements wins. Of equal ones, this
+    // takes the last, which is the header's.
     let best = pages.max_by_key(|page| (adjacent_rows(*page) << 16).checked_div(page.count()))?;
     let end = best.row_data(separate_rows(best).last()?)?.end;
-    // The row before the last may be shifted into it. The last one still counts if the header has the same length.
+    // The element before the last may be shifted into it. The last one still counts if the header
+    // has the same length.
     let is_stated = |end: &usize| end.div_ceil(page_size) as u64 == u64::from(header.overflow) + 1;
     let last_end = best.row_data(best.count() - 1).map(|data| data.end).filter(is_stated);
     let end = end.max(last_end.unwrap_or(0));
@@ -165,7 +169,8 @@ fn flip(bytes: &[u8], bit: usize) -> Vec<u8> {
     bytes
 }
 
-/// The well-formed leaves below `end` and outside of `used`. They lie under a damaged branch, or are free and outdated.
+/// The well-formed leaves below `end` and outside of `used`. They lie under a corrupted branch, or
+/// are free and outdated.
 pub(super) fn unused_leaves<'a>(
     file: &'a RawFile,
     used: &PageSet,

@@ -1,4 +1,4 @@
-//! Whatever reads all of a file that is too large for the system's cache leaves that cache as it was.
+//! A full scan of a file that is too large for the page cache leaves the cache as it was.
 #![expect(clippy::disallowed_types, reason = "a file and its map share the model of the cache")]
 
 use std::io;
@@ -14,11 +14,11 @@ const PAGE: u64 = 4096;
 const ROWS: u32 = 9000;
 /// How many pages Linux reads ahead by default on many disks.
 const KERNEL_PAGES: usize = 128;
-/// How many pages a pass may have in the cache, and how many it may ask for without reading any.
+/// How many pages a pass may have in the cache, and how many it may prefetch without reading any.
 const HELD_PAGES_MAX: usize = (36 << 20) / PAGE as usize;
 const QUEUED_PAGES_MAX: usize = (3 << 20) / PAGE as usize;
 
-/// A file of 100 MB with short and long rows, whose leaves are partly out of order.
+/// A file of 100 MB with short and long elements, whose leaves are partly out of order.
 static DISK: LazyLock<MemDisk> = LazyLock::new(|| {
     let disk = MemDisk::new();
     let options = Options { map_bytes: 0, alloc_bytes: 0, ..Options::default() };
@@ -36,7 +36,7 @@ static DISK: LazyLock<MemDisk> = LazyLock::new(|| {
     disk
 });
 
-/// A model of the system's cache.
+/// A model of the page cache.
 #[derive(Debug, Default)]
 struct Cache {
     is_roomy: bool,
@@ -45,7 +45,7 @@ struct Cache {
     count_max: usize,
     /// The pages that were read from the disk.
     loaded: usize,
-    /// How often a page was read that was not asked for.
+    /// How often a page was read that was not prefetched.
     misses: usize,
     queued: usize,
     queued_max: usize,

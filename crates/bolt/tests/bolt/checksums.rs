@@ -1,4 +1,4 @@
-//! A sealed file gives the right answer or an error, whatever happens to its pages.
+//! A checksummed file gives the right result or an error, whatever happens to its pages.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -11,7 +11,7 @@ const PATH: &str = "/d/db";
 const PAGE: usize = 1024;
 const KEYS: u32 = 700;
 
-/// The rows, by bucket and key.
+/// The elements, by bucket and key.
 type Rows = BTreeMap<(&'static [u8], Vec<u8>), Vec<u8>>;
 
 fn open(disk: &MemDisk) -> Result<Db<MemDisk>, Error> {
@@ -43,7 +43,8 @@ fn key(number: u32) -> Vec<u8> {
     format!("key-{number:06}-{}", "k".repeat(30)).into_bytes()
 }
 
-/// Writes every `step`-th key: a tree of three levels with some long rows, a bucket of one page, and an inline one.
+/// Writes every `step`-th key: a tree of three levels with some long elements, a bucket of one
+/// page, and an inline one.
 fn fill(db: &mut Db<MemDisk>, rows: &mut Rows, round: u8, step: usize) -> Result<(), Error> {
     let mut tx = db.begin_write()?;
     let mut changed = rows.clone();
@@ -60,7 +61,7 @@ fn fill(db: &mut Db<MemDisk>, rows: &mut Rows, round: u8, step: usize) -> Result
     Ok(())
 }
 
-/// A file that was sealed between its commits, as it was before the last one and after it.
+/// A file that was checksummed between its commits, as it was before the last one and after it.
 fn sample() -> (Vec<u8>, Vec<u8>, Rows) {
     let disk = MemDisk::new();
     let mut rows = Rows::new();
@@ -89,8 +90,8 @@ fn is_in(hole: &Hole, bucket: &[u8], key: &[u8]) -> bool {
     hole.bucket.is_empty() || (hole.bucket == [bucket] && has_key)
 }
 
-/// Checks that exactly the rows in holes fail, in each way to read them, and that the others are right. Returns whether there
-/// is a hole.
+/// Checks that exactly the elements in holes fail, in each way to read them, and that the others
+/// are right. Returns whether there is a hole.
 fn check_reads(tx: &ReadTx, rows: &Rows) -> bool {
     let holes = holes(tx, Medium::Map, 20 * PAGE as u64);
     for ((bucket, key), value) in rows.iter().step_by(3).chain(rows.iter().rev().take(9)) {
@@ -140,7 +141,7 @@ fn a_flipped_bit_in_any_page_is_never_served() {
     let (_, mut bytes, rows) = sample();
     assert!(!check_file(&bytes, &rows));
     for (id, is_used) in pages(&bytes) {
-        // The places go through the header, the rows' headers and the data.
+        // The places go through the header, the elements' headers and the data.
         let at = id * PAGE + id * 37 % [16, 200, PAGE][id % 3];
         bytes[at] ^= 1 << (id % 8);
         assert_eq!(check_file(&bytes, &rows), is_used, "byte {at}");
@@ -160,7 +161,7 @@ fn a_lost_or_misplaced_write_is_never_served() {
         let other = pair[1].0;
         let lost = page(&before, id).unwrap_or(vec![0; PAGE]);
         let mut misplaced = page(&after, other).expect("a page");
-        // With the id of its new place, only the checksum tells.
+        // With the ID of its new place, only the checksum tells.
         misplaced[..8].copy_from_slice(&after[id * PAGE..][..8]);
         for wrong in [lost, misplaced] {
             let mut bytes = after.clone();

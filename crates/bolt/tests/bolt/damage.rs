@@ -1,5 +1,5 @@
-//! Files with all kinds of damage: they cause errors that name the file and the page, but never a
-//! panic or an endless loop.
+//! Files with all kinds of corruption: they cause errors that name the file and the page, but never
+//! a panic or an endless loop.
 
 use std::ops::Range;
 use std::path::Path;
@@ -69,7 +69,7 @@ fn small_sample() -> Vec<u8> {
     SAMPLE.clone()
 }
 
-/// Checks, reads, copies and changes a file, as far as its damage allows.
+/// Checks, reads, copies and changes a file, as far as its corruption allows.
 fn exercise(bytes: &[u8]) -> Result<(), Error> {
     let disk = disk_with(bytes);
     let tx = bolt::open_read_only(&disk, Path::new(PATH))?;
@@ -123,7 +123,7 @@ fn copy(tx: &ReadTx) -> Result<(), Error> {
     bolt::compact(tx, &mut dst, 10_000)
 }
 
-/// The leaves of a bucket, as far as its damage allows.
+/// The leaves of a bucket, as far as its corruption allows.
 fn leaves_of(tx: &ReadTx, name: &[u8]) -> Option<Box<Leaves>> {
     let mut cursor = tx.cursor(name).ok()??.with_leaves();
     while let Ok(Some(_)) = cursor.next() {}
@@ -190,7 +190,7 @@ proptest! {
         let mut bytes = small_sample();
         let pages = bytes.len() / 1024;
         for (index, flip) in flips {
-            // Most damage that is not noticed at once is in the first bytes of pages.
+            // Most corruption that is not noticed at once is in the first bytes of pages.
             let at = if headers_only {
                 index.index(pages * 64) / 64 * 1024 + index.index(pages * 64) % 64
             } else {
@@ -209,7 +209,7 @@ proptest! {
         for (from, to, keeps_id) in moves {
             let mut page = bytes[from * 1024..][..1024].to_vec();
             if keeps_id {
-                // The page gets the id of its new place, as if branches led to the wrong pages:
+                // The page gets the ID of its new place, as if branches led to the wrong pages:
                 // this makes cycles and shared pages.
                 page[..8].copy_from_slice(&(to as u64).to_le_bytes());
             }
@@ -344,7 +344,7 @@ impl ByHand {
         self.put(at + 10..at + 12, &count.to_le_bytes());
     }
 
-    /// Writes a leaf page with rows of flags, key and value.
+    /// Writes a leaf page with elements of flags, key and value.
     fn leaf(&mut self, page: usize, rows: &[(u32, &[u8], &[u8])]) {
         self.header(page, 2, rows.len() as u16);
         let mut row = page * 1024 + 16;
@@ -537,7 +537,7 @@ fn each_misshapen_page_is_named_and_the_first_commit_reshapes_it() {
     reshape(&file, "page 3: an inline bucket on it has the id of a page", 0);
 }
 
-/// bbolt can also store the list of free pages in the file, with two encodings of its length.
+/// bbolt can also store the freelist in the file, with two encodings of its length.
 #[test]
 fn a_list_of_free_pages_is_checked_and_then_given_up() {
     for long_form in [false, true] {

@@ -67,8 +67,8 @@ fn the_meta_page_is_written_after_its_pages_are_durable() {
     };
     // A new file of etcd also has 16 MiB and 6 pages.
     assert_eq!(commit(0), "grow to 4102 pages\nwrite pages 4..5\nsync\nwrite pages 0..1\nsync");
-    // Pages 2 and 3, which held the list of free pages and the first root, are free now; page 4 is
-    // free for the commit after this one.
+    // Pages 2 and 3, which held the freelist and the first root, are free now; page 4 is free for
+    // the commit after this one.
     assert_eq!(commit(20), "write pages 2..4\nsync\nwrite pages 1..2\nsync");
     assert_eq!(commit(200), "write pages 4..18\nsync\nwrite pages 0..1\nsync");
     // A commit without changes writes nothing.
@@ -95,7 +95,8 @@ fn without_sync_nothing_is_synced_until_asked() {
     assert_eq!(disk.layer().take().matches("sync").count(), 2);
 }
 
-/// Sets the first rows of a bucket to 100 copies of `byte`, and returns the size of the database.
+/// Sets the first elements of a bucket to 100 copies of `byte`, and returns the size of the
+/// database.
 fn write_rows(db: &mut Db<MemDisk>, bucket: &[u8], rows: u32, byte: u8) -> u64 {
     let mut tx = db.begin_write().expect("begin");
     let mut bucket = tx.create_bucket_if_missing(bucket).expect("bucket");

@@ -1,4 +1,5 @@
-//! Tests of the database file: its format and contents, its size, and what happens when it is damaged.
+//! Tests of the database file: its format and contents, its size, and what happens when it is
+//! corrupted.
 
 mod bulk;
 mod checksums;

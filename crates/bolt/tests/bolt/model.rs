@@ -37,7 +37,7 @@ const BUCKETS: [&[&[u8]]; 5] =
     [&[b"key"], &[b"meta"], &[b"meta", b"inner"], &[b"lease"], &[b"meta", b"inner", b"deep"]];
 
 fn options() -> Options {
-    // Small pages make deep trees of few rows.
+    // Small pages make deep trees of few elements.
     Options { page_size: 1024, map_bytes: 0, alloc_bytes: 8192, ..Options::default() }
 }
 
@@ -223,7 +223,7 @@ fn verify(tx: &ReadTx, model: &Model) {
     compare(&tx.root().expect("root"), model);
 }
 
-/// Checks that a copy of a view is a complete database with the same rows.
+/// Checks that a copy of a view is a complete database with the same elements.
 fn verify_copy(tx: &ReadTx, model: &Model) {
     use platform::{Disk, File, Open};
     let disk = MemDisk::new();
@@ -301,7 +301,7 @@ proptest! {
     }
 
     /// Whichever disk operation fails, and even if the power fails at that moment, the file is
-    /// sound and has the state either before or after the commit.
+    /// intact and has the state either before or after the commit.
     #[test]
     fn a_failed_commit_leaves_the_state_before_or_after(
         first in prop::collection::vec(op(), 1..20),

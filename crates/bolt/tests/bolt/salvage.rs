@@ -1,4 +1,5 @@
-//! Damages each page of a file in several ways. A salvage must keep what can be kept, and name every row that it does not.
+//! Corrupts each page of a file in several ways. A salvage must keep what can be kept, and name
+//! every element that it does not.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +17,7 @@ const ROWS: u32 = 600;
 /// Values by the names of their buckets and their key.
 type Rows = BTreeMap<Vec<Vec<u8>>, Vec<u8>>;
 
-/// The bucket `log` has rows that never change.
+/// The bucket `log` has elements that never change.
 struct Log;
 
 impl Schema for Log {
@@ -54,13 +55,13 @@ fn rows_of(db: &Db<MemDisk>) -> Rows {
     rows
 }
 
-/// A file with three levels, long rows, nested and inline buckets, and free pages.
+/// A file with three levels, long elements, nested and inline buckets, and free pages.
 struct Sample {
     bytes: Vec<u8>,
     rows: Rows,
-    /// The rows before the last transaction.
+    /// The elements before the last transaction.
     previous: Rows,
-    /// The first page, the kind and the number of rows of each page in use.
+    /// The first page, the kind and the number of elements of each page in use.
     pages: Vec<(usize, PageKind, usize)>,
 }
 
@@ -104,7 +105,8 @@ impl Sample {
         Self { bytes, rows, previous, pages }
     }
 
-    /// Salvages a damaged copy. If `is_named`, each row that is missing or wrong afterwards must lie in a loss.
+    /// Salvages a corrupted copy. If `is_named`, each element that is missing or wrong afterwards
+    /// must lie in a loss.
     fn salvage(&self, is_named: bool, damage: impl FnOnce(&mut Vec<u8>)) -> Outcome {
         let mut bytes = self.bytes.clone();
         damage(&mut bytes);
@@ -136,7 +138,7 @@ impl Sample {
 
 #[derive(Debug)]
 struct Outcome {
-    /// The rows that are missing or wrong.
+    /// The elements that are missing or wrong.
     lost: usize,
     kept: usize,
     is_lossless: bool,
@@ -151,7 +153,7 @@ fn a_checksum_corrects_any_flipped_bit() {
     let sample = Sample::new(true);
     let page_bits = 8 * PAGE_BYTES;
     let pages = 0..sample.bytes.len() / PAGE_BYTES;
-    // In each page, one bit of the header, of the first rows, and of any place.
+    // In each page, one bit of the header, of the first elements, and of any place.
     let bits = pages
         .flat_map(|page| [128, 832, page_bits].map(|span| page * page_bits + page * 7919 % span));
     let (long, ..) =
@@ -245,7 +247,7 @@ fn a_row_that_is_shifted_into_a_long_last_row_does_not_cut_that_off() {
         sample.pages.iter().filter(|it| it.1 == PageKind::Leaf && it.2 > 1 && is_long(it.0));
     assert!(leaves.clone().count() > 0);
     for (page, _, count) in leaves {
-        // The position and the two lengths of each row.
+        // The position and the two lengths of each element.
         let fields = (0..*count).flat_map(|row| [4, 8, 12].map(|at| 16 + 16 * row + at));
         for bit in fields.map(|byte| 8 * byte + 1) {
             let outcome = sample.salvage(false, flip(8 * page * PAGE_BYTES + bit));

@@ -12,7 +12,7 @@ use proptest::sample::Index;
 const PATH: &str = "/d/db";
 const PAGE_BYTES: u32 = 1024;
 
-/// Long keys on small pages give a tree of six levels from a thousand rows.
+/// Long keys on small pages give a tree of six levels from a thousand elements.
 fn key(number: u16) -> Vec<u8> {
     let mut key = number.to_be_bytes().to_vec();
     key.resize(120, b'k');
@@ -54,14 +54,14 @@ fn overwrite(disk: &MemDisk, page: u64, bytes: &[u8]) {
     file.sync_data().expect("a sync");
 }
 
-/// The pages of one kind in the bucket of a [`deep_tree`], with their numbers of rows.
+/// The pages of one kind in the bucket of a [`deep_tree`], with their numbers of elements.
 fn pages(disk: &MemDisk, kind: PageKind) -> Vec<(u64, usize)> {
     let file = raw(disk);
     let headers = (4..file.page_count() - 1).map(|id| file.header(id).expect("a page"));
     headers.filter(|it| it.kind() == kind).map(|it| (it.id, it.count.into())).collect()
 }
 
-/// Leaves one row of a page, or none.
+/// Leaves one element of a page, or none.
 fn cut(disk: &MemDisk, (page, count): (u64, usize), how: u8) {
     let rows = [1..count, 0..count.saturating_sub(1), 0..count][usize::from(how)].clone();
     let patch = surgery::clear_rows(&raw(disk), page, rows).expect("a surgery").patch;

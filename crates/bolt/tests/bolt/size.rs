@@ -21,7 +21,7 @@ struct Load {
     writes: usize,
     /// Whether the transactions of a compaction also contain puts.
     together: bool,
-    /// Rows that a transaction of a compaction examines.
+    /// Elements that a transaction of a compaction examines.
     looked_at: usize,
     /// The file's pages in bbolt 1.5.0, and those of them that are free.
     bbolt: (u64, u64),
@@ -49,7 +49,7 @@ impl Random {
     }
 }
 
-/// Writes rows, and records which of them a compaction keeps.
+/// Writes elements, and records which of them a compaction keeps.
 struct Writer<'a> {
     load: &'a Load,
     random: Random,
@@ -143,8 +143,8 @@ fn a_file_is_as_large_as_that_of_bbolt() {
     }
 }
 
-/// Writes rows with values of these lengths in one transaction, and removes every third one in another. Returns the pages in use
-/// after the first, and the pages that the second has written.
+/// Writes elements with values of these lengths in one transaction, and removes every third one in
+/// another. Returns the pages in use after the first, and the pages that the second has written.
 fn fill_and_thin_out(lengths: &[usize], fill_percent: f64) -> (u64, u64) {
     let options = Options { map_bytes: 1 << 30, ..Options::default() };
     let mut db = Db::open(MemDisk::new(), Path::new("db"), options).expect("open");
@@ -174,7 +174,7 @@ fn fill_and_thin_out(lengths: &[usize], fill_percent: f64) -> (u64, u64) {
 #[test]
 fn long_rows_take_no_more_room_than_in_pairs() {
     for length in (4100..40_000).step_by(1700) {
-        // A row has a header of 16 bytes and a key of 17, and a page has a header of 16.
+        // An element has a header of 16 bytes and a key of 17, and a page has a header of 16.
         let pair = (16 + 2 * (33 + length as u64)).div_ceil(4096);
         let (used, _) = fill_and_thin_out(&[length; 60], 0.9);
         // The others are the two meta pages, the two of an empty file, the root and the branch.
@@ -184,7 +184,7 @@ fn long_rows_take_no_more_room_than_in_pairs() {
 
 #[test]
 fn removing_a_long_row_does_not_write_its_neighbours_again() {
-    // With these lengths, no two rows save a page by sharing.
+    // With these lengths, no two elements save a page by sharing.
     for lengths in [&[11_000][..], &[1_000_000 + 3000], &[12_000, 12_000, 500]] {
         let (_, written) = fill_and_thin_out(&lengths.repeat(12), 0.9);
         assert!(written <= 3, "{lengths:?}: {written} pages");

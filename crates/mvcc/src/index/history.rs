@@ -9,8 +9,8 @@ use crate::Rev;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
     Put,
-    /// A put with a lease. The lease id is only in the row, so a change that replaces this one has
-    /// to read the row.
+    /// A put with a lease. The lease ID is only in the record, so a change that replaces this one
+    /// has to read the record.
     PutLeased,
     Tombstone,
 }
@@ -26,13 +26,13 @@ pub(crate) struct Change {
 /// The state of a key at some revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// The revision of the row.
+    /// The revision of the record.
     pub(crate) modified: Rev,
     /// The main revision that created the key.
     pub(crate) created: i64,
     /// The number of puts since the key was created.
     pub(crate) version: i64,
-    /// Whether the row has a lease.
+    /// Whether the record has a lease.
     pub(crate) leased: bool,
 }
 

@@ -35,7 +35,7 @@ pub struct Usage {
     pub keys: u64,
     /// The bytes put in the last period; 0 unless they are limited.
     pub written: u64,
-    /// The requests that this member has refused.
+    /// The requests that this member has rejected.
     pub refused: u64,
 }
 
@@ -50,7 +50,7 @@ impl Usage {
 /// Aggregates over all accounts.
 #[derive(Debug, Default)]
 pub(super) struct Totals {
-    /// The number of accounts that refuse some puts.
+    /// The number of accounts that reject some puts.
     pub(super) refusing: usize,
     /// The accounts that have reached a limit, for logging.
     pub(super) reached: Vec<Usage>,
@@ -66,7 +66,8 @@ pub(super) struct Account {
     pub(super) line: Arc<Line>,
     pub(super) expiries: Expiries,
     level: Level,
-    /// The size of each current row. The index does not have it, and reading a replaced row would cost more than the put.
+    /// The size of each current record. The index does not have it, and reading a replaced record
+    /// would cost more than the put.
     sizes: FxHashMap<RowId, u32>,
     /// The hard limit on growth while the byte limit is reached. It is based on the usage at that
     /// time, so that a quota far below the usage still leaves a margin. See also
@@ -109,7 +110,7 @@ impl Account {
         &self.usage.scope.prefix
     }
 
-    /// Whether it admits a put of this size. `current` finds the row that the put would replace.
+    /// Whether it admits a put of this size. `current` finds the record that the put would replace.
     pub(super) fn admits(&self, size: u32, current: impl FnOnce() -> Option<Rev>) -> bool {
         match self.level {
             Level::Open => true,
@@ -119,12 +120,12 @@ impl Account {
         }
     }
 
-    /// The size of a current row, if it is counted here.
+    /// The size of a current record, if it is counted here.
     pub(super) fn size_of(&self, rev: Rev) -> Option<u32> {
         self.sizes.get(&rev.into()).copied()
     }
 
-    /// Whether it refuses new keys.
+    /// Whether it rejects new keys.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
         self.level != Level::Open
@@ -186,7 +187,7 @@ impl Account {
         self.usage.written = self.expiries.bytes;
     }
 
-    /// Returns whether the row was counted here.
+    /// Returns whether the record was counted here.
     #[inline]
     pub(super) fn remove(&mut self, rev: Rev) -> bool {
         let Some(size) = self.sizes.remove(&rev.into()) else { return false };

@@ -59,7 +59,8 @@ struct Demand<'a> {
     key: &'a [u8],
     load: Load,
     effect: Effect,
-    /// The present sizes of the rows that `ignore_value` stores again: their sum, and the largest.
+    /// The present sizes of the records that `ignore_value` stores again: their sum, and the
+    /// largest.
     copied: u64,
     copied_max: u64,
 }
@@ -93,7 +94,7 @@ impl Reader {
         mut check_write: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<Verdict, Error> {
         if let Err(error) = puts.iter().try_for_each(|put| check_write(put.key)) {
-            // Apply will refuse it. It must neither delay the tenant, nor learn whether the
+            // Apply will reject it. It must neither delay the tenant, nor learn whether the
             // tenant's keys exist.
             let fits = puts.iter().all(|put| self.admits(put.key, put.value));
             return if fits { Ok(Verdict::Go(None)) } else { Err(error) };

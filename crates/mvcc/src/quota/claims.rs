@@ -206,7 +206,7 @@ impl Drop for Place {
 #[derive(Debug, Default)]
 pub struct Doubts {
     unprobed: Vec<Claim>,
-    /// The id of each probe, with the reservations that were added since the probe before.
+    /// The ID of each probe, with the reservations that were added since the probe before.
     probes: Vec<(u64, Vec<Claim>)>,
 }
 
@@ -223,12 +223,12 @@ impl Doubts {
         self.unprobed.is_empty() && self.probes.is_empty()
     }
 
-    /// Notes that a probe is proposed under this id.
+    /// Records that a probe is proposed under this ID.
     pub fn on_probe(&mut self, id: u64) {
         self.probes.push((id, std::mem::take(&mut self.unprobed)));
     }
 
-    /// Notes that the proposal with this id is applied, which may be a probe.
+    /// Records that the proposal with this ID is applied, which may be a probe.
     pub fn on_applied(&mut self, id: u64) {
         let Some(at) = self.probes.iter().position(|(probe, _)| *probe == id) else { return };
         self.probes.drain(..=at);

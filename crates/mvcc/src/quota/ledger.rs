@@ -82,7 +82,8 @@ impl Ledger {
         });
     }
 
-    /// Counts a row that a pass over the stored keys has found. A put may have counted it already.
+    /// Counts a record that a pass over the stored keys has found. A put may have counted it
+    /// already.
     pub(super) fn count_stored(&mut self, key: &[u8], size: u32, rev: Rev) {
         let mut replaced = Some(rev);
         if known_bug!("quota-counts-key-twice") {
@@ -104,7 +105,7 @@ impl Ledger {
         }
     }
 
-    /// Removes the row `replaced`, and lets `add` change the key's account.
+    /// Removes the record `replaced`, and lets `add` change the key's account.
     pub(super) fn book(
         &mut self,
         key: &[u8],
@@ -124,7 +125,7 @@ impl Ledger {
             && !is_removed
             && !is_parent
         {
-            // The row may be from a time when there were too many children.
+            // The record may be from a time when there were too many children.
             self.remove_from_parent(key, rev);
         }
     }
@@ -188,7 +189,7 @@ impl Ledger {
         Some(self.tenants.insert(child))
     }
 
-    /// Counts a request that is refused because of this key, and returns its error.
+    /// Counts a request that is rejected because of this key, and returns its error.
     pub(super) fn refuse(&mut self, key: &[u8]) -> api::Error {
         if let Some(account) = self.tenants.get_mut(key).or_else(|| self.parents.get_mut(key)) {
             account.usage.refused += 1;

@@ -46,7 +46,7 @@ pub(super) struct Scope {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules(Arc<BTreeMap<Scope, Limits>>);
 
-/// Why rules are refused.
+/// Why rules are rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RulesError {
     /// A word of a rule is wrong.

@@ -143,7 +143,7 @@ impl Store {
 
     /// Continues from the checkpoint of the member's last run, once the quotas are set. The writes
     /// since then count as if they had been made when the checkpoint was saved. Returns false if
-    /// the checkpoint is needed, but damaged.
+    /// the checkpoint is needed, but corrupted.
     pub fn resume_written(&mut self, record: &[u8], now: Duration, unix_time: Duration) -> bool {
         let quotas = &self.reader.shared.quotas;
         if !self.limits_writes() {
@@ -159,8 +159,8 @@ impl Store {
         if !is_recent {
             return true;
         }
-        // After a crash the database may have newer rows than the checkpoint. Reads and the scrub
-        // report damage.
+        // After a crash the database may have newer records than the checkpoint. Reads and the
+        // scrub report corruption.
         let from = Rev::first_of(revision.saturating_add(1)).to_key();
         let _ = self.reader.backend.scan(Bucket::Key, &from, b"", 0, |name, row| {
             if let Some((_, false)) = Rev::from_key(name)

@@ -1,5 +1,5 @@
-//! Sorts a batch of rows by key. Comparing whole keys would take most of the startup time, so they
-//! are sorted eight bytes at a time.
+//! Sorts a batch of [`Row`]s by key. Comparing whole keys would take most of the startup time, so
+//! they are sorted by eight-byte digits, most significant first.
 
 use super::run::{Row, Run};
 use crate::index::shared_len;

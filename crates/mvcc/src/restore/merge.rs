@@ -1,8 +1,8 @@
 //! Merges runs with a tree of losers and offset-value coding.
 //!
-//! A key is represented by a code: where it first differs from a smaller key, and its bytes at that place. Codes that refer
-//! to the same smaller key order as their keys do. So most matches compare two numbers, and the time for a row hardly grows
-//! with the number of runs.
+//! A key is represented by a code: where it first differs from a smaller key, and its bytes at that
+//! place. Codes that refer to the same smaller key order as their keys do. So most matches compare
+//! two numbers, and the time for a record hardly grows with the number of runs.
 
 use std::hint::select_unpredictable;
 
@@ -11,17 +11,18 @@ use crate::index::shared_len;
 
 /// Keys are coded in columns of this many bytes.
 const COLUMN_BYTES: usize = 4;
-/// The code of a key that equals the one it refers to, and that of a run without further rows.
+/// The code of a key that equals the one it refers to, and that of a run without further records.
 const SAME: u64 = 0;
 const ENDED: u64 = u64::MAX;
 
-/// The rows of several runs in key order. Rows of the same key come in the order of their runs.
+/// The records of several runs in key order. Records of the same key come in the order of their
+/// runs.
 pub(super) struct Merge {
     runs: Vec<Run>,
     /// The loser of each match, coded against the winner of that match. Node `n` is the parent of `2n` and `2n + 1`, and
     /// run `r` is node `runs.len() + r`.
     losers: Vec<Player>,
-    /// The run with the next row, coded against the previous row.
+    /// The run with the next record, coded against the previous record.
     winner: Player,
 }
 
@@ -40,13 +41,13 @@ impl Merge {
         merge
     }
 
-    /// The next row, with its key.
+    /// The next record, with its key.
     pub(super) fn peek(&self) -> Option<(&[u8], Row)> {
         let run = &self.runs[self.winner.run];
         Some((&run.key, run.row?))
     }
 
-    /// Takes all rows of the next key.
+    /// Takes all records of the next key.
     pub(super) fn take_key(&mut self) -> impl Iterator<Item = Row> {
         let mut is_first = true;
         std::iter::from_fn(move || {

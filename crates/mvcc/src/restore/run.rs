@@ -1,4 +1,4 @@
-//! A run: rows in key order, packed about as tightly as in the index.
+//! A run: records in key order, packed about as tightly as in the index.
 //!
 //! ```text
 //! row   bytes shared with the previous key | length of the rest | the rest | change | origin | lease
@@ -9,7 +9,7 @@ use crate::index::{Change, Origin, shared_len, varint};
 /// A run is stored in blocks of about this size, each of which is freed as soon as it is read.
 const BLOCK_BYTES: usize = 16 << 10;
 
-/// What the index needs of a row, besides its key.
+/// What the index needs of a record, besides its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     pub(super) change: Change,
@@ -33,9 +33,9 @@ impl Row {
     }
 }
 
-/// Sorted rows that are read once.
+/// Sorted records that are read once.
 pub(super) struct Run {
-    /// The current row and its key; `None` before the first row and after the last.
+    /// The current record and its key; `None` before the first record and after the last.
     pub(super) row: Option<Row>,
     pub(super) key: Vec<u8>,
     block: Vec<u8>,
@@ -45,7 +45,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Each item is a key followed by its packed row, and the length of the key.
+    /// Each item is a key followed by its packed record, and the length of the key.
     pub(super) fn new<'a>(sorted: impl Iterator<Item = (&'a [u8], usize)>) -> Self {
         let mut blocks = Vec::new();
         let mut block = Vec::new();
@@ -69,7 +69,8 @@ impl Run {
         Self { row: None, key: Vec::new(), block: Vec::new(), read: 0, later_blocks }
     }
 
-    /// Goes to the next row. Returns how many leading bytes its key shares with the previous one; `None` at the end.
+    /// Goes to the next record. Returns how many leading bytes its key shares with the previous
+    /// one; `None` at the end.
     pub(super) fn advance(&mut self) -> Option<usize> {
         self.row = None;
         while self.read == self.block.len() {

@@ -1,8 +1,9 @@
 //! Syncs unsynced watchers from the store, one pass at a time.
 //!
-//! Most of them do so in a [sweep](super::sweep). Those that a sweep cannot serve wait in the *queue*: watchers whose stream
-//! was full, and those of a row with very many watchers. The queue serves some of them at a time, and returns a watcher to a
-//! sweep when a pass finds no event for it.
+//! Most of them do so in a [sweep](super::sweep). Those that a sweep cannot serve wait in the
+//! *queue*: watchers whose stream was full, and those of a record with very many watchers. The
+//! queue serves some of them at a time, and returns a watcher to a sweep when a pass finds no event
+//! for it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -26,7 +27,8 @@ impl Hub {
     /// says so, and after [`Hub::idle_time`]. Handle new commands and events between the calls.
     ///
     /// # Errors
-    /// If the store is damaged. A watcher that needs the damaged rows has then got [`Kind::Damaged`], and the others go on.
+    /// If the store is corrupted. A watcher that needs the corrupted records has then got
+    /// [`Kind::Damaged`], and the others go on.
     pub fn sync(&mut self, now: Duration, out: &mut Vec<Response>) -> Result<(), Error> {
         self.tick(now, out);
         if self.needs_users() {

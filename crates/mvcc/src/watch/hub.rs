@@ -90,7 +90,7 @@ impl Hub {
         }
     }
 
-    /// Tells apply whether events should carry the previous row.
+    /// Tells apply whether events should carry the previous key-value pair.
     #[must_use]
     pub fn want_prev(&self) -> WantPrev {
         self.want_prev.clone()
@@ -146,7 +146,7 @@ impl Hub {
             Ok((watch_id, keys)) => {
                 self.respond(stream, watch_id, current, Kind::Created, out);
                 let watcher = self.add_watcher(stream, watch_id, keys, current, create);
-                // The permission may have changed since the front door has checked it.
+                // The permission may have changed since the RPC layer has checked it.
                 self.end_unless_permitted(watcher, out);
             }
             Err(refusal) => self.respond(stream, NO_WATCHER, current, Kind::Refused(refusal), out),
@@ -164,7 +164,7 @@ impl Hub {
         stream
     }
 
-    /// Checks a request. Returns the id and the keys of the new watcher, or why it is refused.
+    /// Checks a request. Returns the ID and the keys of the new watcher, or why it is rejected.
     fn check_create(&mut self, stream: StreamKey, create: &Create) -> Result<(i64, Keys), Refusal> {
         if create.start_revision < 0 {
             return Err(Refusal::Compacted);

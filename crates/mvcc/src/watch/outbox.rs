@@ -70,7 +70,7 @@ impl Outbox {
         Self { stream, waiting: VecDeque::new(), sent: 0, sent_bytes: 0, is_ack_urgent: false }
     }
 
-    /// The stream's id at the hub.
+    /// The stream's ID at the hub.
     #[must_use]
     #[inline]
     pub fn stream(&self) -> StreamId {

@@ -1,4 +1,4 @@
-//! One pass over the rows of some revisions, which collects the events of a group of watchers.
+//! One pass over the records of some revisions, which collects the events of a group of watchers.
 
 use std::ops::ControlFlow;
 
@@ -16,15 +16,16 @@ use crate::hash::parse;
 use crate::view::{View, decode};
 use crate::{Error, Event, EventKind, Rev};
 
-/// The number of watchers served in one pass. A revision that was begun is finished unless one row has more watchers.
+/// The number of watchers served in one pass. A revision that was begun is finished unless one
+/// record has more watchers.
 pub(super) const WATCHERS_MAX: usize = 512;
 /// The number of revisions in one response.
 const REVISIONS_MAX: usize = 1000;
-/// The number of rows read in one pass. A revision that was begun is always finished.
+/// The number of records read in one pass. A revision that was begun is always finished.
 pub(super) const ROWS_MAX: usize = 4096;
 /// The number of bytes of events collected in one pass if all of its watchers allow fragments.
 const FRAGMENTED_BYTES_MAX: usize = 16 << 20;
-/// The most bytes that the encoding of an event adds to its rows.
+/// The most bytes that the encoding of an event adds to its records.
 const EVENT_BYTES: usize = 20;
 
 /// What a pass has found.
@@ -37,7 +38,7 @@ pub(super) struct Findings {
     pub(super) events: Vec<Event>,
     /// One for each watcher that has events.
     pub(super) shares: Vec<Share>,
-    /// The watchers of a row of revision `end`, if they are too many for one pass.
+    /// The watchers of a record of revision `end`, if they are too many for one pass.
     pub(super) crowd: Vec<WatcherKey>,
 }
 
@@ -55,7 +56,7 @@ pub(super) struct Pass<'a> {
     view: View<'a>,
     compact: i64,
     group: &'a Group,
-    /// The watchers of the row being read.
+    /// The watchers of the record being read.
     found: Vec<WatcherKey>,
     findings: Findings,
     /// The position of each watcher in [`Findings::shares`].
@@ -93,9 +94,10 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Reads the rows from revision `first` on.
+    /// Reads the records from revision `first` on.
     pub(super) fn walk(mut self, first: i64) -> Result<Findings, Error> {
-        // A scan begins by copying all uncommitted rows of its range, so the range is no longer than a pass can read.
+        // A scan begins by copying all uncommitted records of its range, so the range is no longer
+        // than a pass can read.
         let mut end = (self.hub.revision + 1).min(first.saturating_add(ROWS_MAX as i64));
         let from = Rev::first_of(first).to_key();
         let to = Rev::first_of(end).to_key();
@@ -111,7 +113,7 @@ impl<'a> Pass<'a> {
         looked.map(|()| Findings { end, ..self.findings })
     }
 
-    /// Handles a row. If a limit was reached, the row's revision is left out and returned.
+    /// Handles a record. If a limit was reached, the record's revision is left out and returned.
     fn look(&mut self, key: &[u8], value: &[u8]) -> Result<Option<i64>, Error> {
         let (rev, tombstone) = parse(key)?;
         if rev.main != self.main {
@@ -153,8 +155,8 @@ impl<'a> Pass<'a> {
         Ok(None)
     }
 
-    /// Adds the next event to the shares of those in `found` that want it. Returns whether one of them wants the previous
-    /// row, or `None` if none wants the event.
+    /// Adds the next event to the shares of those in `found` that want it. Returns whether one of
+    /// them wants the previous key-value pair, or `None` if none wants the event.
     fn share_next_event(&mut self, kind: EventKind) -> Option<bool> {
         let Findings { events, shares, .. } = &mut self.findings;
         let mut wants_prev = None;

@@ -12,12 +12,12 @@ use super::stream::StreamKey;
 use super::watcher::{SyncState, Watcher, WatcherKey};
 use super::{Hub, Kind, NO_WATCHER, Options, Response, StreamId};
 
-/// The minimum interval of progress notices; more frequent ones would be too much load.
+/// The minimum interval of progress notifications; more frequent ones would be too much load.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// How long the hub waits for input if nothing is due.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
-/// Progress notices that are due within this time share one wake-up.
+/// Progress notifications that are due within this time share one wake-up.
 const WAIT_MIN: Duration = Duration::from_millis(5);
 
 /// The streams that wait for progress responses.
@@ -26,16 +26,17 @@ pub(super) struct Progress {
     /// Streams with unanswered progress requests. Each event looks at all of them, so a stream with a watcher that is behind
     /// stays out until [`Hub::recall_progress`].
     asking: BTreeSet<StreamKey>,
-    /// When the next progress notices are due, for each stream whose watchers get some.
+    /// When the next progress notifications are due, for each stream whose watchers get some.
     deadlines: BTreeSet<(Duration, StreamKey)>,
-    /// Streams that were created since the last tick, or have got their first watcher with progress notices.
+    /// Streams that were created since the last tick, or have got their first watcher with progress
+    /// notifications.
     unscheduled: BTreeSet<StreamKey>,
     streams_added: u64,
 }
 
 impl Progress {
-    /// The interval for the next new stream. It is up to 10 % longer than the option says, so that not all streams get their
-    /// notices at once.
+    /// The interval for the next new stream. It is up to 10 % longer than the option says, so that
+    /// not all streams get their notifications at once.
     pub(super) fn next_interval(&self, options: &Options) -> Duration {
         let interval = options.progress_notify_interval.max(INTERVAL_MIN);
         let tenth = u64::try_from((interval / 10).as_nanos()).unwrap_or(u64::MAX).max(1);
@@ -56,7 +57,7 @@ impl Progress {
 }
 
 impl Hub {
-    /// Sends the progress notices that are due. [`Hub::sync`] does this, too.
+    /// Sends the progress notifications that are due. [`Hub::sync`] does this, too.
     pub fn tick(&mut self, now: Duration, out: &mut Vec<Response>) {
         self.lanes.end_pauses(now);
         while let Some(stream) = self.progress.unscheduled.pop_first() {
@@ -80,7 +81,7 @@ impl Hub {
         }
     }
 
-    /// Lets a new watcher get progress notices.
+    /// Lets a new watcher get progress notifications.
     pub(super) fn begin_notices(&mut self, key: WatcherKey) {
         let Watcher { stream, watch_id, .. } = self.watchers[key];
         let notified = &mut self.streams[stream].notified;
@@ -90,7 +91,7 @@ impl Hub {
         notified.insert(watch_id, key);
     }
 
-    /// Ends the progress notices of a watcher, if it gets any.
+    /// Ends the progress notifications of a watcher, if it gets any.
     pub(super) fn end_notices(&mut self, key: WatcherKey) {
         let watcher = &self.watchers[key];
         let stream = &mut self.streams[watcher.stream];
@@ -118,7 +119,7 @@ impl Hub {
         next.map_or(WAIT_MAX, |due| due.saturating_sub(now).clamp(WAIT_MIN, WAIT_MAX))
     }
 
-    /// Sends the notices of a stream that are due at a tick.
+    /// Sends the notifications of a stream that are due at a tick.
     fn send_notices(&mut self, stream: StreamKey, out: &mut Vec<Response>) {
         let watchers: Vec<WatcherKey> = self.streams[stream].notified.values().copied().collect();
         for watcher in watchers {
@@ -164,7 +165,8 @@ impl Hub {
     }
 
     /// The watchers of a stream, except those that a compaction has canceled.
-    // DIFF(etcd): there, a watcher that was canceled by a compaction keeps its stream from getting progress responses.
+    // DIFF(etcd): in etcd, a watcher that was canceled by a compaction keeps its stream from
+    // getting progress responses.
     fn active_watchers(&self, stream: StreamKey) -> impl Iterator<Item = &Watcher> {
         let watchers = self.streams[stream].watchers.values();
         let watchers = watchers.map(|watcher| &self.watchers[*watcher]);

@@ -19,9 +19,9 @@ use crate::Event;
 const STREAM_WEIGHT_MAX: usize = 16 << 20;
 /// A response weighs as much as its size, but at most this.
 const RESPONSE_WEIGHT_MAX: usize = 64 << 10;
-/// The memory of a response in the queues of the hub and of the front door, which grow by doubling.
+/// The memory of a response in the queues of the hub and of the RPC layer, which grow by doubling.
 const RESPONSE_BYTES: usize = 192;
-/// The memory of a slice of events and of an event, besides the rows.
+/// The memory of a slice of events and of an event, besides the records.
 const SLICE_BYTES: usize = 160;
 const EVENT_BYTES: usize = size_of::<Event>() + 64;
 /// A stream may hold this many times what is free. So a stream that never reads again leaves memory
@@ -98,7 +98,8 @@ impl Reserve {
         wanted.min(self.free().max(options.response_bytes_max / CROWDED_DIVISOR))
     }
 
-    /// Whether a stream with these loans and so many watchers could still borrow if it had `factor` times as much.
+    /// Whether a stream with these loans and this many watchers could still borrow if it had
+    /// `factor` times as much.
     pub(super) fn has_capacity(&self, loans: &Loans, watchers: usize, factor: usize) -> bool {
         let of_watchers = watchers.saturating_mul(RESPONSE_WEIGHT_MAX);
         loans.bytes.saturating_mul(factor) < self.free().saturating_mul(SHARE_FACTOR)

@@ -15,7 +15,7 @@ pub(super) struct Stream {
     pub(super) id: StreamId,
     /// The watchers by their `watch_id`.
     pub(super) watchers: BTreeMap<i64, WatcherKey>,
-    /// Those of them that get progress notices.
+    /// Those of them that get progress notifications.
     pub(super) notified: BTreeMap<i64, WatcherKey>,
     /// How many of them are synced, and how many a compaction has canceled.
     pub(super) synced: usize,
@@ -33,12 +33,13 @@ pub(super) struct Stream {
     pub(super) progress_requests: u32,
     /// The lowest revision that may answer the pending progress requests.
     pub(super) progress_revision: i64,
-    /// The interval of progress notices, and when the next ones are due. That time may be past while no watcher gets them.
+    /// The interval of progress notifications, and when the next ones are due. That time may be
+    /// past while no watcher gets them.
     pub(super) progress_interval: Duration,
     pub(super) progress_deadline: Option<Duration>,
 }
 
-/// The responses to a stream that the front door has not acknowledged.
+/// The responses to a stream that the RPC layer has not acknowledged.
 #[derive(Debug, Default)]
 struct Unacknowledged {
     /// The number of events of each response, and their size in bytes, oldest first.
@@ -82,7 +83,7 @@ impl Stream {
         self.synced + self.compacted == self.watchers.len()
     }
 
-    /// Chooses an id for a new watcher.
+    /// Chooses an ID for a new watcher.
     pub(super) fn take_watch_id(&mut self) -> i64 {
         while self.watchers.contains_key(&self.next_watch_id) {
             self.next_watch_id = self.next_watch_id.wrapping_add(1);
@@ -92,7 +93,8 @@ impl Stream {
         watch_id
     }
 
-    /// The first time after `now` at which progress notices are due. The intervals count from the stream's beginning.
+    /// The first time after `now` at which progress notifications are due. The intervals count from
+    /// the stream's beginning.
     pub(super) fn next_deadline(&self, now: Duration) -> Duration {
         let last = self.progress_deadline.unwrap_or(now);
         let Some(late) = now.checked_sub(last) else { return last };

@@ -1,15 +1,17 @@
 //! Shared scans (*sweeps*), which sync any number of unsynced watchers with a single read of the
 //! backend.
 //!
-//! A sweep reads from the lowest revision that one of its watchers lacks up to the hub's, in as many passes as that takes. It
-//! looks each row up among its watchers, so those without events cost nothing on the way. A watcher joins the sweep that is
-//! under way if that has not passed its revision, and otherwise waits for the next one.
+//! A sweep reads from the lowest revision that one of its watchers lacks up to the hub's, in as
+//! many passes as that takes. It looks each record up among its watchers, so those without events
+//! cost nothing on the way. A watcher joins the sweep that is in progress if that has not passed
+//! its revision, and otherwise waits for the next one.
 //!
 //! Watchers are sorted into *lanes* by how far they are behind, and each lane has its own sweeps. So a watcher waits only for
 //! those that are about as far behind as itself.
 //!
-//! After a reconnect, a client creates its watchers one after the other. So that the rows are not read again for each few of
-//! them, new watchers wait for a *pause* after a sweep that has read many rows without an event.
+//! After a reconnect, a client creates its watchers one after the other. So that the records are
+//! not read again for each few of them, new watchers wait for a *pause* after a sweep that has read
+//! many records without an event.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,9 +28,9 @@ pub(super) const NEAR_REVISIONS: i64 = 256;
 /// Each further lane reaches this many times as far, and the last one has no limit.
 const LANE_FACTOR: i64 = 16;
 
-/// The pause for each row without an event, which is many times as long as reading it takes.
+/// The pause for each record without an event, which is many times as long as reading it takes.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(4);
-/// A sweep with fewer such rows is followed by no pause.
+/// A sweep with fewer such records is followed by no pause.
 const PAUSE_ROWS_MIN: usize = 1024;
 /// The longest pause. In etcd, every watcher that is behind may wait this long.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -42,11 +44,11 @@ pub(super) struct Lanes {
 
 #[derive(Debug, Default)]
 struct Lane {
-    /// The sweep that is under way, if it has watchers, and the next one.
+    /// The sweep that is in progress, if it has watchers, and the next one.
     sweeps: [Sweep; 2],
     /// The position of the former in `sweeps`.
     current: u8,
-    /// The rows without an event that the latest sweep has read.
+    /// The records without an event that the latest sweep has read.
     unwanted_rows: usize,
     pause_end: Option<Duration>,
     /// Whether the next sweep has a watcher that is not new, and therefore does not wait for the end of the pause.
@@ -99,7 +101,7 @@ impl Lane {
             || self.has_next() && (self.is_urgent || self.pause_end.is_none())
     }
 
-    /// Begins the next sweep unless one is under way.
+    /// Begins the next sweep unless one is in progress.
     fn begin(&mut self, end: i64) {
         if self.current().watchers.is_empty() {
             self.current = 1 - self.current;

@@ -13,7 +13,8 @@ use crate::Reader;
 const RESUMED_MAX: usize = 128;
 
 impl Hub {
-    /// Handles a gap up to the store's current revision, or up to a deletion under way, whose events are still to come.
+    /// Handles a gap up to the store's current revision, or up to a deletion in progress, whose
+    /// events are still to come.
     pub fn skip_to_store(&mut self) {
         self.handle_gap(self.reader.written_revision());
     }

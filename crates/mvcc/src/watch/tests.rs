@@ -17,7 +17,7 @@ use crate::Store;
 /// The work that the hub has done.
 #[derive(Debug, Default)]
 pub(super) struct Steps {
-    /// The rows that it has read.
+    /// The records that it has read.
     pub(super) rows: usize,
     /// How often it has tried to answer the progress requests of a stream.
     pub(super) streams: usize,
@@ -37,7 +37,7 @@ struct World {
     hub: Hub,
     now: Duration,
     out: Vec<Response>,
-    /// The revisions of the events that each watcher has received, by its id.
+    /// The revisions of the events that each watcher has received, by its ID.
     heard: BTreeMap<i64, Vec<i64>>,
     /// The watchers that a compaction has canceled.
     compacted: Vec<i64>,
@@ -81,7 +81,7 @@ impl World {
         self.hub.command(command, &mut self.out);
     }
 
-    /// Watches a prefix. The ids begin at 1.
+    /// Watches a prefix. The IDs begin at 1.
     fn watch(&mut self, stream: u64, id: usize, prefix: &str, start_revision: i64) {
         self.command(Command::Create(Create {
             stream,
@@ -280,10 +280,11 @@ fn progress_requests_that_wait_for_watchers_cost_events_nothing_and_share_an_ans
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Puts so many keys from the first on, with values of this size.
+    /// Puts this many keys from the first on, with values of this size.
     Put(usize, usize, usize),
     PutOthers(usize),
-    /// Creates so many watchers, all of one key or each of its own, at this percentage of the history.
+    /// Creates this many watchers, all of one key or each of its own, at this percentage of the
+    /// history.
     Watch(usize, bool, i64),
     Cancel(usize),
     Sync(usize),

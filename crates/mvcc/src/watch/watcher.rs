@@ -13,7 +13,7 @@ pub(super) type WatcherKey = usize;
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) stream: StreamKey,
-    /// The id that the client knows, unique on the stream.
+    /// The ID that the client knows, unique on the stream.
     pub(super) watch_id: i64,
     pub(super) keys: Keys,
     pub(super) user: Option<Arc<str>>,
@@ -24,7 +24,8 @@ pub(super) struct Watcher {
     pub(super) no_delete: bool,
     pub(super) prev_kv: bool,
     pub(super) fragment: bool,
-    /// Whether it has received events since the last tick of its stream. It then gets no progress notice at the next one.
+    /// Whether it has received events since the last tick of its stream. It then gets no progress
+    /// notification at the next one.
     pub(super) has_had_events: bool,
     pub(super) state: SyncState,
 }
@@ -39,7 +40,7 @@ pub(super) enum SyncState {
     /// Behind, in the queue.
     Queued,
     Stalled,
-    /// Canceled by a compaction. Its id stays in use, as in etcd.
+    /// Canceled by a compaction. Its ID stays in use, as in etcd.
     Compacted,
 }
 

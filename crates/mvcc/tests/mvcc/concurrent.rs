@@ -48,7 +48,7 @@ fn readers_see_whole_transactions() {
     assert!(reads >= READERS, "each reader has read");
 }
 
-/// A reader that is slow to take a row does not hold up transactions.
+/// A reader that is slow to take a record does not hold up transactions.
 #[test]
 fn transactions_do_not_wait_for_readers() {
     let mut member = Member::open(MemDisk::new());

@@ -1,4 +1,4 @@
-//! Restoring the store refuses rows that no writer produces.
+//! Restoring the store rejects records that no writer produces.
 
 use std::path::Path;
 
@@ -64,7 +64,7 @@ fn the_first_commit_does_not_read_again_what_the_start_has_read() {
     member.commit();
 }
 
-/// Extreme numbers in a row are accepted, and the store does not overflow when it continues from
+/// Extreme numbers in a record are accepted, and the store does not overflow when it continues from
 /// them.
 #[test]
 fn extreme_numbers_in_rows_are_accepted() {

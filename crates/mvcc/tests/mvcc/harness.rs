@@ -1,4 +1,4 @@
-//! A store with its backend, and functions that show rows and events as text.
+//! A store with its backend, and functions that show records and events as text.
 
 use std::path::Path;
 

@@ -8,7 +8,8 @@ use rustix::mm::{MprotectFlags, mprotect};
 
 use crate::harness::Member;
 
-/// Makes the pages of a mapped row unreadable, except for those at its ends. Reading one then kills the test.
+/// Makes the pages of a mapped record unreadable, except for those at its ends. Reading one then
+/// kills the test.
 #[expect(unsafe_code, reason = "only the processor can tell which pages of a map are read")]
 fn forbid_inside(row: &[u8]) {
     let page = rustix::param::page_size();
@@ -87,7 +88,8 @@ fn a_large_index_is_freed_before_its_successor_is_built_and_gives_no_wrong_answe
     assert_eq!(large.leases.len(), 2100);
 }
 
-/// A commit holds the pages from which it removes rows in memory, with the rows that stay on them.
+/// A commit holds the pages from which it removes records in memory, with the records that stay on
+/// them.
 #[test]
 fn a_compaction_commits_few_large_rows_at_a_time() {
     const VALUE_BYTES: usize = 256 << 10;
@@ -119,7 +121,7 @@ fn a_compaction_commits_few_large_rows_at_a_time() {
         member.backend.handle_committed(done);
         committing = member.backend.freeze();
     }
-    // The last value of `replaced` stays, and one row marks the compaction as finished.
+    // The last value of `replaced` stays, and one record marks the compaction as finished.
     assert_eq!(removed, KEPT);
 }
 

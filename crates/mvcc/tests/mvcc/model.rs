@@ -20,7 +20,7 @@ pub(crate) struct Row {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
-    /// All rows ever written; none are removed.
+    /// All records ever written; none are removed.
     pub(crate) rows: Vec<Row>,
     pub(crate) current: i64,
     pub(crate) compact: i64,
@@ -63,7 +63,7 @@ impl Model {
         Self { rows: Vec::new(), current: 1, compact: -1 }
     }
 
-    /// The newest row of each key up to `at`, including tombstones.
+    /// The newest record of each key up to `at`, including tombstones.
     pub(crate) fn newest(&self, at: i64) -> BTreeMap<&[u8], &Row> {
         let rows = self.rows.iter().filter(|row| row.rev.main <= at);
         rows.map(|row| (row.key.as_slice(), row)).collect()
@@ -91,7 +91,7 @@ impl Model {
         self.rows.push(row);
     }
 
-    /// Returns the rows that were deleted.
+    /// Returns the records that were deleted.
     pub(crate) fn delete(&mut self, mut rev: Rev, key: &[u8], range_end: &[u8]) -> Vec<Row> {
         let living = self.living(i64::MAX);
         let living = living.values().filter(|row| contains(key, range_end, &row.key));
@@ -105,7 +105,8 @@ impl Model {
         gone
     }
 
-    /// The count, whether there are more rows, and the rows; `None` if the revision cannot be read.
+    /// The count, whether there are more records, and the records; `None` if the revision cannot be
+    /// read.
     pub(crate) fn range(&self, args: &RangeArgs<'_>) -> Option<(i64, bool, Vec<Vec<u8>>)> {
         let at = if args.revision > 0 { args.revision } else { self.current };
         if at > self.current || at < self.compact {
@@ -142,7 +143,7 @@ impl Model {
             SortTarget::Mod => a.rev.main.cmp(&b.rev.main),
             SortTarget::Value => a.value.cmp(&b.value),
         };
-        // Rows that compare equal stay in key order in both directions.
+        // Records that compare equal stay in key order in both directions.
         match args.sort_order {
             SortOrder::Descend => rows.sort_by(|a, b| compare(b, a)),
             SortOrder::None | SortOrder::Ascend => rows.sort_by(compare),
@@ -167,7 +168,7 @@ impl Model {
     }
 
     /// HashKV at `at` on a member that was compacted to `compact`. If `keep` is empty, the hash
-    /// covers the rows that remain after the compaction.
+    /// covers the records that remain after the compaction.
     pub(crate) fn hash(&self, at: i64, compact: i64, keep: &BTreeSet<Rev>) -> u32 {
         let mut bytes = b"key".to_vec();
         let there = self.kept(compact);

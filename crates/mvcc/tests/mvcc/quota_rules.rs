@@ -1,4 +1,5 @@
-//! The text of quotas by prefix: a rule means what was typed, or is refused with the cause. A likely typo gets a warning.
+//! Parsing of prefix quotas: a rule means what was typed, or is rejected with the cause. A likely
+//! typo gets a warning.
 
 use api::range::show_prefix;
 use mvcc::quota::{Rules, RulesError};
@@ -6,7 +7,7 @@ use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, proptest};
 use proptest::sample::{Index, select};
 
-/// Texts, and the rules that they mean in their plain form, in the order of the prefixes.
+/// Inputs, and the rules that they mean in their canonical form, in the order of the prefixes.
 const MEANINGS: &[(&str, &[&str])] = &[
     ("", &[]),
     (" , \n", &[]),
@@ -51,7 +52,7 @@ const PREFIXES: &str = "user: app:user: /app:user: app:/a/ s3://b/ /a:b/ /ip/::1
     /keys=1/ /YQ== {user}:a /a[0]/ /a$b/ /a%20b/ /a/_ /a/. /a-* ./a/ _/ @a/ prefix/ keys \
     :app /a/:8080/ /a/:b:c/ /a/%2F/ /a/%C3%A9/";
 
-/// Causes, and the texts that are refused for them.
+/// Causes, and the inputs that are rejected for them.
 const REFUSALS: &[(&str, &[&str])] = &[
     (
         "comma in a number",
@@ -126,7 +127,7 @@ const REFUSALS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Causes, and the texts that are accepted with a warning about them.
+/// Causes, and the inputs that are accepted with a warning about them.
 const WARNINGS: &[(&str, &[&str])] = &[
     ("ends at its first comma", &["#/a/ keys=1,#/b/ keys=2,/c/ keys=3", "# jobs,/a/ keys=1"]),
     (
@@ -207,7 +208,7 @@ const WARNINGS: &[(&str, &[&str])] = &[
     ("a pattern", &["/a/.* keys=1", "/a/% keys=1", "/a/# keys=1", "/a/... keys=1"]),
 ];
 
-/// Reads a text as the server reads its flag.
+/// Parses a string as the server parses its flag.
 fn read(text: &str) -> Result<Rules, RulesError> {
     Rules::check_list(text)?;
     Rules::parse(&text.split(',').collect::<Vec<_>>())
@@ -234,7 +235,8 @@ fn each_spelling_means_what_was_typed() {
         assert_eq!(meaning(&rule), Ok(checksum(&[&rule])), "{rule}");
         assert!(Rules::warnings(&rule).is_empty(), "{rule}");
     }
-    // A program that embeds a member gives each rule on its own, so a comma separates nothing there.
+    // An application that embeds a member gives each rule on its own, so a comma separates nothing
+    // there.
     let rules = Rules::parse(&["/a,b/ keys=1"]).expect("a rule");
     assert_eq!(rules.checksum(), checksum(&[r"/a\x2cb/ keys=1"]));
 }

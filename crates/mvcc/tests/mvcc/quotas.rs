@@ -1,4 +1,4 @@
-//! Quotas by prefix, and the census of what fills the store.
+//! Prefix quotas, and the prefix scan.
 
 mod admission;
 mod tenants;
@@ -210,7 +210,8 @@ fn written_bytes_count_once_after_a_restart_whatever_the_file_has() {
     let written = |member: &Member| -> u64 {
         member.store.reader().quotas().expect("quotas").usages.iter().map(|it| it.written).sum()
     };
-    // Of three puts, the file has the first `committed`, and the record the first `saved`. The log has all.
+    // Of three puts, the file has the first `committed`, and the checkpoint the first `saved`. The
+    // WAL has all.
     for (committed, saved) in [(3, 3), (3, 1), (1, 3), (1, 2), (2, 1)] {
         let mut before = with_rules(text);
         let mut record = Vec::new();

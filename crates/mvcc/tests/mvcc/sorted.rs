@@ -19,7 +19,7 @@ fn value(seed: usize) -> Vec<u8> {
     [start[seed % 5], &vec![(seed % 7) as u8; seed % 3]].concat()
 }
 
-/// Runs a transaction, and gives its rows to the model.
+/// Runs a transaction, and gives its records to the model.
 fn write(member: &mut Member, model: &mut Model, change: impl FnOnce(&mut WriteTxn<'_>)) {
     let mut txn = member.store.begin(&mut member.backend, false);
     change(&mut txn);

@@ -241,7 +241,7 @@ impl Pair {
         }
     }
 
-    /// Checks the rows in the backend after a compaction.
+    /// Checks the records in the backend after a compaction.
     fn check_rows(&self, revision: i64, kept: &std::collections::BTreeSet<Rev>) {
         let mut rows = Vec::new();
         let reader = self.member.backend.reader();
@@ -293,7 +293,7 @@ impl Pair {
         self.chunks(&args);
     }
 
-    /// A stream of chunks must return the same rows as a single range.
+    /// A stream of chunks must return the same records as a single range.
     fn chunks(&self, args: &RangeArgs<'_>) {
         let whole = RangeArgs {
             key: args.key,

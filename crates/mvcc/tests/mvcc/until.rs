@@ -6,7 +6,7 @@ use platform::MemDisk;
 use crate::harness::Member;
 
 const KEYS: usize = 10_000;
-/// The number of rows that are read between two checks of the flag.
+/// The number of records that are read between two checks of the flag.
 const AT_ONCE: usize = 256;
 
 fn member() -> Member {

@@ -187,7 +187,7 @@ impl World {
         let mut txn = self.member.store.begin(&mut self.member.backend, want_prev);
         let mut sub = 0;
         for (number, key) in keys.iter().enumerate() {
-            // Requests that put a key twice are refused before they get here.
+            // Requests that put a key twice are rejected before they get here.
             if keys[..number].contains(key) {
                 continue;
             }

@@ -275,7 +275,7 @@ fn a_watcher_ends_however_its_user_loses_the_permission() {
         world.change_users(change);
         world.pass_users();
         world.put("a", &[1]);
-        // The front door has checked this request before the change.
+        // The RPC layer has checked this request before the change.
         world.watch(Create { start_revision: 2, ..of_user(4, "ann") });
         let responses = world.read_all();
         let seen = [1, 2, 3, 4].map(|stream| revisions_of(&responses, stream));

@@ -1,4 +1,5 @@
-//! The content of a file of a [`MemDisk`](super::MemDisk): its bytes, the changes since the last sync, and memory maps.
+//! The content of a file of a [`MemDisk`](super::MemDisk): its bytes, the changes since the last
+//! fsync, and memory maps.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,7 +22,7 @@ pub(super) struct Content {
     /// The bytes after the file has been mapped, and their length.
     region: Option<(Arc<Region>, usize)>,
     pub(super) durable: Arc<Vec<u8>>,
-    /// The changes since the last sync, oldest first, with the numbers of their operations.
+    /// The changes since the last fsync, oldest first, with the numbers of their operations.
     pub(super) changes: Vec<(u64, Change)>,
     pub(super) locked: bool,
     /// How many open files have released the lock with [`File::unlock`] and are still being read.

@@ -126,7 +126,7 @@ impl Moment {
         self.operations
     }
 
-    /// The operations that were not synced, in their order.
+    /// The operations that were not fsynced, in their order.
     #[must_use]
     pub fn unsynced(&self) -> Vec<Unsynced> {
         let names = self.name_changes.iter();

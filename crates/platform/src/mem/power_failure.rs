@@ -75,7 +75,7 @@ impl LossCounter {
 
 impl MemDisk {
     /// Returns the disk as it is after a power failure that only durable data survives: file
-    /// contents as of their last sync, names as of the last sync of their directory.
+    /// contents as of their last fsync, names as of the last fsync of their directory.
     #[must_use]
     pub fn crashed(&self) -> Self {
         self.crashed_with(Survival::Nothing, |_| 0)

@@ -55,8 +55,8 @@ fn available_bytes(text: &str) -> Option<u64> {
     field(text, "MemAvailable:")?.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// See [`Map::uncached`](crate::Map::uncached). The range must lie inside the map. If the call is refused, or the process may
-/// not write the file, everything counts as cached.
+/// See [`Map::uncached`](crate::Map::uncached). The range must lie inside the map. If the call is
+/// rejected, or the process may not write the file, everything counts as cached.
 pub(super) fn uncached(map: &MmapRaw, range: Range<usize>) -> Vec<Range<u64>> {
     let page = page_size();
     let mut ranges = Vec::<Range<u64>>::new();

@@ -7,7 +7,7 @@ use super::OsFile;
 
 impl OsFile {
     /// Whether the file is unlinked, and is neither open nor mapped anywhere else, in any process.
-    /// `false` where the system or the file system does not tell.
+    /// `false` where the system or the file system does not report it.
     pub fn is_last_reference(&self) -> io::Result<bool> {
         #[cfg(target_os = "linux")]
         if crate::is_linux() {

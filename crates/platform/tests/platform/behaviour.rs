@@ -1,4 +1,4 @@
-//! Both disks behave alike, and a crash of the one in memory loses what was not synced.
+//! Both disks behave alike, and a crash of the one in memory loses what was not fsynced.
 #![expect(deprecated, reason = "`Map::slice` must keep working")]
 
 use std::io::{self, ErrorKind};

@@ -13,7 +13,8 @@ use platform::{CachedRead, Disk, File, Map, Open, OsDisk, OsFile, WriteBehind};
 const MIB: u64 = 1 << 20;
 const LEN: u64 = 16 * MIB;
 
-/// A synced file without a name. `None` where no cache can be told apart from the disk, as on a file system in memory.
+/// An unlinked, fsynced file. `None` where no cache can be told apart from the disk, as on a file
+/// system in memory.
 fn write(name: &str, mut behind: WriteBehind) -> Option<OsFile> {
     let path =
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
@@ -112,7 +113,8 @@ fn appends_leave_the_bytes_and_the_length_that_writes_leave() {
     }
 }
 
-/// Gives this thread a filter of system calls that allows all of them. From inside, it looks like one that kills.
+/// Gives this thread a seccomp filter that allows every system call. From inside, it looks like one
+/// that kills.
 fn install_filter() -> std::io::Result<()> {
     let code = libc::BPF_RET as u16;
     let mut allow = libc::sock_filter { code, jt: 0, jf: 0, k: libc::SECCOMP_RET_ALLOW };

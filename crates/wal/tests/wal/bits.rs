@@ -1,5 +1,5 @@
-//! Flips each bit in the frames and heads of records. The checksum covers only the data of a record, so a changed type or
-//! length must be detected in other ways.
+//! Flips each bit in the frames and headers of records. The checksum covers only the data of a
+//! record, so a changed type or length must be detected in other ways.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::support::{
 };
 
 const SEGMENT_BYTES: u64 = 640;
-/// Member ids are hashes; a small number could be mistaken for a term.
+/// Member IDs are hashes; a small number could be mistaken for a term.
 const ID: u64 = 0x8e9e_05c5_2164_694d;
 
 enum Step {
@@ -21,8 +21,9 @@ enum Step {
     Snapshot(SnapshotRecord),
 }
 
-/// The writes of a member: founders, an election, entries with and without data, a snapshot, and a term in which it has not
-/// voted. Each kind of record is the last one of some prefix of these steps.
+/// The writes of a member: the initial members, an election, entries with and without data, a
+/// snapshot, and a term in which it has not voted. Each kind of record is the last one of some
+/// prefix of these steps.
 fn history() -> Vec<Step> {
     let founder = |index| Entry { entry_type: EntryType::ConfChange, ..entry(1, index, "founder") };
     vec![
@@ -53,7 +54,7 @@ fn written(steps: &[Step]) -> Vec<(PathBuf, Vec<u8>)> {
     files(&disk)
 }
 
-/// Returns the positions of the records' frames and heads, without the data.
+/// Returns the positions of the records' frames and headers, without the data.
 fn heads(segment: &[u8]) -> Vec<Range<usize>> {
     let mut heads = Vec::new();
     let mut at = 0;
@@ -70,7 +71,7 @@ fn heads(segment: &[u8]) -> Vec<Range<usize>> {
     heads
 }
 
-/// Returns everything that a start reads from a log, and checks that the log can then be continued.
+/// Returns everything that startup reads from a WAL, and checks that the WAL can then be continued.
 fn read(disk: &MemDisk, from: &SnapshotRecord) -> Result<(Replay, Vec<SnapshotRecord>), String> {
     let snapshots = wal::valid_snapshots(disk, dir()).map_err(|err| err.to_string())?;
     let seen = wal::open_for_read(disk, dir(), from).map_err(|err| err.to_string())?;
@@ -128,7 +129,7 @@ fn a_changed_bit_in_a_head_is_noticed_or_has_no_effect() {
     assert!(silent.is_empty(), "{} of {looked}:\n{}", silent.len(), silent.join("\n"));
 }
 
-/// The types of the first two records are changed, which leaves a segment without its head.
+/// The types of the first two records are changed, which leaves a segment without its header.
 #[test]
 fn a_segment_begins_with_its_head() {
     let files = written(&history()[..1]);

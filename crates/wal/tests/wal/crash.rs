@@ -66,7 +66,8 @@ fn entries(saves: &[Save]) -> Vec<Entry> {
     saves.iter().flat_map(|save| save.entries.iter().cloned()).collect()
 }
 
-/// Checks that the log holds all entries of `synced`, followed by none, some or all of those of `rest`, in order.
+/// Checks that the WAL holds all entries of `synced`, followed by none, some or all of those of
+/// `rest`, in order.
 fn check(found: &[Entry], synced: &[Save], rest: &[Save]) -> Result<(), String> {
     let must = entries(synced);
     let may = entries(&[synced, rest].concat());
@@ -79,7 +80,7 @@ fn check(found: &[Entry], synced: &[Save], rest: &[Save]) -> Result<(), String> 
     Ok(())
 }
 
-/// Checks that an opened log can be appended to and read again.
+/// Checks that an opened WAL can be appended to and read again.
 fn check_goes_on(disk: &MemDisk, options: Options) -> Result<(), String> {
     let from = wal::SnapshotRecord::default();
     let open = || Wal::open(disk.clone(), dir(), &from, options).map_err(|err| err.to_string());
@@ -107,7 +108,7 @@ fn run(disk: &MemDisk, saves: &[Save], options: Options, prepares: bool) -> usiz
     saves.len()
 }
 
-/// The power fails before each disk operation in turn, from the creation of the log until it has
+/// The power fails before each disk operation in turn, from the creation of the WAL until it has
 /// several segments. Acknowledged entries survive.
 #[test]
 fn power_fails_at_every_operation() {
@@ -134,8 +135,9 @@ fn power_fails_at_every_operation() {
     }
 }
 
-/// A process is killed at any disk operation, so that its last writes are only in the system's cache; the next process reads
-/// them, and then the power fails. Everything that the second process has read must survive.
+/// A process is killed at any disk operation, so that its last writes are only in the page cache;
+/// the next process reads them, and then the power fails. Everything that the second process has
+/// read must survive.
 #[test]
 fn what_a_restart_has_read_survives_a_power_failure() {
     let saves = single_saves(12);
@@ -185,7 +187,7 @@ fn reopen(files: &[(PathBuf, Vec<u8>)], tail: Vec<u8>) -> (MemDisk, Result<wal::
     (disk, result)
 }
 
-/// The file is cut at each byte of the last save (etcd issue 15068).
+/// The file is truncated at each byte of the last save (etcd issue 15068).
 #[test]
 fn the_file_is_cut_at_every_byte() {
     let synced = [Save { state: state(1, 1, 0), entries: vec![entry(1, 1, vec![7; 300])] }];
@@ -223,7 +225,8 @@ fn a_torn_write_is_repaired_on_a_disk_without_room_for_a_copy() {
     assert!(disk.used() < files[0].1.len() as u64, "a part of the copy has stayed");
 }
 
-/// The head of a segment is synced before the segment has its name, so a cut there is damage.
+/// The header of a segment is fsynced before the segment is renamed into place, so truncation there
+/// is corruption.
 #[test]
 fn a_cut_head_is_refused() {
     let disk = disk();
@@ -236,7 +239,7 @@ fn a_cut_head_is_refused() {
     }
 }
 
-/// A cut in a segment other than the last one is damage, not a torn tail.
+/// Truncation of a segment other than the last one is corruption, not a torn tail.
 #[test]
 fn damage_of_an_older_segment() {
     let disk = disk();
@@ -273,7 +276,7 @@ proptest! {
         prop_assert_eq!(check_goes_on(&disk, options(64 << 10)), Ok(()));
     }
 
-    /// A flipped bit anywhere in the log is either detected or has no effect.
+    /// A flipped bit anywhere in the WAL is either detected or has no effect.
     #[test]
     fn a_changed_bit(saves in saves(8), at in any::<prop::sample::Index>(), bit in 0_u32..8) {
         let disk = disk();
@@ -293,8 +296,8 @@ proptest! {
         }
     }
 
-    /// A sector in the middle becomes zero. The later saves prove that it had been synced, so the
-    /// log is refused.
+    /// A sector in the middle becomes zero. The later saves prove that it had been fsynced, so the
+    /// WAL is rejected.
     #[test]
     fn a_lost_sector(saves in saves(8), at in any::<prop::sample::Index>()) {
         let disk = disk();
@@ -366,7 +369,7 @@ fn declared_lengths() {
     }
 }
 
-/// A torn record whose value contains a valid log is not mistaken for damage.
+/// A torn record whose value contains a valid WAL is not mistaken for corruption.
 #[test]
 fn a_log_within_a_value() {
     let inner = disk();
@@ -396,7 +399,7 @@ fn truncated_records_do_not_reappear_after_new_writes() {
     disk.record();
     wal.save(&state(1, 1, 1), &[entry(1, 2, vec![7; 900])], true).expect("saved");
     drop(wal);
-    // That write was never synced, and only its last sector has reached the disk.
+    // That write was never fsynced, and only its last sector has reached the disk.
     let moments = disk.recorded();
     let written = moments.iter().find(|moment| moment.unsynced().iter().any(|one| one.sectors > 1));
     let written = written.expect("a write of some sectors");

@@ -105,7 +105,7 @@ fn a_new_log() {
     assert_eq!(shape[0][2], (5, vec![0x08, 0, 0x10, 0]));
     assert_eq!(shape[0].len(), 3);
 
-    // Both ids are proto2 fields that are always written, even if zero.
+    // Both IDs are proto2 fields that are always written, even if zero.
     let mut rest = metadata.as_mut_slice() as &[u8];
     assert_eq!(varint(&mut rest), 1 << 3);
     assert_eq!(varint(&mut rest), METADATA.node_id);
@@ -186,7 +186,7 @@ fn heads_of_later_segments() {
     assert_eq!(open(&disk, 4096).expect("opened").1.entries.len(), 20);
 }
 
-/// A log whose records were written by another protobuf library: unknown fields, fields in another
+/// A WAL whose records were written by another protobuf library: unknown fields, fields in another
 /// order, a packed list of voters.
 #[test]
 fn foreign_encodings() {

@@ -1,4 +1,4 @@
-//! Saving, reopening and purging a log, and the errors that it reports.
+//! Saving, reopening and purging a WAL, and the errors that it reports.
 
 use std::path::Path;
 
@@ -71,10 +71,10 @@ fn replaced_entries_do_not_reappear_after_a_snapshot() {
     assert_eq!(reopened(&[(2, 3), (2, 4)], (2, 4), &[]), "2 1 4; ");
     assert_eq!(reopened(&[(2, 3), (2, 4)], (2, 4), &[(2, 5)]), "2 1 4; 2/5:0");
     assert_eq!(reopened(&[(2, 3), (2, 4), (2, 5)], (2, 4), &[]), "2 1 4; 2/5:0");
-    // The snapshot of a leader replaces a log that has another term at its index.
+    // The snapshot of a leader replaces a Raft log that has another term at its index.
     assert_eq!(reopened(&[], (2, 6), &[]), "2 1 6; ");
     assert_eq!(reopened(&[], (2, 6), &[(2, 7)]), "2 1 6; 2/7:0");
-    // The snapshot was taken of the same log: the entries after it stay.
+    // The snapshot was taken of the same Raft log: the entries after it stay.
     assert_eq!(reopened(&[], (1, 6), &[]), "2 1 6; 1/7:0 1/8:0 1/9:0");
     assert_eq!(reopened(&[], (1, 6), &[(2, 8)]), "2 1 6; 1/7:0 2/8:0");
 }
@@ -123,7 +123,7 @@ fn a_log_that_begins_with_a_received_snapshot() {
     let (_, replay) = open_at(&disk, &snapshot(3, 1000)).expect("opened");
     assert_eq!(replay.entries.len(), 20);
 
-    // Read from the beginning, the log has a gap, for which no thousand entries are allocated.
+    // Read from the beginning, the WAL has a gap, for which no thousand entries are allocated.
     let err = open_at(&disk, &SnapshotRecord::default()).expect_err("refused");
     assert!(
         matches!(err, Error::Corrupt { reason: Reason::Gap { index: 1001, expected: 1 }, .. }),
@@ -408,7 +408,7 @@ fn the_segments_that_a_start_needs_stay_also_without_their_locks() {
     }
 }
 
-/// The first failure poisons the log: a second sync could succeed although the first lost pages.
+/// The first failure poisons the WAL: a second fsync could succeed although the first lost pages.
 #[test]
 fn nothing_is_retried() {
     for after in 0..2 {

@@ -1,4 +1,4 @@
-//! Lookups of entries in a log that is being written.
+//! Lookups of entries in a WAL that is being written.
 
 use raft::{Entry, EntryId};
 use wal::{Error, Lookup};

@@ -1,4 +1,4 @@
-//! The log and the snapshot files on a disk in memory.
+//! The WAL and the snapshot files on a disk in memory.
 
 mod bits;
 mod crash;

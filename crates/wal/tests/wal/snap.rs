@@ -130,7 +130,7 @@ fn purge_and_orphans() {
     // A directory does not belong to this server.
     disk.create_dir_all(&Path::new(DIR).join("tmp789/kept"), 0o700).expect("no fault");
     assert_eq!(snapshotter.remove_orphans().expect("no fault"), ["db.tmp.123", "tmp456"]);
-    // The log has no record of the last snapshot, because a crash came before it was written.
+    // The WAL has no record of the last snapshot, because a crash came before it was written.
     assert_eq!(snapshotter.purge(4, 6).expect("no fault"), [snap_name(1, 1), snap_name(1, 2)]);
     assert_eq!(
         snapshotter.purge(1, 6).expect("no fault"),

@@ -73,13 +73,13 @@ pub(crate) fn fill(wal: &mut Wal<MemDisk>, term: u64, indexes: RangeInclusive<u6
     }
 }
 
-/// Segments of the log, oldest first.
+/// Segments of the WAL, oldest first.
 pub(crate) fn segments(disk: &MemDisk) -> Vec<PathBuf> {
     let names = disk.list(dir()).expect("no fault");
     names.iter().filter(|name| name.ends_with(".wal")).map(|name| dir().join(name)).collect()
 }
 
-/// A disk with a log of these segments.
+/// A disk with a WAL of these segments.
 pub(crate) fn disk_with(files: &[(PathBuf, Vec<u8>)]) -> MemDisk {
     let disk = disk();
     disk.create_dir_all(dir(), 0o700).expect("no fault");
@@ -89,12 +89,12 @@ pub(crate) fn disk_with(files: &[(PathBuf, Vec<u8>)]) -> MemDisk {
     disk
 }
 
-/// The segments of a log with their bytes.
+/// The segments of a WAL with their bytes.
 pub(crate) fn files(disk: &MemDisk) -> Vec<(PathBuf, Vec<u8>)> {
     segments(disk).into_iter().map(|path| (path.clone(), read_file(disk, &path))).collect()
 }
 
-/// The contents of a log as text: `hard state; term/index data-length, ...`.
+/// The contents of a WAL as text: `hard state; term/index data-length, ...`.
 pub(crate) fn text(replay: &Replay) -> String {
     let HardState { term, vote, commit } = replay.hard_state;
     let entries: Vec<String> = replay

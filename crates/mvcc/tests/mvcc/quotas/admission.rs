@@ -1,4 +1,4 @@
-//! Which writes and leases may be proposed while others are under way.
+//! Which writes and leases may be proposed while others are in flight.
 
 use api::Error;
 use api::authpb::{Permission, UserAddOptions, permission};
@@ -124,7 +124,7 @@ fn a_thousand_small_values_are_stored_again_in_one_round_trip_if_they_are_pinned
     put(&mut member, "a/large", 1 << 20);
     let reader = member.store.reader();
     let sharing = Sharing { members: 3, request_bytes_max: 3 << 19 };
-    // A member's share is a third of 54 MiB, and a put that is not pinned claims 1.5 MiB of it.
+    // A member's share is a third of 54 MiB, and a put that is not pinned reserves 1.5 MiB of it.
     for (key, expected) in [("a/small", 1000), ("a/medium", 290), ("a/large", 12)] {
         assert!(reader.pin_value(key.as_bytes()).is_none(), "a single put needs no pin");
         let send = |_| {

@@ -110,11 +110,11 @@ struct Entry {
     changes: Vec<(String, Option<u64>)>,
 }
 
-/// A member with its front door.
+/// A member with its RPC layer.
 struct Site {
     member: Member,
     applied: usize,
-    /// The record of written bytes that a crash would leave.
+    /// The checkpoint of written bytes that a crash would leave.
     record: Option<Vec<u8>>,
     held: BTreeMap<Arc<[u8]>, VecDeque<(Place, pb::TxnRequest)>>,
     proposed: VecDeque<(u64, pb::TxnRequest)>,
@@ -367,7 +367,7 @@ impl World {
         }
     }
 
-    /// Lets the calls time out that wait for results. Their writes stay on their way.
+    /// Times out the pending requests. Their writes stay in flight.
     fn time_out(&mut self, at: usize) {
         let site = &mut self.sites[at];
         std::mem::take(&mut site.claims).into_values().for_each(|claim| site.doubts.add(claim));
@@ -399,7 +399,8 @@ impl World {
         }
     }
 
-    /// A member serves again when it has applied its publication, which follows all its earlier proposals.
+    /// A member serves again when it has applied its publish request, which follows all its earlier
+    /// proposals.
     fn restart(&mut self, at: usize) {
         self.commit(at, usize::MAX);
         let now = Duration::from_secs(self.now);
