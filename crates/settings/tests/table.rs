@@ -19,7 +19,7 @@ A setting can be given in three ways:
 |---|---|---|
 | a flag | `--data-dir=one` | If a flag is repeated, the last value wins. Feature gates accumulate. |
 | an environment variable | `ETCD_DATA_DIR=one` | The flag's name in upper case, prefixed with `ETCD_`. Startup fails if both the flag and the variable are set. |
-| a key of `--config-file` | `data-dir: one` | The file is YAML or JSON, and replaces all flags and environment variables except [`max-cluster-version`](../tasks/migration.md#the-held-version). A key like `a.b` stands for `a: {b: ...}`. |
+| a key of `--config-file` | `data-dir: one` | The file is YAML or JSON, and replaces all flags and environment variables except [`max-cluster-version`](../tasks/migration.md#pin-the-cluster-version). A key like `a.b` stands for `a: {b: ...}`. |
 
 Durations are written like `100ms` or `1h30m`. Lists are comma-separated. A setting whose name ends in `-bytes` takes a
 unit, such as `8GiB`, in the file and in `etcdctl settings set`, but not as a flag or variable. An unknown flag is a fatal error; an unknown variable or key
