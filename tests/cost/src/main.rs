@@ -58,6 +58,9 @@ fn run(task: Task) -> Result<bool, String> {
     let failed = |error| format!("{}: {error}", path.display());
     match task {
         Task::Serve(name) => {
+            // Under valgrind, the first request can be slow enough to be logged. Loading the time
+            // zones for that line must not count as its cost.
+            drop(jiff::tz::TimeZone::system());
             LOADS.iter().find(|load| load.name == name).ok_or("unknown load")?.run()?;
             Ok(true)
         }
