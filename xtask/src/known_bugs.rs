@@ -1,14 +1,13 @@
-//! `cargo xtask known-bugs`: puts known bugs back, one at a time, and demands that a test finds each.
+//! `cargo xtask known-bugs`: puts known bugs back, one at a time, and demands that a test finds
+//! each.
 //!
-//! A bug is in the source, behind `known_bug!("NAME")`, and in the `known-bugs.txt` of a crate. That crate decides what must find
-//! it: the simulator for `sim`, the random test with members of etcd for `etcd`, the program `twins` for its own list, and otherwise
-//! the crate's own tests. The builds of the tests and of the simulator contain all switches, so this task compiles nothing that
-//! those do not.
+//! A bug is in the source, behind `known_bug!("NAME")`, and in the `known-bugs.txt` of a crate.
+//! That crate decides what must find it: the simulator for `sim`, the random test with etcd members
+//! for `etcd`, and `twins` for its own list. A bug that a crate's own test finds needs no switch.
 
 mod list;
 mod mixed;
 mod simulator;
-mod tests_of_crate;
 
 use std::path::Path;
 use std::process::Command;
@@ -32,7 +31,8 @@ enum Outcome {
 /// Searches for the bugs of one list. An error means that the search could not be made.
 type Finder = Box<dyn Fn(&KnownBug) -> Result<Outcome, String>>;
 
-/// Searches for the bugs of the named crates and for the named bugs, or for all. True if each was found.
+/// Searches for the bugs of the named crates and for the named bugs, or for all. True if each was
+/// found.
 pub(crate) fn run(root: &Path, names: &[String]) -> Result<bool, String> {
     let mut lists = list::read_all(root)?;
     let exists = |name: &String| {
@@ -46,9 +46,10 @@ pub(crate) fn run(root: &Path, names: &[String]) -> Result<bool, String> {
         !bugs.is_empty()
     });
 
-    // Each call of cargo may have to wait for another build, so one call serves all lists. The simulator has its own build.
-    let needs_tests = lists.keys().any(|krate| krate != "sim");
-    let messages = if needs_tests { build_tests(root)? } else { String::new() };
+    // The simulator has its own build.
+    if lists.keys().any(|krate| krate != "sim") {
+        build_tests(root)?;
+    }
 
     let mut passed = 0;
     let mut failed = 0;
@@ -58,7 +59,7 @@ pub(crate) fn run(root: &Path, names: &[String]) -> Result<bool, String> {
             "sim" => simulator::finder()?,
             "etcd" => mixed::finder(mixed::RANDOM),
             "twins" => mixed::finder(mixed::TWINS),
-            _ => tests_of_crate::finder(root, krate, &messages)?,
+            _ => return Err(format!("nothing searches for the bugs in the list of {krate}")),
         };
         for bug in bugs {
             let begun = Instant::now();
@@ -81,14 +82,10 @@ fn choose<'a>(command: &'a mut Command, bug: Option<&KnownBug>) -> &'a mut Comma
     command.env_remove(VARIABLE).envs(bug.map(|bug| (VARIABLE, &bug.name)))
 }
 
-/// Builds all tests and programs as `cargo test --workspace` does, and returns cargo's messages in JSON.
-fn build_tests(root: &Path) -> Result<String, String> {
+/// Builds all tests and programs as `cargo test --workspace` does.
+fn build_tests(root: &Path) -> Result<(), String> {
     let mut cargo = crate::cargo();
     cargo.current_dir(root).args(["build", "--locked", "--workspace", "--all-targets"]);
-    cargo.arg("--message-format=json-render-diagnostics").stderr(std::process::Stdio::inherit());
-    let output = cargo.output().map_err(|err| format!("cargo: {err}"))?;
-    if !output.status.success() {
-        return Err("the tests cannot be built".to_owned());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    let status = cargo.status().map_err(|err| format!("cargo: {err}"))?;
+    if status.success() { Ok(()) } else { Err("the tests cannot be built".to_owned()) }
 }

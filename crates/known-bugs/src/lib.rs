@@ -7,8 +7,7 @@
 use std::env;
 use std::sync::OnceLock;
 
-/// Whether the bug of this name is put back. The name is the number of an issue of etcd or another
-/// project, or a word.
+/// Whether the bug of this name is put back. Use it in an `if` of its own, beside the correct path.
 #[macro_export]
 macro_rules! known_bug {
     ($name:literal) => {

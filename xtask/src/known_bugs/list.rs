@@ -1,6 +1,7 @@
 //! Reads the files `known-bugs.txt`.
 //!
-//! A line has a name, perhaps arguments for the search in square brackets, and what goes wrong. Comments begin with `#`.
+//! A line has a name, perhaps arguments for the search in square brackets, and what goes wrong.
+//! Comments begin with `#`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,7 +18,8 @@ pub(super) struct KnownBug {
 /// Reads the list of each crate that has one.
 ///
 /// # Errors
-/// If a switch in the source is in no list, since nothing would search for it, or if a listed bug has no switch.
+/// If a switch in the source is in no list, since nothing would search for it, or if a listed bug
+/// has no switch.
 pub(super) fn read_all(root: &Path) -> Result<BTreeMap<String, Vec<KnownBug>>, String> {
     let mut lists = BTreeMap::new();
     let mut switches = BTreeSet::new();

@@ -1,5 +1,5 @@
-//! Lets a test with members of etcd search for a bug. The bug's line has the test's options, such as the release of etcd and the
-//! kinds of request.
+//! Lets a test with members of etcd search for a bug. The bug's line has the test's options, such
+//! as the release of etcd and the kinds of request.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,8 @@
 //! Lets the simulator search for a bug.
 //!
-//! A bug's line has the simulator's options: the kind of run, and `--first-seed` with a seed that has found the bug. The seed only
-//! shortens the search: when the simulator changes and draws other plans, the search goes on from there.
+//! A bug's line has the simulator's options: the kind of run, and `--first-seed` with a seed that
+//! has found the bug. The seed only shortens the search: when the simulator changes and draws other
+//! plans, the search goes on from there.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -19,11 +20,13 @@ pub(super) fn finder() -> Result<Finder, String> {
 fn search(program: &Path, bug: &KnownBug) -> Result<Outcome, String> {
     let run = |put_back: Option<&KnownBug>, seeds: &[&str]| {
         let mut simulator = Command::new(program);
-        // The long rest at the end of an ordinary run would take more time than everything before it.
+        // The long rest at the end of an ordinary run would take more time than everything before
+        // it.
         simulator.args(["--no-rest", "--first-failure"]).args(&bug.arguments).args(seeds);
         first_finding(choose(&mut simulator, put_back))
     };
-    // The first seed runs alone, because a search begins one seed on each processor and waits for all of them.
+    // The first seed runs alone, because a search begins one seed on each processor and waits for
+    // all of them.
     let mut found = run(Some(bug), &["--seeds", "1"])?;
     if found.is_none() {
         found = run(Some(bug), &["--seeds", SEEDS_MAX])?;
