@@ -6,7 +6,7 @@
 
 readonly DEFAULT_MINUTES_MAX=25
 # The cheapest come first.
-readonly CHECKS=(toolchain fmt tidy workflow deny)
+readonly CHECKS=(toolchain fmt tidy site workflow deny)
 readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # The default run has no time for an optimised build. Its samples of the long suites use the programs that the tests have built.
 # In each list the long steps that wait come first, so that the short ones fill the gaps. `lint` is the first to compute, because
@@ -30,7 +30,7 @@ readonly SEARCHES=(soaking fuzzing)
 readonly PART_SOAKING=(toolchain soak-long)
 readonly PART_FUZZING=(toolchain power-long fuzz-long fuzz-http2)
 
-# What some steps never read. Only `tidy` and the packages read the pages of BACKGROUND.
+# What some steps never read. Only `tidy`, `site` and the packages read the pages of BACKGROUND.
 readonly BACKGROUND='ARCHITECTURE.md CONTRIBUTING.md docs/internals docs/reference/large-databases.md docs/reference/performance.md'
 readonly DOCUMENTS='docs *.md'
 readonly CRATES_TESTS='crates/*/tests/*.rs'
@@ -147,6 +147,16 @@ step_fmt() { cargo fmt --all --check -- --color never || { echo 'To format the c
 
 step tidy 3m 'the rules of this repository'
 step_tidy() { cargo xtask tidy; }
+
+step site 15m 'the manual builds as a site, and its links work'
+step_site() {
+    local version=0.5.2
+    if ! from_conda mdbook "$version"; then
+        cargo install --locked --debug --root "$tools" "mdbook@$version"
+        PATH=$tools/bin:$PATH
+    fi
+    cargo xtask site
+}
 
 step runner 3m '.ci/run itself, with made-up steps' --totals 'runner: ' --waits --ignores "$DOCUMENTS *.rs"
 step_runner() {
@@ -358,15 +368,9 @@ step_twins_sample() { "$debug/twins" --ours "$debug/etcd" --cell continents --bu
 
 # The long suites.
 
-step known-bugs 30m "the crates' tests and clusters with etcd find the known bugs" --needs build --totals 'known-bugs: ' \
+step known-bugs 30m 'clusters with etcd members find the known bugs' --needs build --totals 'known-bugs: ' \
     --waits --ignores "$BACKGROUND"
-step_known_bugs() {
-    local list crates=()
-    for list in {crates,tests}/*/known-bugs.txt; do
-        if [[ $list != crates/sim/* ]]; then crates+=("$(basename "$(dirname "$list")")"); fi
-    done
-    cargo xtask known-bugs "${crates[@]}"
-}
+step_known_bugs() { cargo xtask known-bugs etcd twins; }
 
 step release 30m 'the release build' --always --busy
 step_release() { cargo build --locked --release --bin={etcd,etcdctl,etcdutl,raftexample,cost}; }

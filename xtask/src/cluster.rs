@@ -1,4 +1,5 @@
-//! `cargo xtask cluster`: runs the members of `Procfile` and, with `--learner`, that of `Procfile.learner`.
+//! `cargo xtask cluster`: runs the members of `Procfile` and, with `--learner`, that of
+//! `Procfile.learner`.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -51,7 +52,8 @@ impl Entry {
     }
 }
 
-/// Runs the members until a signal arrives or all have ended. False if they have ended by themselves.
+/// Runs the members until a signal arrives or all have ended. False if they have ended by
+/// themselves.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
     let with_learner = match args {
         [] => false,
@@ -261,7 +263,8 @@ impl Members<'_> {
     }
 }
 
-/// Asks a member to add the learner. It refuses until all members have been connected for some seconds.
+/// Asks a member to add the learner. It refuses until all members have been connected for some
+/// seconds.
 fn add_learner(root: &Path, first: &Entry, learner: &Entry) -> bool {
     let mut etcdctl = Command::new(root.join("target/release/etcdctl"));
     etcdctl.args(["--endpoints", first.client(), "member", "add", learner.value("--name")]);

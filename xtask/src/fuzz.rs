@@ -1,4 +1,5 @@
-//! `cargo xtask fuzz parsers`: builds the targets in `fuzz` with the pinned compiler, and lets libFuzzer generate their input.
+//! `cargo xtask fuzz parsers`: builds the targets in `fuzz` with the pinned compiler, and lets
+//! libFuzzer generate their input.
 
 use std::fs;
 use std::num::NonZeroU32;
@@ -18,7 +19,8 @@ const COVERAGE_FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-cove
 
 struct Options {
     is_release: bool,
-    /// The time for each target. libFuzzer would take 0 for no limit, and the seed 0 for a random one.
+    /// The time for each target. libFuzzer would take 0 for no limit, and the seed 0 for a random
+    /// one.
     seconds: NonZeroU32,
     seed: NonZeroU32,
     /// The only input, instead of generated ones.

@@ -1,7 +1,8 @@
 //! `cargo xtask`: the tasks of this repository, the same at home as in CI.
 //!
-//! This program depends on little, so that `tidy` and `cluster` start within seconds. The tests with real processes, the
-//! benchmarks and the fuzzer are programs of their own, which it builds and runs.
+//! This program depends on little, so that `tidy` and `cluster` start within seconds. The tests
+//! with real processes, the benchmarks and the fuzzer are programs of their own, which it builds
+//! and runs.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -12,6 +13,7 @@ mod portable;
 mod programs;
 mod semver;
 mod sim;
+mod site;
 mod tidy;
 
 use std::path::{Path, PathBuf};
@@ -20,6 +22,7 @@ use std::process::{Command, ExitCode};
 const USAGE: &str = "usage: cargo xtask TASK
   ci [...]            what must be green, as CI runs it; `ci --help` has the options
   tidy                rules of this repository that neither rustc nor clippy knows
+  site                build the manual as a site with search in target/site/book; needs mdbook
   portable            the code for macOS and Windows compiles without warnings
   semver              the public crates against each release; needs cargo-semver-checks and git's history
   conformance [...]   the official clients, tools and files of etcd against ours
@@ -38,7 +41,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   dist [...]          release archives, Debian packages and crates; `dist --help` has the options
   bench [...]         etcd and ours under the same load
   cost [--record]     instructions and allocations per request, against recorded limits
-  known-bugs [...]    put past bugs back, and check that a test, the simulator or a cluster with etcd finds each
+  known-bugs [...]    put past bugs back, and check that the simulator or a cluster with etcd finds each
   sim [...]           whole clusters against faults, from seeds
   crash [...]         a member's disk after a power failure at each of its operations
   fuzz parsers [--release] [--seconds N] [--seed N] [--input FILE] [TARGET...]
@@ -54,6 +57,7 @@ fn main() -> ExitCode {
     let result = match task {
         "ci" => ci(rest),
         "tidy" => tidy(),
+        "site" => site::run(&root()),
         "portable" => portable::run(&root(), rest),
         "semver" => semver::run(&root(), rest),
         "cluster" => cluster::run(&root(), rest),

@@ -1,7 +1,8 @@
 //! `cargo xtask portable`: compiles and lints the code for macOS and Windows, on any machine.
 //!
-//! Nothing is linked or run. So the libraries in C are not needed, and their build scripts, which would need a C compiler for
-//! each system, are replaced by the few values that their Rust code reads.
+//! Nothing is linked or run. So the libraries in C are not needed, and their build scripts, which
+//! would need a C compiler for each system, are replaced by the few values that their Rust code
+//! reads.
 
 use std::path::Path;
 use std::process::Command;
@@ -48,7 +49,8 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
     Ok(failed == 0)
 }
 
-/// Cargo's settings that replace the build scripts of the libraries in C. Each begins with the library's `links` name.
+/// Cargo's settings that replace the build scripts of the libraries in C. Each begins with the
+/// library's `links` name.
 fn instead_of_build_scripts(lock: &str) -> Result<[String; 4], String> {
     let version = lock.split_once("name = \"aws-lc-sys\"\nversion = \"");
     let version = version.and_then(|(_, rest)| rest.split('"').next());

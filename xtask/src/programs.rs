@@ -3,8 +3,8 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// An optimized build that is quick to make. Panics unwind, because a panic is a finding that must not end the run.
-/// `sim` and `fuzz` have profiles that begin like this.
+/// An optimized build that is quick to make. Panics unwind, because a panic is a finding that must
+/// not end the run. `sim` and `fuzz` have profiles that begin like this.
 pub(crate) const QUICK_RELEASE: &[&str] =
     &["inherits=\"release\"", "lto=false", "codegen-units=16", "panic=\"unwind\""];
 
@@ -25,8 +25,9 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
             args
         }
         "cost" => {
-            // The counts depend on these settings, so the environment must not change them. Without `--package`, the
-            // features are those of the release build, whose compiled crates are then reused.
+            // The counts depend on these settings, so the environment must not change them. Without
+            // `--package`, the features are those of the release build, whose compiled crates are
+            // then reused.
             cargo.args(["--release", "--bin", task]);
             cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_RELEASE_DEBUG", "0");
             cargo.env("CARGO_PROFILE_RELEASE_LTO", "thin");

@@ -1,11 +1,11 @@
 //! `cargo xtask semver`: compares the public crates with each release, by cargo-semver-checks.
 //!
-//! Left to itself, the tool would compile each crate of each release in a folder of its own, with the newest versions of the
-//! dependencies. So this task has rustdoc describe the crates, with their lock file and in one folder, and passes the
-//! descriptions to the tool.
+//! Left to itself, the tool would compile each crate of each release in a folder of its own, with
+//! the newest versions of the dependencies. So this task has rustdoc describe the crates, with
+//! their lock file and in one folder, and passes the descriptions to the tool.
 //!
-//! The tool sees neither the types of parameters and fields, nor items that a crate exports from another. The programs in
-//! `tests/released` check those.
+//! The tool sees neither the types of parameters and fields, nor items that a crate exports from
+//! another. The programs in `tests/released` check those.
 
 mod releases;
 mod report;
@@ -18,11 +18,13 @@ use std::process::{Command, Stdio};
 use releases::Release;
 use report::Break;
 
-/// The public crates. The last two are public as a whole, because `wal` needs the one and `server` exports the other.
+/// The public crates. The last two are public as a whole, because `wal` needs the one and `server`
+/// exports the other.
 const CRATES: [&str; 8] =
     ["client", "raft", "raft-node", "server", "transport", "wal", "platform", "tls"];
 
-/// The version whose checks the list of accepted breaks names. It must read the JSON of the pinned toolchain's rustdoc.
+/// The version whose checks the list of accepted breaks names. It must read the JSON of the pinned
+/// toolchain's rustdoc.
 const TOOL: &str = "cargo-semver-checks@0.51.0";
 /// The tool's exit code if it has found breaks.
 const FOUND_BREAKS: i32 = 100;
@@ -104,7 +106,8 @@ fn extract(root: &Path, commit: &str, folder: &Path) -> Result<PathBuf, String> 
     Ok(sources)
 }
 
-/// The version of rustdoc. A release never changes, so its descriptions hold for as long as this does.
+/// The version of rustdoc. A release never changes, so its descriptions hold for as long as this
+/// does.
 fn rustdoc_version() -> Result<String, String> {
     let output = Command::new("rustdoc").arg("--version").output();
     let output = output.map_err(|err| format!("rustdoc: {err}"))?.stdout;
@@ -112,7 +115,8 @@ fn rustdoc_version() -> Result<String, String> {
     version.ok_or_else(|| "rustdoc does not tell its version".to_owned())
 }
 
-/// Has rustdoc describe the public crates of `sources`, which it builds below `folder`, and puts the results into `descriptions`.
+/// Has rustdoc describe the public crates of `sources`, which it builds below `folder`, and puts
+/// the results into `descriptions`.
 fn describe(sources: &Path, folder: &Path, descriptions: &Path) -> Result<(), String> {
     eprintln!("semver: describing the crates in {}", descriptions.display());
     let build = folder.join("build");
@@ -122,7 +126,8 @@ fn describe(sources: &Path, folder: &Path, descriptions: &Path) -> Result<(), St
         cargo
     };
 
-    // Cargo tells the crates of two commits apart only by their versions and the times of their files, which is not enough.
+    // Cargo tells the crates of two commits apart only by their versions and the times of their
+    // files, which is not enough.
     let mut clean = cargo("clean");
     let crates = sources.join("crates");
     for entry in fs::read_dir(&crates).map_err(at(&crates))? {

@@ -8,7 +8,8 @@ use crate::programs::{QUICK_RELEASE, set_profile};
 use crate::{root, target_dir};
 
 /// Runs the simulator's program `sim` or `crash` with these arguments. Returns true if nothing has
-/// failed. `sim --twice N [OPTIONS]` is handled here: it checks that N seeds give the same runs in two processes.
+/// failed. `sim --twice N [OPTIONS]` is handled here: it checks that N seeds give the same runs in
+/// two processes.
 pub(crate) fn run(program: &str, arguments: &[String]) -> Result<bool, String> {
     let path = build(program)?;
     if let [word, seeds, options @ ..] = arguments

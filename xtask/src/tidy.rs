@@ -24,6 +24,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use docs::Code;
+pub(crate) use docs::{links, prose};
+pub(crate) use manual::resolve;
 use source::Source;
 
 /// A breach of a rule.
@@ -117,7 +119,8 @@ fn check_manifests(texts: &[Text], findings: &mut Vec<Finding>) {
     let content =
         |path: &str| texts.iter().find(|text| text.path == path).map(|text| &text.content);
     let manifests = texts.iter().filter(|text| text.path.ends_with("/Cargo.toml"));
-    // Some packages have a workspace of their own, because they need more than Rust and a C compiler.
+    // Some packages have a workspace of their own, because they need more than Rust and a C
+    // compiler.
     for text in manifests.filter(|text| !text.content.contains("\n[workspace]\n")) {
         manifest::check(&text.path, crate_of(&text.path), &text.content, findings);
     }
@@ -133,7 +136,8 @@ fn check_manifests(texts: &[Text], findings: &mut Vec<Finding>) {
     }
 }
 
-/// Reads all text files below `folder`, except for build output, data directories and most hidden files.
+/// Reads all text files below `folder`, except for build output, data directories and most hidden
+/// files.
 fn collect(root: &Path, folder: &Path, texts: &mut Vec<Text>) -> io::Result<()> {
     for item in fs::read_dir(folder)? {
         let path = item?.path();

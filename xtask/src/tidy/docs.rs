@@ -142,7 +142,8 @@ fn read_mark(mark: &str) -> Option<(&str, usize, usize)> {
     Some((name, step.parse().ok()?, steps.parse().ok()?))
 }
 
-/// Whether a code span is a constant in capitals with an underscore, or a path such as `raft::RawNode`.
+/// Whether a code span is a constant in capitals with an underscore, or a path such as
+/// `raft::RawNode`.
 fn is_item(span: &str) -> bool {
     let is_constant = span.contains('_')
         && span.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
@@ -154,7 +155,7 @@ fn is_item(span: &str) -> bool {
 }
 
 /// The numbered lines of a page that are not in a block of code.
-pub(super) fn prose(page: &str) -> impl Iterator<Item = (usize, &str)> {
+pub(crate) fn prose(page: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut is_block = false;
     let mut lines = Vec::new();
     for (number, line) in (1..).zip(page.lines()) {
@@ -173,7 +174,7 @@ fn spans(line: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The targets of `[text](target)`.
-pub(super) fn links(line: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn links(line: &str) -> impl Iterator<Item = &str> {
     line.split("](").skip(1).filter_map(|rest| rest.split_once(')').map(|(target, _)| target))
 }
 

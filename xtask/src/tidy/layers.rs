@@ -1,4 +1,5 @@
-//! Keeps import cycles out of a crate whose `lib.rs` has a table of its modules: each may import only those below it.
+//! Keeps import cycles out of a crate whose `lib.rs` has a table of its modules: each may import
+//! only those below it.
 
 use std::collections::HashMap;
 
@@ -12,7 +13,8 @@ const TABLE_HEAD: &str = "//! | module | what it is for |";
 struct Layers<'a> {
     /// From the highest to the lowest.
     modules: Vec<&'a str>,
-    /// The row of each name in the crate's root: of a module, or of an item that is exported from one.
+    /// The row of each name in the crate's root: of a module, or of an item that is exported from
+    /// one.
     rows: HashMap<String, usize>,
 }
 

@@ -1,6 +1,7 @@
 //! Keeps what only Linux has in the crate `platform` and in the code for systemd.
 //!
-//! `cargo xtask portable` finds what does not compile elsewhere. These rules find what compiles, but works only on Linux.
+//! `cargo xtask portable` finds what does not compile elsewhere. These rules find what compiles,
+//! but works only on Linux.
 
 use super::Finding;
 use super::source::{Source, is_name};

@@ -2,7 +2,8 @@
 
 use super::Finding;
 
-/// Our crates, from the lowest rank to the highest. A crate may only depend on those of lower ranks.
+/// Our crates, from the lowest rank to the highest. A crate may only depend on those of lower
+/// ranks.
 const RANKS: &[&[&str]] = &[
     &["platform", "failpoints", "gotext", "hotspots", "known-bugs", "shell", "stdio", "urls"],
     &["api", "cobra", "dial", "http2", "raft", "settings", "x509"],
@@ -42,14 +43,16 @@ const RANKS: &[&[&str]] = &[
     ],
 ];
 
-/// Crates that always do the same with the same input: they use no threads, clocks or random numbers.
+/// Crates that always do the same with the same input: they use no threads, clocks or random
+/// numbers.
 pub(crate) const DETERMINISTIC: &[&str] = &[
     "http2", "grpc", "raft", "wal", "bolt", "backend", "auth", "mvcc", "lease", "cluster", "apply",
     "replica", "settings", "urls",
 ];
 
-/// The external crates that a deterministic crate may use. None of them starts threads, reads clocks or
-/// draws random numbers. `bcrypt` gets its salt as an argument, and the feature that could draw one is off.
+/// The external crates that a deterministic crate may use. None of them starts threads, reads
+/// clocks or draws random numbers. `bcrypt` gets its salt as an argument, and the feature that
+/// could draw one is off.
 const DETERMINISTIC_MAY_USE: &[&str] = &[
     "bcrypt",
     "bytes",

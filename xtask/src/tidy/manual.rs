@@ -64,7 +64,7 @@ fn check_links(
 }
 
 /// The path, from the repository's root, of the file that a link in the page at `from` names.
-fn resolve(from: &str, file: &str) -> String {
+pub(crate) fn resolve(from: &str, file: &str) -> String {
     if file.is_empty() {
         return from.to_owned();
     }
@@ -79,7 +79,8 @@ fn resolve(from: &str, file: &str) -> String {
     parts.join("/")
 }
 
-/// Checks that each page which a message, an alert or a comment names exists, and has the section that is quoted before it.
+/// Checks that each page which a message, an alert or a comment names exists, and has the section
+/// that is quoted before it.
 fn check_messages(
     text: &Text,
     pages: &BTreeMap<&str, Vec<String>>,
@@ -108,7 +109,8 @@ fn check_messages(
     }
 }
 
-/// The section in a line that says `"SECTION" in PAGE`, with single, double or escaped quotation marks.
+/// The section in a line that says `"SECTION" in PAGE`, with single, double or escaped quotation
+/// marks.
 fn quoted_section<'a>(line: &'a str, page: &str) -> Option<&'a str> {
     let (before, _) = line.split_once(&format!(" in {page}"))?;
     let mark = before.chars().next_back().filter(|mark| matches!(mark, '"' | '\''))?;

@@ -1,4 +1,5 @@
-//! The programs that were written for a release never change, because those of its users do not either.
+//! The programs that were written for a release never change, because those of its users do not
+//! either.
 
 use super::{Finding, Text};
 
@@ -30,7 +31,8 @@ pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
     }
 }
 
-/// FNV-1a of a text without its blanks and commas, so that another version of rustfmt may lay it out anew.
+/// FNV-1a of a text without its blanks and commas, so that another version of rustfmt may lay it
+/// out anew.
 fn checksum(text: &str) -> String {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     for byte in text.bytes().filter(|byte| !byte.is_ascii_whitespace() && *byte != b',') {

@@ -51,7 +51,8 @@ pub(super) fn check(texts: &[Text], product: &[&(&Text, Source)], findings: &mut
     }
 }
 
-/// Counts the calls of our tools in literals, other commands with arguments between backticks, and the commands that the doctor builds.
+/// Counts the calls of our tools in literals, other commands with arguments between backticks, and
+/// the commands that the doctor builds.
 fn count_commands(text: &Text, source: &Source) -> usize {
     let content = text.content.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let in_literals = |part: &'static str| {

@@ -9,6 +9,8 @@ use super::{released, words};
 
 /// The most lines of code in a file, without its tests.
 const FILE_LINES_MAX: usize = 1000;
+/// `max_width` of rustfmt, which does not wrap comments itself.
+const COMMENT_WIDTH_MAX: usize = 100;
 
 /// What a deterministic crate must not name, including everything below these paths.
 const FORBIDDEN: &[&str] = &[
@@ -65,7 +67,8 @@ pub(crate) fn check_text(path: &str, text: &str, findings: &mut Vec<Finding>) {
 
 /// Whether `line` is a `#[path]` that leads out of the crate of the file.
 fn borrows_source(path: &str, line: &str) -> bool {
-    // Packages in `conformance` are outside the workspace, and a benchmark there must share our counting allocator.
+    // Packages in `conformance` are outside the workspace, and a benchmark there must share our
+    // counting allocator.
     let is_in_workspace = !path.starts_with("conformance/");
     let folders_in_crate = path.matches('/').count().saturating_sub(2);
     is_in_workspace
@@ -84,7 +87,8 @@ fn is_prose(path: &str, line: &str) -> bool {
     }
 }
 
-/// Whether `line` contains an absolute path of one machine. The same folders in a longer path or a URL do not count.
+/// Whether `line` contains an absolute path of one machine. The same folders in a longer path or a
+/// URL do not count.
 fn names_machine_path(line: &str) -> bool {
     line.match_indices('/').any(|(at, _)| {
         let folder = line[at + 1..].split_once('/').map_or("", |(folder, _)| folder);
@@ -127,6 +131,9 @@ pub(crate) fn check_rust(
         }
     }
     if !path.starts_with(released::FOLDER) {
+        for number in wide_comments(&source.prose) {
+            complain(number, format!("wrap this comment at {COMMENT_WIDTH_MAX} columns"));
+        }
         for number in packed_tuples(&source.code) {
             complain(
                 number,
@@ -149,8 +156,25 @@ pub(crate) fn check_rust(
     check_mentions(krate, source, &mut complain);
 }
 
-/// The numbers of the lines that contain `word`. Most texts contain none, which a search of the whole text finds out
-/// faster than one of each line.
+/// The numbers of the comment lines that are too wide. Tables, code blocks and single words cannot
+/// be wrapped.
+fn wide_comments(text: &str) -> Vec<usize> {
+    let mut wide = Vec::new();
+    let mut is_code = false;
+    for (number, line) in (1..).zip(text.lines()) {
+        let Some(comment) = line.trim_start().strip_prefix("//") else { continue };
+        let comment = comment.trim_start_matches(['/', '!']).trim_start();
+        is_code ^= comment.starts_with("```");
+        let can_wrap = !is_code && !comment.starts_with('|') && comment.contains(' ');
+        if can_wrap && line.chars().count() > COMMENT_WIDTH_MAX {
+            wide.push(number);
+        }
+    }
+    wide
+}
+
+/// The numbers of the lines that contain `word`. Most texts contain none, which a search of the
+/// whole text finds out faster than one of each line.
 fn lines_with(text: &str, word: &str) -> impl Iterator<Item = usize> {
     let text = if text.contains(word) { text } else { "" };
     (1..).zip(text.lines()).filter(move |(_, line)| line.contains(word)).map(|(number, _)| number)
@@ -183,8 +207,8 @@ fn split_group(code: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// A `lib.rs` begins with its documentation: a paragraph that says what the crate is, which rustdoc also shows in lists,
-/// and at least one more about how it is used.
+/// A `lib.rs` begins with its documentation: a paragraph that says what the crate is, which rustdoc
+/// also shows in lists, and at least one more about how it is used.
 fn check_head(text: &str, complain: &mut impl FnMut(usize, String)) {
     let head: Vec<&str> = text.lines().take_while(|line| line.starts_with("//!")).collect();
     let first = head.iter().take_while(|line| line.len() > "//! ".len()).count();
@@ -405,5 +429,13 @@ mod tests {
         let place = format!("see {}home/me/notes\n", '/');
         assert_eq!(check(&place), "a.md:1: an absolute path of one machine");
         assert_eq!(check("https://example.com/home/x and src/work/y\n"), "");
+    }
+
+    #[test]
+    fn only_comments_that_can_be_wrapped_are_too_wide() {
+        let long = "word ".repeat(20);
+        let text =
+            format!("// {long}\n/// | {long}\n/// ```\n/// {long}\n/// ```\n//! {long}\n// a b");
+        assert_eq!(super::wide_comments(&text), [1, 6]);
     }
 }

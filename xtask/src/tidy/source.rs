@@ -109,7 +109,8 @@ fn block_comment(text: &[u8]) -> usize {
     at
 }
 
-/// The place of the literal, with its prefix, whose opening quote is at `quote`. The quote of a lifetime opens none.
+/// The place of the literal, with its prefix, whose opening quote is at `quote`. The quote of a
+/// lifetime opens none.
 fn literal(text: &[u8], quote: usize) -> Option<Range<usize>> {
     let (before, body) = text.split_at(quote);
     let hashes = before.iter().rev().take_while(|&&byte| byte == b'#').count();
@@ -149,7 +150,8 @@ fn quoted(text: &[u8], quote: u8) -> usize {
     text.len()
 }
 
-/// Blanks each item under `#[cfg(test)]`, and returns the names of those that are modules in separate files.
+/// Blanks each item under `#[cfg(test)]`, and returns the names of those that are modules in
+/// separate files.
 fn without_tests(code: &str) -> (String, Vec<String>) {
     const MARK: &str = "#[cfg(test)]";
     let mut production = code.as_bytes().to_vec();
@@ -198,7 +200,8 @@ enum Token<'a> {
     Other(u8),
 }
 
-/// All paths and words in masked code. In a `use`, groups are expanded, and new names after `as` are left out.
+/// All paths and words in masked code. In a `use`, groups are expanded, and new names after `as`
+/// are left out.
 pub(crate) fn mentions(code: &str) -> Vec<Mention> {
     let tokens = tokens(code);
     let mut found = Vec::new();
@@ -283,7 +286,8 @@ fn use_tree(
                 at += 1;
                 while tokens.get(at).is_some_and(|token| token.1 != Token::Other(b'}')) {
                     let end = use_tree(tokens, at, &path, found);
-                    // This skips a comma. Anything else can't be in a `use`, but is skipped as well.
+                    // This skips a comma. Anything else can't be in a `use`, but is skipped as
+                    // well.
                     at =
                         end + usize::from(tokens.get(end).map(|t| t.1) != Some(Token::Other(b'}')));
                 }

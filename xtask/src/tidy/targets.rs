@@ -1,8 +1,10 @@
-//! Targets whose tests are turned off in their manifest have none, because cargo would skip them without a word.
+//! Targets whose tests are turned off in their manifest have none, because cargo would skip them
+//! without a word.
 //!
-//! Cargo compiles a library or a program once more for its unit tests, and a library once more for its doctests, even if
-//! there are none. So such a target says `doctest = false`, or `test = false` and `bench = false`. The last is needed because
-//! `--all-targets` otherwise builds the unit tests as benchmarks.
+//! Cargo compiles a library or a program once more for its unit tests, and a library once more for
+//! its doctests, even if there are none. So such a target says `doctest = false`, or `test = false`
+//! and `bench = false`. The last is needed because `--all-targets` otherwise builds the unit tests
+//! as benchmarks.
 
 use super::source::{Source, first_word};
 use super::{Finding, Text};
@@ -26,7 +28,8 @@ impl Target<'_> {
         Some(value.split('#').next()?.trim().trim_matches('"'))
     }
 
-    /// The paths at which cargo looks for the target's first file, in the order in which it tries them.
+    /// The paths at which cargo looks for the target's first file, in the order in which it tries
+    /// them.
     fn roots(&self) -> Vec<String> {
         let name = self.value("name").unwrap_or_default();
         match self.value("path") {
@@ -80,7 +83,8 @@ fn targets(manifest: &str) -> Vec<Target<'_>> {
     targets
 }
 
-/// The first file of a target, and those of its modules. A library and a program may share a folder.
+/// The first file of a target, and those of its modules. A library and a program may share a
+/// folder.
 fn files<'a, 'b>(
     root: &'a (&'b Text, Source),
     rust: &'a [(&'b Text, Source)],
@@ -99,7 +103,8 @@ fn first_test(source: &Source) -> Option<usize> {
     source.code.lines().position(is_test).map(|at| at + 1)
 }
 
-/// The line of the first block of Rust in the documentation, or of an included page, which may have such blocks.
+/// The line of the first block of Rust in the documentation, or of an included page, which may have
+/// such blocks.
 fn first_doctest(source: &Source) -> Option<usize> {
     let mut is_in_block = false;
     let mut begins_paragraph = true;

@@ -5,7 +5,8 @@ use super::source::is_name;
 /// Words and phrases that hide which part of the program is meant, or that readers must decode.
 const PHRASES: [&str; 8] =
     ["anybody", "be it", "everybody", "lest", "nobody", "somebody", "whoever", "whomever"];
-/// The lengths at which a hexadecimal number is taken for a commit: git's short forms, and the full one.
+/// The lengths at which a hexadecimal number is taken for a commit: git's short forms, and the full
+/// one.
 const COMMIT_DIGITS: [usize; 5] = [7, 8, 9, 10, 40];
 
 /// Returns what is wrong with a line of a comment or a document.
