@@ -146,7 +146,7 @@ impl Cluster {
 
     fn put_back(&mut self) -> Result {
         self.configure(DEFAULT_SECTION)?;
-        self.follow("Put etcd back", &back_to(&self.pinned))
+        self.follow("Roll back to etcd under kubeadm", &back_to(&self.pinned))
     }
 
     /// Runs the commands below a heading of the recipe on one node after the other.

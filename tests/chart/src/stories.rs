@@ -41,7 +41,7 @@ const BACKUP: &str = "demo-quorate-backup";
 /// The headings of docs/tasks/helm.md whose commands run in other stories than `manual`.
 const UNDO: &str = "Undo an upgrade";
 const REPAIR: &str = "Upgrade to repair a pod";
-const TAKE_OVER: &str = "Take over a release of Bitnami's chart";
+const TAKE_OVER: &str = "Migrate from Bitnami's chart";
 
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     SIDE_BY_SIDE.into_iter().map(|(name, _)| name).chain(["kubeadm", "reboot"])

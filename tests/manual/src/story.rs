@@ -75,7 +75,7 @@ fn check_ports(_: &mut Reader<'_>, machines: &Machines) -> Result {
 }
 
 fn monitor(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.follow("tasks/monitoring.md", "Probes")?;
+    reader.follow("tasks/monitoring.md", "Health checks: liveness and readiness probes")?;
     machines.admin(
         "setsid --fork etcdutl backup follow backups --listen-metrics-urls http://10.0.0.9:2382 > backup.log 2>&1",
     )?;

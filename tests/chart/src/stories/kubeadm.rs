@@ -47,7 +47,11 @@ pub(super) fn replace(it: &Namespace, _: &mut Page, _: &Options) -> Result {
 }
 
 pub(super) fn put_back(it: &Namespace, _: &mut Page, _: &Options) -> Result {
-    it.follow(&mut Page::open(PAGE)?, "Put etcd back", &back_to(harness::tools::LAST_RELEASE))?;
+    it.follow(
+        &mut Page::open(PAGE)?,
+        "Roll back to etcd under kubeadm",
+        &back_to(harness::tools::LAST_RELEASE),
+    )?;
     expect_text(&metrics(it)?, r#"server_go_version="go"#)?;
     it.shell("kubectl get configmap by-etcd by-quorate && kubectl create configmap last").map(drop)
 }

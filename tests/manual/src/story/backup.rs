@@ -10,7 +10,7 @@ pub(super) fn walk(reader: &mut Reader<'_>, _: &Machines) -> Result {
     reader.follow(PAGE, "1. Start a member and its backup")?;
     reader.follow(PAGE, "2. Delete the keys")?;
     check_keys(reader, "blue")?;
-    reader.follow(PAGE, "3. Damage the database")?;
+    reader.follow(PAGE, "3. Corrupt the database")?;
     check_keys(reader, "blue")?;
     reader.follow(PAGE, "4. Lose the disk")?;
     check_keys(reader, "green")?;

@@ -54,11 +54,11 @@ pub(super) fn there_and_back(reader: &mut Reader<'_>, machines: &Machines) -> Re
     replace_all(reader, machines)?;
 
     for _ in MEMBERS {
-        let name = next_member(&reader.follow(BACK, "Go back to etcd")?)?;
+        let name = next_member(&reader.follow(BACK, "Roll back to etcd")?)?;
         choose_program(machines, name, ETCD_35)?;
         machines.run(name, "sudo systemctl restart etcd")?;
     }
-    contains(&reader.follow(BACK, "Go back to etcd")?, "Done: all members run etcd")?;
+    contains(&reader.follow(BACK, "Roll back to etcd")?, "Done: all members run etcd")?;
     check_whole(machines)
 }
 

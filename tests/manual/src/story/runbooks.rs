@@ -17,7 +17,8 @@ const SLOW: &str = "tasks/slow-requests.md";
 const RENEW: &str = "tasks/renew-certificates.md";
 const BEGIN: &str = "Before you begin";
 /// The steps that bring a member into the cluster.
-const JOIN: [&str; 3] = ["2. Prepare the machine", "3. Add it as a learner", "4. Promote it"];
+const JOIN: [&str; 3] =
+    ["2. Prepare the machine", "3. Add it as a learner", "4. Promote the learner"];
 /// Expands to the name of the snapshot from before the damage.
 const FIRST_SNAPSHOT: &str = "$(ls snapshot-*.db | head -n 1)";
 const NO_SPACE: &str = "mvcc: database space exceeded";
@@ -60,7 +61,7 @@ pub(super) fn corrupt(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     reader.follow(RUNBOOKS, BEGIN)?;
     reader.follow(CORRUPT, "1. Remove the member that differs")?;
     reader.follow(REPLACE, "1. Remove the old member")?;
-    reader.follow(CORRUPT, "2. Let the others serve")?;
+    reader.follow(CORRUPT, "2. Disarm the alarm")?;
     machines.eventually("etcdctl put /written meanwhile")?;
     for step in JOIN {
         reader.follow(REPLACE, step)?;
@@ -84,8 +85,8 @@ fn fill(machines: &Machines, key: &str) -> Result {
 pub(super) fn nospace_from_history(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     fill(machines, "/large/one")?;
     reader.follow(RUNBOOKS, BEGIN)?;
-    reader.follow(QUOTA, "1. Drop the history")?;
-    reader.follow(QUOTA, "3. Clear the alarm")?;
+    reader.follow(QUOTA, "1. Compact and defragment")?;
+    reader.follow(QUOTA, "3. Disarm the alarm")?;
     check_whole(machines)?;
     machines.admin(&format!("{LARGE}; large | etcdctl put /large/one"))?;
     await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
@@ -94,19 +95,19 @@ pub(super) fn nospace_from_history(reader: &mut Reader<'_>, machines: &Machines)
 pub(super) fn auto_free(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     fill(machines, "/large/one")?;
     reader.follow(RUNBOOKS, BEGIN)?;
-    reader.follow_with("tasks/auto-free.md", "Let a full database free itself", &[("5m", "1s")])?;
+    reader.follow_with("tasks/auto-free.md", "Prevent NOSPACE with auto-free", &[("5m", "1s")])?;
     check_whole(machines)?;
     // The next chapter needs a small database, and the members free only as much as they must.
     machines.admin("etcdctl settings set --cluster auto-free-retention=0")?;
     machines.admin("etcdctl del /large/one")?;
-    reader.follow(QUOTA, "1. Drop the history")?;
-    reader.follow(QUOTA, "3. Clear the alarm")?;
+    reader.follow(QUOTA, "1. Compact and defragment")?;
+    reader.follow(QUOTA, "3. Disarm the alarm")?;
     await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
 }
 
 pub(super) fn prefix_quota(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     reader.follow(RUNBOOKS, BEGIN)?;
-    reader.follow("tasks/quotas.md", "Quotas by prefix")?;
+    reader.follow("tasks/quotas.md", "Per-tenant quotas by key prefix")?;
     machines.expect("etcdctl doctor", "prefixes that have reached their quota")?;
     machines.expect("etcdctl put /tenants/a/3 x", NO_SPACE)?;
     machines.admin("etcdctl del --prefix /tenants/")?;
@@ -116,7 +117,7 @@ pub(super) fn prefix_quota(reader: &mut Reader<'_>, machines: &Machines) -> Resu
 pub(super) fn nospace_from_keys(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     fill(machines, "/large/$n")?;
     reader.follow(RUNBOOKS, BEGIN)?;
-    reader.follow(QUOTA, "NOSPACE")?;
+    reader.follow(QUOTA, "NOSPACE alarm: database space exceeded")?;
     machines
         .admin(&format!("{LARGE}; for n in a b c d; do large | etcdctl put /large/$n; done"))?;
     machines.run("m2", "sudo systemctl restart etcd")?;
@@ -136,7 +137,7 @@ pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Resul
     machines.expect("curl -sS http://10.0.0.1:2381/health", "RAFT NO LEADER")?;
 
     reader.follow(RUNBOOKS, BEGIN)?;
-    reader.follow(QUORUM, "A lost quorum")?;
+    reader.follow(QUORUM, "Recover from quorum loss (no leader)")?;
     machines.eventually("etcdctl put /written alone")?;
     for changes in [&[("m3", "m2"), ("10.0.0.3", "10.0.0.2")][..], &[]] {
         for step in JOIN {
@@ -236,8 +237,11 @@ pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Res
     let first_row = clients.lines().skip_while(|line| !line.contains("CLIENT")).nth(1);
     contains(first_row.unwrap_or(&clients), "10.0.0.3")?;
     contains(&clients, "/reports/daily/")?;
-    contains(&reader.follow(SLOW, "1. Find the slow part")?, "/reports/daily/")?;
-    contains(&reader.follow(SLOW, "3. Move the leadership away")?, "Leadership transferred")?;
+    contains(
+        &reader.follow(SLOW, "1. Find the bottleneck: disk, CPU or network")?,
+        "/reports/daily/",
+    )?;
+    contains(&reader.follow(SLOW, "3. Transfer leadership")?, "Leadership transferred")?;
 
     machines
         .eventually("curl -sS http://10.0.0.2:2381/metrics | grep -x 'etcd_server_is_leader 1'")?;
@@ -247,10 +251,14 @@ pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Res
 pub(super) fn renew_certificates(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     let processes = || MEMBERS.map(|name| machines.run(name, "cat /run/etcd.pid"));
     let before = processes();
-    reader.follow_with(RENEW, "Renew certificates", &[("-days 365", "-days 1")])?;
+    reader.follow_with(
+        RENEW,
+        "Renew expiring or expired TLS certificates",
+        &[("-days 365", "-days 1")],
+    )?;
     await_alert(machines, "EtcdCertificateExpires")?;
 
-    reader.follow(RENEW, "Renew certificates")?;
+    reader.follow(RENEW, "Renew expiring or expired TLS certificates")?;
 
     machines.admin(
         "for n in 1 2 3; do
