@@ -9,7 +9,7 @@ use std::fmt;
 pub struct Status {
     /// The code of the `grpc-status` trailer.
     pub code: Code,
-    /// The contents of the `grpc-message` trailer, before percent-encoding.
+    /// The value of the `grpc-message` trailer, before percent-encoding.
     pub message: Cow<'static, str>,
 }
 
