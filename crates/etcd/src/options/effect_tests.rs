@@ -103,8 +103,9 @@ fn a_running_member_takes_over_the_whole_effect_of_each_changeable_setting() {
     }
 }
 
-/// The compiler does not report a public method that is never called, so this test looks for the call. The front door
-/// and apply get the settings anew after a change; all other parts of a member see them only at the start.
+/// The compiler does not report a public method that is never called, so this test looks for the
+/// call. The client-facing server and apply get the settings anew after a change; all other parts
+/// of a member see them only at the start.
 #[test]
 fn each_extra_setting_is_read_where_its_value_arrives() {
     for setting in settings::all() {

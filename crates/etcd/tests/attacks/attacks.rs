@@ -24,11 +24,11 @@ use crate::processors::Processor;
 const HONEST_CALLS: usize = 6;
 /// The number of connections that attack at the same time.
 const ATTACKERS: usize = 2;
-/// The processor time that the server may need for honest calls, new connections and the pages.
+/// The CPU time that the server may need for honest calls, new connections and the pages.
 pub(crate) const CPU_BASE: Duration = Duration::from_secs(2);
-/// The processor time for each frame of an attacker, in a debug build.
+/// The CPU time for each frame of an attacker, in a debug build.
 const CPU_PER_FRAME: Duration = Duration::from_micros(60);
-/// The processor time for a call that goes through a whole database of 4 MiB.
+/// The CPU time for a call that goes through a whole database of 4 MiB.
 const CPU_PER_PASS: Duration = Duration::from_millis(20);
 const CPU_PER_BYTE: Duration = Duration::from_nanos(500);
 const LARGE_BYTES: usize = 256 << 10;
@@ -47,7 +47,7 @@ enum End {
 struct Attack {
     name: &'static str,
     memory_mib: u64,
-    /// The processor time that one frame may cost.
+    /// The CPU time that one frame may cost.
     frame_cpu: Duration,
     end: End,
     /// What each attacking connection does.

@@ -232,7 +232,7 @@ fn exhausting_peer_connections_does_not_stop_the_member() {
     let probes: Vec<TcpStream> =
         (0..300).map(|_| TcpStream::connect(&peer).expect("connect")).collect();
     let client = server.client();
-    // The log, the snapshots and the database must still be able to open files.
+    // The WAL, the snapshots and the database must still be able to open files.
     for turn in 0..40 {
         client.put(b"key", format!("{turn}").as_bytes()).expect("a put");
     }

@@ -25,11 +25,12 @@ fn assert_advice(end: &End, message: &str, expected: &str) {
     assert!(advice.is_some_and(|advice| advice.contains(expected)), "{expected}:\n{}", end.log());
 }
 
-/// Runs a founder until it has met another cluster, and has stored its own.
+/// Runs an initial member until it has met another cluster, and has stored its own.
 fn until_mismatch(launch: &Launch) -> End {
     let mut member = launch.start_waiting();
     member.wait_for(MISMATCH);
-    // It campaigns only once the founders are in its log. Killed before that, it would repeat its first start.
+    // It campaigns only once the initial members are in its Raft log. Killed before that, it would
+    // repeat its first startup.
     member.wait_for_text("is starting a new election");
     member.kill()
 }

@@ -117,7 +117,7 @@ fn all_members_know_a_user_and_none_tells_a_secret() {
         let log = std::fs::read_dir(folder.join("wal")).expect("a log");
         let log = log.map(|file| file.expect("a file").path());
         for file in log.chain([folder.join("snap/db")]) {
-            // The rest of the log file is zeros.
+            // The rest of the WAL segment is zeros.
             let mut bytes = Vec::new();
             let mut begin = std::fs::File::open(&file).expect("a file").take(1 << 20);
             begin.read_to_end(&mut bytes).expect("read");

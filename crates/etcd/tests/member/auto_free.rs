@@ -82,7 +82,7 @@ fn a_member_takes_more_writes_than_its_twin_without_the_setting_and_recovers() {
     let (count, failure) = fill_disk(&client);
     assert_eq!((count >= twin_count, failure), (true, no_space()), "{count} {twin_count}");
     server.wait_for_text("the disk is nearly full");
-    // Half of the keys leave no room for a defragmentation, so their pages must do.
+    // Half of the keys leave no space for a defragmentation, so their pages must do.
     for number in 0..count / 2 {
         client.delete(number.to_string().as_bytes()).expect("a deletion");
     }

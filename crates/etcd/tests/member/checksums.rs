@@ -1,4 +1,5 @@
-//! Tests with a flipped bit in a member's database: the answer is right or an error, and the scrub reports the damage.
+//! Tests with a flipped bit in a member's database: the response is right or an error, and the
+//! scrub reports the corruption.
 
 use std::fs;
 use std::os::unix::fs::FileExt;

@@ -1,5 +1,5 @@
-//! Tests with damaged directories and failing disks: a member serves every acknowledged write, or
-//! names the damaged file and ends with code 1.
+//! Tests with corrupted directories and failing disks: a member serves every acknowledged write, or
+//! names the corrupted file and exits with code 1.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -76,10 +76,10 @@ fn fixture(scratch: &Scratch, flags: &[&str], writes: usize, is_killed: bool) ->
     history
 }
 
-/// Keeps everything in the log, so that the database is almost empty.
+/// Keeps everything in the WAL, so that the database is almost empty.
 const LOG_ONLY: &[&str] = &["--backend-batch-interval=1h", "--backend-batch-limit=1000000"];
 
-/// What a server does with a damaged directory.
+/// What a server does with a corrupted directory.
 #[derive(Debug)]
 enum Verdict {
     /// It serves the store as it was at this revision, and stores further writes.
@@ -282,7 +282,7 @@ fn one_meta_page_is_enough_and_two_bad_ones_are_refused() {
             pages.iter().for_each(|page| flip(dir.join(DB), page * PAGE + offset, 0x10));
         })
     };
-    // The flags in the page's header, then the meta page's magic number, root page, transaction id
+    // The flags in the page's header, then the meta page's magic number, root page, transaction ID
     // and checksum.
     for offset in [8, 16, 32, 16 + 48, 16 + 56] {
         for page in [&[0][..], &[1]] {
@@ -305,15 +305,15 @@ fn a_cut_database_is_rebuilt_or_refused() {
     for len in [0, 1, 100, PAGE, 2 * PAGE, 3 * PAGE, 4 * PAGE + 100, 8 * PAGE] {
         let what = format!("cut at {len}");
         match verdict(&scratch, &history, |dir| open(dir.join(DB)).set_len(len).expect("cut")) {
-            // The log begins with the founding of the cluster, so it contains everything.
+            // The WAL goes back to the cluster's bootstrap, so it contains everything.
             Verdict::Serves(revision) => assert_eq!(revision, history.revision(), "{what}"),
             Verdict::Refuses(end) => assert_names(&end, DB, &what),
         }
     }
 }
 
-/// bbolt's pages have no checksums, so damage inside a value is not noticed. Any damage that is
-/// noticed must end the member in good order.
+/// bbolt's pages have no checksums, so corruption inside a value is not noticed. Any corruption
+/// that is noticed must end the member in good order.
 #[test]
 fn a_damaged_page_of_the_database_never_crashes_the_member() {
     let scratch = Scratch::new("db-page");
@@ -397,7 +397,7 @@ fn snapshots(scratch: &Scratch) -> Vec<String> {
 }
 
 /// Snapshot files are written for releases that read them. This one starts from the snapshot's
-/// record in the log.
+/// record in the WAL.
 #[test]
 fn damaged_or_missing_snapshot_files_do_not_matter() {
     let scratch = Scratch::new("snap");
@@ -517,7 +517,7 @@ fn fail(call: &str, error: &str, when: usize) {
     let trace = fs::read_to_string(&trace).expect("read");
     let failed = trace.lines().position(|line| line.contains("(INJECTED)"));
     if let Some(failed) = failed {
-        // A failed sync must not be tried again, and nothing may be acknowledged after it.
+        // A failed fsync must not be tried again, and nothing may be acknowledged after it.
         assert_eq!(end.code(), 1, "{what}");
         assert!(end.log().contains("\"level\":\"fatal\""), "{what}: {}", end.log());
         let is_named = end.errors().iter().all(|error| error.contains("data/member"));

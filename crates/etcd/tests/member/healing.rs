@@ -34,7 +34,7 @@ pub(crate) fn empty(cluster: &mut Cluster, number: usize) {
     fs::remove_dir_all(cluster.data(number)).expect("emptied");
 }
 
-/// Checks that there are three voters with the same keys, none of which has the id `old`.
+/// Checks that there are three voters with the same keys, none of which has the ID `old`.
 pub(crate) fn assert_replaced(cluster: &Cluster, old: u64) {
     let members = cluster.list(0);
     assert_eq!(members.len(), 3);
@@ -42,7 +42,8 @@ pub(crate) fn assert_replaced(cluster: &Cluster, old: u64) {
     assert_eq!(cluster.agree(), KEYS);
 }
 
-/// Checks that a member has taken so many copies of a database, and has its old id and the others' keys.
+/// Checks that a member has taken so many copies of a database, and has its old ID and the others'
+/// keys.
 pub(crate) fn assert_copied(cluster: &Cluster, number: usize, id: u64, copies: u32) {
     let metric = r#"etcd_server_self_heal_repairs_total{kind="database"}"#;
     assert_eq!(cluster.server(number).metrics()[metric], f64::from(copies));

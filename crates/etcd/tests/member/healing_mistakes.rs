@@ -115,7 +115,7 @@ fn a_volume_that_returns_between_removal_and_addition_heals_too() {
     assert_replaced(&cluster, old);
 }
 
-/// A cluster that was founded again on empty volumes, while the real ones are not mounted.
+/// A cluster that was bootstrapped again on empty volumes, while the real ones are not mounted.
 fn founded_again(name: &str) -> Cluster {
     let mut cluster = filled(name, 3);
     (0..3).for_each(|number| unmount(&mut cluster, number));
@@ -165,7 +165,7 @@ fn a_member_that_is_ahead_of_a_rolled_back_majority_keeps_its_data() {
 fn a_member_of_another_history_takes_part_in_no_quorum() {
     let mut cluster = founded_again("heal-apart");
     (0..2).for_each(|number| mount(&mut cluster, number));
-    // To raft, this member and the stray one would be a quorum.
+    // To Raft, this member and the stray one would be a quorum.
     let mut real = cluster.launch(0, 3, "new").start_waiting();
     real.wait_for("self-heal: refusing the messages of a member with another history");
     real.wait_for_text(OTHER_HISTORY);
@@ -207,7 +207,8 @@ fn a_damaged_member_stays_while_the_quorum_needs_it_and_does_not_force_a_cluster
 
 #[test]
 fn a_sound_member_keeps_its_data_and_its_vote_beside_two_with_the_same_damage() {
-    // With these flags no member needs a snapshot, which would carry the damage as it does in etcd.
+    // With these flags no member needs a snapshot, which would carry the corruption as it does in
+    // etcd.
     let mut cluster = Cluster::start("heal-twins", 3, &["--self-heal"]);
     (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
     assert_eq!(cluster.agree(), KEYS);

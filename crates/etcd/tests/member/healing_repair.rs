@@ -1,4 +1,4 @@
-//! Tests of repairs under the same id, and of ties, with `--self-heal`.
+//! Tests of repairs under the same ID, and of ties, with `--self-heal`.
 
 use std::fs;
 
@@ -13,7 +13,7 @@ const KEYS: usize = 40;
 const COPIED: &str = "self-heal: a majority confirms the copy, and it has replaced the database";
 const CONFIRMED: &str = "self-heal: a majority confirms this member's data";
 
-/// Three members whose files have 40 keys, and their ids.
+/// Three members whose files have 40 keys, and their IDs.
 fn filled(name: &str, flags: &[&'static str]) -> (Cluster, [u64; 3]) {
     let cluster = Cluster::start(name, 3, &[&["--self-heal"], flags].concat());
     fill(&cluster.server(cluster.leader()).client());
@@ -115,7 +115,7 @@ fn what_rows_cannot_mend_is_copied() {
         let mut bytes = fs::read(&path).expect("read");
         lose(&mut bytes);
         fs::write(&path, bytes).expect("written");
-        // The copy is ahead of the member's log.
+        // The copy is ahead of the member's Raft log.
         (0..3).for_each(|_| cluster.put(0, "00"));
         cluster.run(2, 3);
         assert_whole(&cluster, ids);

@@ -1,4 +1,4 @@
-//! A member or a proxy on a host with many processors, or with little memory.
+//! A member or a proxy on a host with many CPUs, or with little memory.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -113,7 +113,7 @@ fn authentication_is_not_ignored() {
     serves(&launch);
 }
 
-/// The log is written only after all checks that may refuse the start. Here the keys are invalid.
+/// The WAL is written only after all checks that may fail startup. Here the keys are invalid.
 #[test]
 fn a_forced_start_that_fails_leaves_the_log_alone() {
     let scratch = directory("forced", &[]);

@@ -10,7 +10,7 @@ use testkit::{Scratch, eventually};
 
 use crate::ONE_LEADER;
 
-/// A member that founds a cluster, with its name, its advertised URLs and its list of members.
+/// A member that bootstraps a cluster, with its name, its advertised URLs and its list of members.
 fn founder(scratch: &Scratch, name: &str, advertised: &str, initial: &str) -> Launch {
     Launch::new(&scratch.data()).flags(&["--name", name]).flags(&[
         "--initial-advertise-peer-urls",
@@ -34,7 +34,7 @@ fn the_list_of_members_must_fit_the_member() {
             "--initial-cluster has a=http://127.0.0.1:1 but missing from --initial-advertise-peer-urls=http://127.0.0.1:2 (resolved urls: \"http://127.0.0.1:2\" != \"http://127.0.0.1:1\")",
         ),
         (
-            // Two members would have the same id.
+            // Two members would have the same ID.
             "a",
             one,
             "a=http://127.0.0.1:1,b=http://127.0.0.1:1",
@@ -97,7 +97,7 @@ fn a_founder_with_another_list_does_no_harm() {
     let stranger = cluster.follower();
     drop(cluster.take(stranger).kill());
     fs::remove_dir_all(cluster.data(stranger)).expect("a new member");
-    // It founds a cluster of its own with another id, and never has a majority.
+    // It bootstraps a cluster of its own with another ID, and never has a majority.
     let launch = cluster.launch(stranger, 3, "new").flags(&["--initial-cluster-token", "other"]);
     let mut waiting = launch.start_waiting();
     waiting.wait_for("request sent was ignored by remote peer due to cluster ID mismatch");
@@ -115,7 +115,8 @@ fn list(cluster: &Cluster, members: &[(&str, usize)]) -> String {
     each.collect::<Vec<_>>().join(",")
 }
 
-/// Starts founders together, each with changes of its command line, and waits until all serve.
+/// Starts initial members together, each with changes of its command line, and waits until all
+/// serve.
 fn found(cluster: &mut Cluster, changes: &[(usize, &[&str])]) {
     let flags: BTreeMap<usize, &[&str]> = changes.iter().copied().collect();
     cluster.start_together(flags.keys().copied(), |cluster, number| {
@@ -141,7 +142,7 @@ fn founders_who_disagree_about_the_third_found_two_clusters() {
         cluster.put(number, &format!("without {number}"));
     }
     assert!(!odd.quit().log().contains("ready to serve client requests"));
-    // Its data says which cluster it has founded, so correcting the list does not help.
+    // Its data says which cluster it has bootstrapped, so correcting the list does not help.
     let mut odd = cluster.launch(1, 3, "new").start_waiting();
     odd.wait_for(MISMATCH);
     assert!(!odd.quit().log().contains("ready to serve client requests"));
@@ -173,7 +174,7 @@ fn a_member_missing_from_its_own_list_is_refused_and_the_others_continue() {
     assert_eq!(cluster.agree(), 2);
 }
 
-/// Ids are derived from URLs, so etcd allows two members with the same name, and lists both.
+/// IDs are derived from URLs, so etcd allows two members with the same name, and lists both.
 #[test]
 fn two_members_of_one_name_are_told_by_their_ids() {
     let mut cluster = Cluster::start("one-name", 0, &[]);

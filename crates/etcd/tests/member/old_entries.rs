@@ -1,4 +1,4 @@
-//! Tests that this server applies log entries that etcd members have written.
+//! Tests that this server applies Raft log entries that etcd members have written.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use testkit::Scratch;
 use testkit::etcd::{Failure, Launch};
 use wal::{SnapshotRecord, Wal};
 
-/// Appends committed entries to the log of a member that has stopped.
+/// Appends committed entries to the WAL of a member that has stopped.
 fn commit(data: &Path, requests: Vec<Vec<u8>>) {
     let dir = data.join("member/wal");
     let options = wal::Options::default();
@@ -66,7 +66,7 @@ fn a_log_with_questions_about_users_is_applied() {
     }
 }
 
-/// The log of a cluster in which authentication was enabled, but not yet applied here.
+/// The Raft log of a cluster in which authentication was enabled, but not yet applied here.
 #[test]
 fn authentication_counts_from_its_entry_on() {
     let scratch = Scratch::new("enabled");

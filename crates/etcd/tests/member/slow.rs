@@ -59,7 +59,7 @@ fn slow_requests_are_logged_with_their_contents() {
             "request content": content,
         })
     };
-    // The sizes of responses depend on the ids of the cluster and the member.
+    // The sizes of responses depend on the IDs of the cluster and the member.
     let size = |at: usize| stats[at]["response size"].as_i64().expect("a size");
     let txn = "compare:<> success:<request_range:{key:\"key\"}> failure:<>";
     assert_eq!(

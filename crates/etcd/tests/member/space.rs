@@ -207,14 +207,15 @@ fn a_defragmentation_gives_up_before_it_fills_the_disk() {
     assert_eq!(client.get(&[0]).expect("a read"), Some(vec![0; 256 << 10].into()));
 }
 
-/// The header, with the member's id and the revision, and the size of the database.
+/// The header, with the member's ID and the revision, and the size of the database.
 fn status(client: &Client) -> (pb::ResponseHeader, i64) {
     let status: pb::StatusResponse =
         client.call("Maintenance/Status", &pb::StatusRequest {}).expect("a status");
     (status.header.expect("a header"), status.db_size)
 }
 
-/// A member whose disk has so many MiB, of which two segments of the log take 122. `None` if the test must be skipped.
+/// A member whose disk has so many MiB, of which two WAL segments take 122. `None` if the test must
+/// be skipped.
 pub(crate) fn on_small_disk(scratch: &Scratch, mib: u64) -> Option<Launch> {
     with_small_disk(Launch::new(&scratch.data()), &scratch.data(), mib)
 }

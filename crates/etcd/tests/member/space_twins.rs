@@ -25,8 +25,8 @@ enum Deed {
 }
 
 struct Story<'a> {
-    /// The MiB of each member's volume, of which two segments of the log take 122. A lone member has less than 305, since it
-    /// would otherwise stop early for other files.
+    /// The MiB of each member's volume, of which two WAL segments take 122. A single-member cluster
+    /// has less than 305, since it would otherwise stop early for other files.
     volumes: &'a [u64],
     quota_mib: usize,
     keys: usize,

@@ -4,7 +4,7 @@ use testkit::etcd::Cluster;
 use testkit::eventually;
 use testkit::injection::{self, Injection};
 
-/// Makes each sync of a process take an hour, until the result is dropped.
+/// Makes each fsync of a process take an hour, until the result is dropped.
 fn stall_syncs(pid: u32) -> Result<Injection, String> {
     Injection::start(pid, "fdatasync", "delay_enter=3600000000")
 }

@@ -26,7 +26,7 @@ fn sites(name: &str, voters: usize, standbys: usize, flags: &[&'static str]) -> 
     cluster
 }
 
-/// Returns the new member's id.
+/// Returns the new member's ID.
 fn add_learner(cluster: &Cluster, number: usize) -> u64 {
     let request =
         pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };

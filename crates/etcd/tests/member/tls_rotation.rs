@@ -65,7 +65,7 @@ fn a_new_certificate_is_shown_without_a_restart() {
     fs::write(&path, &whole[..whole.len() / 2]).expect("a file");
     assert!(client().is_served(&server.address, "/health"));
     authority.sign("server", 4);
-    // Another authority takes over, for the certificates of both the server and the clients.
+    // Another CA takes over, for the certificates of both the server and the clients.
     let later = Scratch::new("tls-rotation-later");
     let other = Authority::new(&later);
     other.sign("server", 5);

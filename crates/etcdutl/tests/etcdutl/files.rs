@@ -1,4 +1,5 @@
-//! Tests of the `etcdutl` binary on damaged, foreign and locked files. `conformance/utl.txt` has the ordinary cases.
+//! Tests of the `etcdutl` binary on corrupted, foreign and locked files. `conformance/utl.txt` has
+//! the ordinary cases.
 
 mod inspection;
 mod logs;
@@ -34,7 +35,8 @@ const COMMANDS: [&str; 5] = [
     "migrate --data-dir data --target-version 3.6",
 ];
 
-/// A folder with `backup.db`, which has 100 keys at revisions 2 to 101, and with `data`, which is restored from it.
+/// A directory with `backup.db`, which has 100 keys at revisions 2 to 101, and with `data`, which
+/// is restored from it.
 struct Folder(PathBuf);
 
 impl Folder {

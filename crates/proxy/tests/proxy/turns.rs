@@ -138,7 +138,8 @@ fn list(name: &str) -> RangeRequest {
     RangeRequest { key, range_end, ..Default::default() }
 }
 
-/// Clogs a connection with ranges, then causes an event and asks for a write, a renewal and a single key.
+/// Clogs a connection with ranges, then causes an event and asks for a write, a keep-alive and a
+/// single key.
 async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) -> Result {
     fill(setup, "large", 100, VALUE_BYTES).await?;
     let mut connection = Connection::open(metrics.0).await?;

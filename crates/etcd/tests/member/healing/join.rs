@@ -22,7 +22,7 @@ fn remove(cluster: &mut Cluster, number: usize) {
     assert_eq!(cluster.take(number).wait().code(), 0);
 }
 
-/// A founder, and a member that has joined it and was removed in the incarnation `first`.
+/// An initial member, and a member that has joined it and was removed in the incarnation `first`.
 fn with_removed_member(name: &str) -> Cluster {
     let mut cluster = Cluster::start(name, 1, &["--self-heal", "--strict-reconfig-check=false"]);
     (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));

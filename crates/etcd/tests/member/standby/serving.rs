@@ -225,7 +225,7 @@ fn a_refused_learner_does_not_appear_when_the_limit_is_raised() {
         "the same --max-learners",
     );
 
-    // This member replays the whole log.
+    // This member replays the whole Raft log.
     cluster.insert(1, standby(&cluster, 1).flags(&["--max-learners=4"]).start());
     let list = run(&cluster, 1..2, "member list --consistency=s").expect("a list");
     assert!(!list.contains(&cluster.peer_url(2)), "{list}");

@@ -148,7 +148,7 @@ fn only_root_takes_over_although_no_login_is_possible() {
     let mut cluster = sites("standby-root", 1, 1, &[]);
     add_users(&cluster.server(1).client());
     enable(&cluster.server(1).client());
-    // The index in this token is one that the new log does not reach.
+    // The index in this token is one that the new Raft log does not reach.
     let old_token = login(cluster.server(1), "root");
     cluster.take(0).kill();
     let as_user = |user: &str| run(&cluster, 1..2, &format!("{TAKEOVER} --user={user}"));
@@ -183,7 +183,8 @@ fn a_cluster_with_users_and_a_separate_log_moves_back_after_a_takeover() {
     assert_eq!(server.client().with(&login(server, "root")).get(b"first"), Ok(Some("v".into())));
 }
 
-/// Does what a takeover of the standbys 1 to 3 does if it is interrupted after these members, of which the first is the source.
+/// Does what a failover of the standbys 1 to 3 does if it is interrupted after these members, of
+/// which the first is the source.
 fn begin_takeover(cluster: &Cluster, numbers: &[usize]) {
     let report: Value =
         serde_json::from_str(&cluster.server(numbers[0]).page("/standby")).expect("JSON");
@@ -217,14 +218,15 @@ fn post(address: &str, json: &str) {
     let _ = socket.read_to_end(&mut Vec::new());
 }
 
-/// A takeover was interrupted after these members. The first site is back, and the standby 2 has a new write of it.
+/// A failover was interrupted after these members. The primary site is back, and the standby 2 has
+/// a new write of it.
 fn outdated_takeover(name: &str, numbers: &[usize]) -> Cluster {
     let mut cluster = sites(name, 1, 3, &[]);
     cluster.agree();
     cluster.take(0).kill();
     begin_takeover(&cluster, numbers);
     cluster.restart(0);
-    // The standby has learned of the takeover, so it serves no client.
+    // The standby has learned of the failover, so it serves no client.
     let revision = eventually("a write", || cluster.server(0).client().put(b"newer", b"v").ok());
     eventually("the write at the standby", || {
         (header(&cluster, 2).revision >= revision).then_some(())

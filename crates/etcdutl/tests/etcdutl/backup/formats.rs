@@ -142,7 +142,8 @@ fn values_of_kubernetes_take_at_most_half_of_their_plain_size() {
     }
 }
 
-/// About 12 kB that compress like a real pod, between 2.4 and 2.8 times: repeated names of fields, and random ids.
+/// About 12 kB that compress like a real pod, between 2.4 and 2.8 times: repeated names of fields,
+/// and random IDs.
 fn pod(random: &mut fastrand::Rng) -> String {
     let mut text = "k8s\0v1 Pod".to_owned();
     for _ in 0..60 {

@@ -142,7 +142,7 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     follower.stop();
     assert_eq!(setup.succeeds("get k"), good);
 
-    // The backlog comes from the damaged member, and the hash from the majority.
+    // The backlog comes from the corrupted member, and the hash from the majority.
     setup.store = "backlog";
     let follower = setup.follow(&format!("{} --hash-interval 0", flag(&cluster, 1)), "following");
     setup.wait_stored(3);

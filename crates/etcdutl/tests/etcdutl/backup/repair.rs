@@ -24,7 +24,8 @@ fn state(setup: &Setup) -> (u32, Vec<String>) {
     })
 }
 
-/// A stopped member with 60 writes, of which the base has 20 and the backup 40, and its state. Its log has later snapshots.
+/// A stopped member with 60 writes, of which the base has 20 and the backup 40, and its state. Its
+/// WAL has later snapshots.
 fn stopped(compact_revision: Option<i64>) -> (Setup, (u32, Vec<String>)) {
     let mut setup = Setup::new();
     setup.serve_with("data", |config| server::Config { snapshot_count: 5, ..config });
@@ -128,7 +129,7 @@ fn the_log_continues_a_base_that_was_emptied_and_compacted() {
 fn a_backup_of_another_history_changes_nothing() {
     let (mut setup, _) = stopped(None);
     fs::rename(setup.dir.join("data"), setup.dir.join("old")).expect("moved");
-    // The new cluster has the same id, terms and indexes.
+    // The new cluster has the same ID, terms and indexes.
     setup.serve("data");
     setup.serve("data");
     write(&setup, "other", 0..25);

@@ -64,7 +64,7 @@ impl Setup {
         setup
     }
 
-    /// Replaces the member by one on this data directory. All have the same cluster id.
+    /// Replaces the member by one on this data directory. All have the same cluster ID.
     pub(crate) fn serve(&mut self, data_dir: &str) {
         self.serve_with(data_dir, |config| config);
     }

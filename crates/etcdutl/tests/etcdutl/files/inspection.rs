@@ -42,7 +42,7 @@ fn commands(page: usize) -> [String; COMMANDS.len()] {
     COMMANDS.map(|line| line.replace("DB", DB).replace("ID", &page.to_string()))
 }
 
-/// A folder whose database has no outdated pages, and the bytes of that database.
+/// A directory whose database has no outdated pages, and the bytes of that database.
 fn folder_with_database(name: &str) -> (Folder, Vec<u8>) {
     let folder = Folder::new(name);
     let bytes = folder.read("backup.db");

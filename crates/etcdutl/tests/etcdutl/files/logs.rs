@@ -13,7 +13,7 @@ use super::{Folder, position};
 const DUMP: &str = "dump-logs nowhere --wal-dir log";
 const FIRST_SEGMENT: &str = "log/0000000000000000-0000000000000000.wal";
 
-/// Writes a log of small segments, and keeps it locked like a member.
+/// Writes a WAL of small segments, and keeps it locked like a member.
 fn write_log(folder: &Folder, entries: impl IntoIterator<Item = Vec<u8>>) -> Wal<OsDisk> {
     let options = wal::Options { segment_bytes: 1024, unsafe_no_fsync: true };
     let metadata = wal::Metadata { node_id: 10, cluster_id: 11 };

@@ -1,4 +1,5 @@
-//! Runs the commands that `verify` prints, for damage in each page, and for pages on which etcd would panic.
+//! Runs the commands that `verify` prints, for corruption in each page, and for pages on which etcd
+//! would panic.
 
 use std::fs;
 use std::path::PathBuf;
@@ -67,7 +68,7 @@ impl Folder {
         file.bytes()[..file.page_count() as usize * PAGE_BYTES].to_vec()
     }
 
-    /// The id of the page that the newest meta page leads to.
+    /// The ID of the page that the newest meta page leads to.
     fn list_of_buckets(&self, file: &str) -> usize {
         let file = self.raw(file);
         let metas = [0, 1].map(|id| file.meta(id).expect("a meta page"));
