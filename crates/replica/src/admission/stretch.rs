@@ -161,7 +161,8 @@ impl<T: Time> Stretch<T> {
             measured_at: now,
             size: 0,
         });
-        let (shortest, end) = (estimate.period_min, estimate.period_end);
+        let shortest = estimate.period_min;
+        let end = estimate.period_end;
         estimate.measured_at = now;
         if now < end {
             estimate.period_min = shortest.min(waited);
