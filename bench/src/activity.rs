@@ -1,7 +1,7 @@
-//! `--only activity`: what the hot spots and the access log add to the CPU time of a request.
+//! `--only activity`: the CPU overhead per request of hot spot tracking and of the access log.
 //!
-//! The differences are far smaller than the changes of the machine's speed, and than the effect of how requests happen to
-//! fall into batches. So three servers run side by side, and get the same bursts of requests in turn.
+//! The overhead is far smaller than the noise from varying machine speed and request batching. So
+//! three servers run side by side, and receive the same request bursts in round-robin order.
 
 mod clients;
 
@@ -22,7 +22,7 @@ use self::clients::Clients;
 use crate::rounds::Setup;
 use crate::{Side, digits, median};
 
-/// The most that each may add, as a fraction.
+/// The maximum overhead of each feature, as a fraction.
 const HOT_SPOTS_MAX: f64 = 0.01;
 const ACCESS_LOG_MAX: f64 = 0.03;
 
@@ -38,7 +38,8 @@ struct Load {
     request: Request,
     burst_requests: usize,
     bursts: u32,
-    /// The time from one burst to the next. With zero, a burst follows as soon as all servers have answered.
+    /// The time from one burst to the next. With zero, a burst follows as soon as all servers have
+    /// answered.
     interval: Duration,
 }
 
@@ -74,7 +75,8 @@ const LOADS: [Load; 4] = [
     },
 ];
 
-/// Measures three of our servers under each load, judges the differences, and returns the table as Markdown.
+/// Measures three of our servers under each load, checks the differences, and returns the table as
+/// Markdown.
 pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<String, String> {
     let Setup { sides: [_, ours], work, quick, .. } = setup;
     let log = format!("--access-log={}", work.join("access.log").display());
@@ -97,7 +99,8 @@ pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<Str
             let (mean, error) = mean_and_error(&added);
             let shown = format!("{:+.1} ± {:.1} %", mean * 100.0, error * 100.0);
             let _ = write!(table, " {shown} |");
-            // The limit of the access log is for production, not for a member that is driven as fast as possible.
+            // The limit of the access log is for production, not for a member that is driven as
+            // fast as possible.
             if at == 1 || !load.interval.is_zero() {
                 let case = format!("{}: {name} at most {} % more CPU", load.title, max * 100.0);
                 outcome.case(&case, if mean <= max { Ok(()) } else { Err(shown) });
@@ -108,7 +111,8 @@ pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<Str
     Ok(table)
 }
 
-/// The CPU time per request of a new server with each set of flags, in microseconds. Their order changes with `round`.
+/// The CPU time per request of a new server with each set of flags, in microseconds. Their order
+/// changes with `round`.
 fn measure(
     ours: &Side,
     load: &Load,

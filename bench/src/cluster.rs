@@ -18,7 +18,8 @@ use workload::PATIENCE;
 use crate::Side;
 use crate::rounds::Result;
 
-/// The largest quota that etcd recommends, and the interval of progress notifications that kubeadm sets.
+/// The largest quota that etcd recommends, and the interval of progress notifications that kubeadm
+/// sets.
 const FLAGS: [&str; 2] =
     ["--quota-backend-bytes=8589934592", "--watch-progress-notify-interval=5s"];
 
@@ -53,7 +54,8 @@ impl MeasuredCluster {
         Ok((cluster, network))
     }
 
-    /// Starts members that require certificates from their clients and from each other. `flags` override others.
+    /// Starts members that require certificates from their clients and from each other. `flags`
+    /// override others.
     pub(crate) fn secured(
         side: &Side,
         work: &Path,
@@ -98,7 +100,7 @@ impl MeasuredCluster {
     }
 
     fn kill_all(&mut self) {
-        // The guards end first, so that none of them holds the id of a process that is gone.
+        // The guards end first, so that none of them holds the ID of a process that is gone.
         self.guards.clear();
         (0..self.len()).for_each(|member| self.processes.kill(member));
     }
@@ -137,7 +139,8 @@ impl MeasuredCluster {
         Ok(client)
     }
 
-    /// The address of a member for the client of `harness`, which leaves streams and retries to its caller.
+    /// The address of a member for the client of `harness`, which leaves streams and retries to its
+    /// caller.
     pub(crate) fn address(&self, member: usize) -> Address {
         Address { place: self.processes.endpoint(member), ..self.address.clone() }
     }
@@ -161,7 +164,8 @@ impl MeasuredCluster {
         self.processes.servers().map(Server::pid).collect()
     }
 
-    /// Sends a signal directly. [`Server::signal`] starts a process for it, which takes too long for short pauses.
+    /// Sends a signal directly. [`Server::signal`] starts a process for it, which takes too long
+    /// for short pauses.
     pub(crate) fn signal(&self, member: usize, signal: Signal) -> Result {
         let pid = Pid::from_raw(self.processes.server(member)?.pid().cast_signed())
             .ok_or("no process")?;

@@ -1,4 +1,5 @@
-//! Counts the bytes that are written to a block device, by all programs and by the file system itself.
+//! Counts the bytes that are written to a block device, by all processes and by the file system
+//! itself.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
@@ -11,8 +12,8 @@ use crate::rounds::Result;
 /// The kernel counts sectors of this size, whatever the device uses.
 const SECTOR_BYTES: u64 = 512;
 
-/// The bytes written so far to the device that holds `folder`, after all that waits in the page cache. `None` if the file
-/// system has no device of its own, as with tmpfs, overlayfs and btrfs.
+/// The bytes written so far to the device that holds `folder`, after all that waits in the page
+/// cache. `None` if the file system has no device of its own, as with tmpfs, overlayfs and btrfs.
 pub(crate) fn written_bytes(folder: &Path) -> Result<Option<u64>> {
     let folder = File::open(folder)?;
     let device = folder.metadata()?.dev();

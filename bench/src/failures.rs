@@ -1,4 +1,5 @@
-//! `--only failures`: writes through a follower while the leader is killed or frozen, or runs only a tenth of the time.
+//! `--only failures`: writes through a follower while the leader is killed or frozen, or runs only
+//! a tenth of the time.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,7 +14,8 @@ use crate::rounds::{Figure, Result, Setup, figure};
 use crate::steady::{self, Summary};
 
 const MEMBERS: usize = 3;
-/// The turns of a slow leader. Its pause is shorter than the election timeout, so the followers do not replace it.
+/// The duty cycle of a slow leader. Its pause is shorter than the election timeout, so the
+/// followers do not replace it.
 const STOPPED: Duration = Duration::from_millis(450);
 const RUNNING: Duration = Duration::from_millis(50);
 
@@ -52,7 +54,7 @@ fn stop(
     ])
 }
 
-/// Writes with a healthy leader, and then for `duration` while that member is stopped again and again.
+/// Writes with a healthy leader, and then for `duration` while that member is stopped repeatedly.
 fn slow_down(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Figure>> {
     let leader = block_on(cluster.leader())?;
     let follower = (leader + 1) % MEMBERS;

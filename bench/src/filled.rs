@@ -43,7 +43,8 @@ impl<'a> Filled<'a> {
         Ok(anonymous_memory(self.server.pid())? / 1e6)
     }
 
-    /// Kills and restarts the server three times. Returns it with the median of the seconds until it was healthy.
+    /// Kills and restarts the server three times. Returns it with the median of the seconds until
+    /// it was healthy.
     pub(crate) fn restart(mut self) -> Result<(Self, f64), String> {
         let mut seconds = Vec::new();
         for _ in 0..3 {

@@ -1,6 +1,8 @@
-//! `--only kubernetes`: what three members cost, and how fast they answer, under the load of a Kubernetes cluster.
+//! `--only kubernetes`: the resource usage and latency of three members under a Kubernetes
+//! workload.
 //!
-//! The load comes from the crate `workload`. `floor` measures the least that the writes could cost.
+//! The workload comes from the `workload` crate. `floor` measures a lower bound on the cost of its
+//! writes.
 
 mod floor;
 mod tail;
@@ -48,7 +50,8 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
     compare(setup, outcome, |side| measure(setup, side, setup.nodes, Duration::MAX))
 }
 
-/// Calls `measure` for both servers in each round. The floor runs between them, and both are compared with it.
+/// Calls `measure` for both servers in each round. The floor runs between them, and both are
+/// compared with it.
 fn compare(
     setup: &Setup,
     outcome: &mut Outcome,
@@ -104,13 +107,15 @@ pub(crate) async fn clear(client: &Client) -> Result {
     Ok(())
 }
 
-/// Runs the load once, on a new cluster. It ends with [`TooSlow`] as soon as its p99 of writes must exceed `p99_max`.
+/// Runs the load once, on a new cluster. It ends with [`TooSlow`] as soon as its p99 of writes must
+/// exceed `p99_max`.
 pub(crate) fn measure(setup: &Setup, side: &Side, nodes: u64, p99_max: Duration) -> Result<Run> {
     let cluster = MeasuredCluster::secured(side, &setup.work, API_SERVERS, &[])?;
     drive_within(setup, &cluster, nodes, &format!("{nodes} nodes"), p99_max)
 }
 
-/// Runs the load once, on a cluster that has no keys of Kubernetes. The names of the figures begin with `title`.
+/// Runs the load once, on a cluster that has no keys of Kubernetes. The names of the results begin
+/// with `title`.
 pub(crate) fn drive(
     setup: &Setup,
     cluster: &MeasuredCluster,

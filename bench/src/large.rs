@@ -1,7 +1,9 @@
-//! `--only large`: the load of Kubernetes on one member with a large database, through compactions, a restart and a snapshot.
+//! `--only large`: the Kubernetes workload on one member with a large database, through
+//! compactions, a restart and a snapshot.
 //!
-//! The member is first filled with objects of the size of pods, of which a fifth are old revisions. The load's first compaction
-//! removes those, from all over the file. After the restart, each round runs the load without a snapshot and then with one.
+//! The member is first filled with objects of the size of pods, of which a fifth are old revisions.
+//! The load's first compaction removes those, from all over the file. After the restart, each round
+//! runs the load without a snapshot and then with one.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -24,7 +26,7 @@ const PREFIX: &str = "/ballast/";
 const VALUE_BYTES: usize = 10_000;
 const TXN_PUTS: u64 = 100;
 const CALLS_AT_ONCE: usize = 8;
-/// The log's segments are removed only every 30 seconds, and the load writes, too.
+/// WAL segments are purged only every 30 seconds, and the load writes, too.
 const SPARE_BYTES: u64 = 10_000_000_000;
 /// So many of the objects are read at the end.
 const SAMPLES: u64 = 1000;
@@ -43,7 +45,7 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Returns the figures that are measured once, and adds those of each round to `rounds`.
+/// Returns the results that are measured once, and adds those of each round to `rounds`.
 fn measure(
     setup: &Setup,
     side: &Side,
@@ -90,7 +92,8 @@ fn measure(
                 || block_on(async { download(&cluster.connect(0).await?, &cancel).await });
             let snapshot = scope.spawn(move || download().map_err(|err| err.to_string()));
             let run = drive(&cluster, "during a snapshot");
-            // A whole snapshot can take much longer than the load, so only the last is read to its end.
+            // A whole snapshot can take much longer than the load, so only the last is read to its
+            // end.
             cancel.store(run.is_err() || round < setup.rounds, Ordering::Relaxed);
             let downloaded = snapshot.join().expect("the download does not panic");
             measured.extend(run?);
@@ -152,7 +155,8 @@ impl Ballast {
     }
 }
 
-/// Reads a snapshot, and checks it against its last part, which is the hash. A canceled download has no figures.
+/// Reads a snapshot, and checks it against its last chunk, which is the hash. A canceled download
+/// has no results.
 async fn download(client: &Client, cancel: &AtomicBool) -> Result<Vec<Figure>> {
     let begun = Instant::now();
     let mut parts = client.snapshot().await?;

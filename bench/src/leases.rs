@@ -1,7 +1,9 @@
-//! `--only leases`: three members with mutual TLS keep many leases alive, also while their leader is killed.
+//! `--only leases`: three members with mTLS keep many leases alive, also while their leader is
+//! killed.
 //!
-//! Streams to all members renew each lease at a third of its time to live, as etcd's client does. The renewals are spread evenly.
-//! A stream that breaks moves to the next member, and renews all its leases at once.
+//! Streams to all members renew each lease at a third of its TTL, as etcd's client does. The
+//! keep-alives are spread evenly. A stream that breaks moves to the next member, and renews all its
+//! leases at once.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -21,30 +23,30 @@ use crate::rounds::{Figure, Result, Setup, figure};
 use crate::{Row, Side};
 
 const MEMBERS: usize = 3;
-/// etcd handles the renewals of a stream one after another, so it needs many streams.
+/// etcd handles the keep-alives of a stream one after another, so it needs many streams.
 const STREAMS: u32 = 24;
 /// The time between two sends of a stream.
 const TICK: Duration = Duration::from_millis(50);
 const GRANTS_AT_ONCE: i64 = 512;
 const TTL: Duration = Duration::from_secs(60);
 const TTL_QUICK: Duration = Duration::from_secs(12);
-/// How long the leases may take to go before the run is given up. etcd revokes 1,000 a second.
+/// The timeout for all leases to expire. etcd revokes 1,000 per second.
 const EXPIRY_PATIENCE: Duration = Duration::from_secs(300);
 
 const EXPIRED: &str = "leases that expired while they were renewed";
 const CPU: &str = "CPU of all members for a renewal, whole run";
 const GONE: &str = "last lease gone after its end";
-/// The most CPU time for a renewal, as a fraction of etcd's.
+/// The maximum CPU time for a keep-alive, as a fraction of etcd's.
 const CPU_MAX: f64 = 0.5;
 const GONE_SECONDS_MAX: f64 = 10.0;
 
-/// What all streams share. The leases have the ids from 1 on.
+/// What all streams share. The leases have the IDs from 1 on.
 struct Renewals {
     addresses: Vec<Address>,
     leases: i64,
     ttl: Duration,
     begun: Instant,
-    /// The leases up to this id exist.
+    /// The leases up to this ID exist.
     granted: Cell<i64>,
     is_over: Cell<bool>,
     answered: Cell<u64>,
@@ -90,7 +92,7 @@ fn measure(setup: &Setup, side: &Side) -> Result<Vec<Figure>> {
         broken_streams: Cell::new(0),
     });
     block_on(async {
-        // The streams begin at once, because the grants may take longer than a time to live.
+        // The streams begin at once, because the grants may take longer than a TTL.
         let mut streams = JoinSet::new();
         for number in 0..STREAMS {
             streams.spawn_local(Rc::clone(&renewals).keep_alive(number));
@@ -163,7 +165,7 @@ impl Renewals {
         }
     }
 
-    /// Renews over one stream, until the run is over and all renewals are answered.
+    /// Renews over one stream, until the run is over and all keep-alives are answered.
     async fn renew(
         &self,
         number: u32,
@@ -177,7 +179,8 @@ impl Renewals {
             (i64::from(number) + 1..=self.leases).step_by(STREAMS as usize).collect();
         let mut ticks = interval_at(Instant::now() + TICK * number / STREAMS, TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        // Counts the renewals since the beginning, with one round ahead for the burst after a move.
+        // Counts the keep-alives since the beginning, with one round ahead for the burst after
+        // switching members.
         let due = || {
             let rounds = 1.0 + self.begun.elapsed().div_duration_f64(self.ttl / 3);
             (rounds * ids.len() as f64) as usize

@@ -1,6 +1,8 @@
-//! `--only links`: the rates that 1,000 clients get from three members with a delay between them.
+//! `--only links`: the throughput of 1,000 clients against three members connected by high-latency
+//! links.
 //!
-//! The clients are spread evenly over the members, and each sends its next request when it has the answer to the last.
+//! The clients are spread evenly over the members, and each sends its next request when it has the
+//! response to the last.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -25,14 +27,14 @@ const MEMBERS: usize = 3;
 const ROUND_TRIPS_MS: [u64; 3] = [2, 20, 100];
 const CLIENTS: usize = 1000;
 const CONNECTIONS: usize = 33 * MEMBERS;
-/// The time at the beginning of each load that is not measured.
+/// The warm-up period of each workload, which is not measured.
 const WARM_UP: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
 /// The leases outlast any run.
 const TTL_SECONDS: i64 = 86_400;
 const RATE: &str = "1/s";
 
-/// What each client does again and again.
+/// What each client does repeatedly.
 #[derive(Clone, Copy)]
 enum Load {
     /// It renews its lease on a stream of its own.
@@ -110,7 +112,7 @@ fn measure(setup: &Setup, side: &Side, round_trip_ms: u64, title: &str) -> Resul
 
 struct Client {
     channel: Rc<Channel>,
-    /// The id of its lease, which is also in its keys.
+    /// The ID of its lease, which is also in its keys.
     id: i64,
     renewals: Option<Stream<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>>,
 }
@@ -121,8 +123,9 @@ impl Client {
         self.channel.unary(Rpc::LeaseGrant.method().path, &request).await
     }
 
-    /// Returns the client's rate, and how often it has failed. The rate counts from the end of one request to that of another,
-    /// because all clients get their answers in waves, and a fixed time would cut one of those.
+    /// Returns the client's throughput and its error count. Throughput is measured between two
+    /// request completions, because responses arrive in waves, and a fixed interval would split
+    /// one.
     async fn repeat(mut self, load: Load, duration: Duration) -> (f64, u32) {
         let value = Bytes::from(vec![b'v'; if let Load::Puts(bytes) = load { bytes } else { 0 }]);
         let mut begun = Instant::now();
@@ -148,7 +151,7 @@ impl Client {
         let id = self.id;
         match load {
             Load::Renewals => {
-                // After a failure the stream is gone, and the next renewal opens another.
+                // After a failure the stream is gone, and the next keep-alive opens another.
                 let mut stream = match self.renewals.take() {
                     Some(stream) => stream,
                     None => self.channel.stream(Rpc::LeaseKeepAlive.method().path).await?,

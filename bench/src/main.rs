@@ -1,10 +1,12 @@
-//! `cargo xtask bench`: compares etcd v3.7.5 with ours on the same machine under the same load, in turn.
+//! `cargo xtask bench`: compares etcd v3.7.5 with ours on the same machine under the same load, in
+//! turn.
 //!
-//! The load comes from etcd's own benchmark tool. Measured are the tool's rate and percentiles, the
-//! CPU time of the server processes per operation, their anonymous memory with many keys, and the
-//! times of a first start and of a restart after SIGKILL. `tls` adds certificates and users, and `proxy`
-//! compares the gRPC proxies. The [`SCENARIOS`] have clients of their own: the load of a Kubernetes cluster, long lists,
-//! heavy neighbours, failing leaders, overload, a large database, many leases and long links.
+//! The load comes from etcd's own benchmark tool. The comparison covers throughput, latency
+//! percentiles, the CPU time of the server processes per operation, their anonymous memory with
+//! many keys, and the times of a first start and of a restart after SIGKILL. `tls` adds mTLS and
+//! RBAC, and `proxy` compares the gRPC proxies. The [`SCENARIOS`] have clients of their own: the
+//! load of a Kubernetes cluster, long lists, noisy neighbours, failing leaders, overload, a large
+//! database, many leases and high-latency links.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -142,7 +144,8 @@ struct Load {
     quick: u64,
     /// The members of the cluster. The tool uses all of them as endpoints.
     members: usize,
-    /// Operations per unit of the size. For example, a put to a key with 1,000 watchers is 1,000 events.
+    /// Operations per unit of the size. For example, a put to a key with 1,000 watchers is 1,000
+    /// events.
     weight: u64,
 }
 
@@ -198,10 +201,10 @@ impl Load {
     }
 }
 
-/// The most CPU time of all members for a put through three members, as a fraction of etcd's.
+/// The maximum CPU time of all members for a put through three members, as a fraction of etcd's.
 const THREE_CPU_MAX: f64 = 0.5;
 
-/// The figures of one server under one load.
+/// The results of one server under one load.
 #[derive(Default)]
 struct Figures {
     rate: f64,
@@ -211,7 +214,7 @@ struct Figures {
 }
 
 impl Figures {
-    /// Names the figures for a table. The CPU time comes last.
+    /// Names the results for a table. The CPU time comes last.
     fn named(&self, load: &Load) -> Vec<rounds::Figure> {
         let named = |what, unit, value| figure(format!("{}: {what}", load.title), unit, value);
         let mut figures = vec![named("throughput", "1/s", self.rate)];
@@ -232,7 +235,7 @@ struct Side {
 struct Comparison<'a> {
     tools: &'a Tools,
     sides: [Side; 2],
-    /// The folder of the members' data.
+    /// The directory of the members' data.
     work: PathBuf,
     quick: bool,
     rounds: usize,
@@ -337,7 +340,8 @@ fn sides(tools: &Tools, options: &Options, name: &str) -> Result<[Side; 2], Stri
     Ok([Side { name: "etcd", binary: etcd }, ours])
 }
 
-/// Prepares a scenario or a long run. Sizes that the options do not give are those of a full or of a quick run.
+/// Prepares a scenario or a long run. Sizes that the options do not give are those of a full or of
+/// a quick run.
 fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> {
     let sides = sides(tools, options, name)?;
     let work = tools.work.join("bench");
@@ -443,8 +447,8 @@ fn number(
 }
 
 impl Comparison<'_> {
-    /// Runs each load against one server and then against the other. Both stay up all the time, so that
-    /// both meet the machine in the same state.
+    /// Runs each load against one server and then against the other. Both stay up all the time, so
+    /// that both meet the machine in the same state.
     fn measure_loads(&mut self, loads: &[&Load]) -> Result<(), String> {
         let Self { tools, sides, work, quick, rounds, rows, outcome } = self;
         let Some(members) = loads.first().map(|load| load.members) else { return Ok(()) };
@@ -496,7 +500,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Measures the memory with many keys, and the time from SIGKILL until the server is healthy again.
+    /// Measures the memory with many keys, and the time from SIGKILL until the server is healthy
+    /// again.
     fn measure_keys(&mut self) -> Result<(), String> {
         let Self { tools, sides, work, quick, rows, .. } = self;
         let keys = if *quick { 100_000 } else { 1_000_000 };
@@ -577,7 +582,8 @@ fn benchmark(tools: &Tools, endpoints: &str, args: &str) -> Result<String, Strin
     report.success("benchmark")
 }
 
-/// Reads the last report in the tool's output. A watch run first prints one about the creation of its watches.
+/// Reads the last report in the tool's output. A watch run first prints one about the creation of
+/// its watches.
 fn read_report(text: &str) -> Result<Figures, String> {
     if text.contains("Error distribution") {
         return Err(format!("requests failed: {}", process::last_lines(text, 3)));

@@ -1,4 +1,4 @@
-//! Finds the highest memory of processes by sampling it.
+//! Samples the memory usage of processes to find its peak.
 
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
@@ -9,8 +9,9 @@ use harness::usage::status_bytes;
 use crate::rounds::{Figure, Result, figure};
 
 const INTERVAL: Duration = Duration::from_millis(50);
-/// The lines of `/proc/PID/status`, and their names in the table. Anonymous memory is the heap and the stacks. RSS adds
-/// the mapped pages of files, mostly of the database, which the kernel can take back.
+/// The lines of `/proc/PID/status`, and their names in the table. Anonymous memory is the heap and
+/// the stacks. RSS adds the mapped pages of files, mostly of the database, which the kernel can
+/// reclaim.
 const MEASURES: [(&str, &str); 2] = [("RssAnon:", "anonymous memory"), ("VmRSS:", "RSS")];
 
 /// A thread that samples memory until this is finished or dropped.
@@ -38,7 +39,8 @@ impl Sampler {
         Self { running, thread }
     }
 
-    /// The highest value of each measure that any one process had. The names of the figures begin with `title`.
+    /// The highest value of each measure that any one process had. The names of the results begin
+    /// with `title`.
     pub(crate) fn finish(self, title: &str) -> Result<Vec<Figure>> {
         drop(self.running);
         let peaks = self.thread.join().expect("the sampler does not panic");

@@ -1,4 +1,5 @@
-//! `--only neighbours`: the latency of a light client while another client of the same member sends heavy requests.
+//! `--only neighbours`: the latency of a light client while another client of the same member sends
+//! heavy requests.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -19,7 +20,8 @@ use crate::steady::{self, Summary};
 use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
 
 const LARGE_BYTES: usize = 1_000_000;
-/// The light client goes on for this long after a deletion, since the member may finish its work after the response.
+/// The light client goes on for this long after a deletion, since the member may finish its work
+/// after the response.
 const AFTERMATH: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
 
@@ -35,7 +37,8 @@ enum Neighbour {
 struct Size {
     /// The keys that are scanned or deleted.
     keys: u64,
-    /// Repeated requests end after this time or this number, which keeps the database below its quota.
+    /// Repeated requests end after this time or this number, which keeps the database below its
+    /// quota.
     duration: Duration,
     requests_max: u64,
 }
@@ -94,8 +97,8 @@ fn measure(
     Ok(figures)
 }
 
-/// Keeps `count` requests in flight, and returns how many have succeeded in a second. A request that the member refuses
-/// does not count, and one with a wrong answer ends the run.
+/// Keeps `count` requests in flight, and returns how many have succeeded in a second. A request
+/// that the member rejects does not count, and one with a wrong response ends the run.
 async fn keep_in_flight<Call: Future<Output = Result> + 'static>(
     count: usize,
     size: Size,
@@ -132,8 +135,8 @@ async fn put_large(client: Client, value: Vec<u8>) -> Result {
     Ok(())
 }
 
-/// Writes a key and asks for the greatest value of all keys. So the member must read each value, while its index could
-/// answer a count or a filter, and the response is small.
+/// Writes a key and asks for the greatest value of all keys. So the member must read each value,
+/// while its index could answer a count or a filter, and the response is small.
 async fn scan(client: Client, size: Size) -> Result {
     let get = Get::new(KEY_PREFIX).prefix().sort(SortTarget::Value, SortOrder::Descend).limit(1);
     let mut answer = client.txn().then(Put::new("/scanner", VALUE)).then(get).await?;

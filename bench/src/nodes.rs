@@ -1,7 +1,7 @@
-//! `--only nodes`: searches for the largest Kubernetes cluster that each server carries.
+//! `--only nodes`: searches for the largest Kubernetes cluster that each server can sustain.
 //!
-//! Each round is a search of its own. It begins at the result of the round before, so it needs few runs, but takes no bound
-//! from there.
+//! Each round is a search of its own. It begins at the result of the round before, so it needs few
+//! runs, but takes no bound from there.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const P99_MAX_MS: f64 = 100.0;
 const PRECISION: f64 = 1.1;
 const STEP_MAX: f64 = 2.0;
 
-/// Goes up or down in growing steps until it has both bounds, and then bisects.
+/// Exponential search for both bounds, followed by bisection.
 struct Search {
     first: u64,
     /// The factor from the only bound to the next try.
@@ -27,7 +27,8 @@ struct Search {
 }
 
 impl Search {
-    /// Begins with small steps at the result of an earlier search, or else with large ones at `guess`.
+    /// Begins with small steps at the result of an earlier search, or else with large ones at
+    /// `guess`.
     fn new(earlier: Option<u64>, guess: u64) -> Self {
         let step = if earlier.is_some() { PRECISION } else { STEP_MAX };
         Self { first: earlier.unwrap_or(guess), step, carried: None, missed: None }
@@ -64,7 +65,8 @@ pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
             eprintln!("bench: {nodes} nodes in {}", side.name);
             let verdict = match attempt(setup, side, nodes) {
                 Ok(verdict) => verdict,
-                // A server that has carried some nodes may break under too many, even before the load begins.
+                // A server that has sustained some nodes may break under too many, even before the
+                // load begins.
                 Err(err) if search.carried.or(earlier).is_some() => Err(err.to_string()),
                 Err(err) => return Err(err),
             };
@@ -88,7 +90,7 @@ pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
     })
 }
 
-/// Runs the load once. The inner error says why the server has not carried it.
+/// Runs the load once. The inner error says why the server could not sustain it.
 fn attempt(setup: &Setup, side: &Side, nodes: u64) -> Result<std::result::Result<(), String>> {
     let p99_max = Duration::from_secs_f64(P99_MAX_MS / 1e3);
     let run = match kubernetes::measure(setup, side, nodes, p99_max) {

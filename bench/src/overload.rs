@@ -1,8 +1,10 @@
-//! `--only overload`: three members get ten times the writes that they can carry, while a light client goes on.
-//! Before that, the load jumps every second between nothing and what they can carry.
+//! `--only overload`: three members receive ten times the write load that they can sustain, while a
+//! light client keeps running. Before that, the load alternates every second between zero and their
+//! capacity.
 //!
-//! A heavy request writes 4 KB if the values of 2,000 keys pass a comparison. Each member must read those values, so a request
-//! costs the cluster far more than the load generator, which can therefore offer the tenfold load from the same machine.
+//! A heavy request writes 4 KB if the values of 2,000 keys pass a comparison. Each member must read
+//! those values, so a request costs the cluster far more than the load generator, which can
+//! therefore offer the tenfold load from the same machine.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -32,16 +34,17 @@ const WRITTEN_BYTES: usize = 4000;
 const CALLS_AT_ONCE: usize = 120;
 /// How long the capacity and the normal latency are measured.
 const SAMPLE: Duration = Duration::from_secs(5);
-/// How long the load jumps, unless the overload is shorter.
+/// The duration of the on/off load, unless the overload is shorter.
 const JUMPING: Duration = Duration::from_secs(45);
-/// How long the jumping load is off, and how long it is on.
+/// The length of each phase of the on/off load.
 const PHASE: Duration = Duration::from_secs(1);
 /// The time after the load's end within which the latency must be normal again.
 const RECOVERY: Duration = Duration::from_secs(10);
 /// The median write counts as normal up to this multiple of that before the load.
 const NORMAL_MAX: f64 = 2.0;
 const LEASE_TTL: i64 = 5;
-/// The most anonymous memory of a member: its limit for waiting writes, and as much again for the rest.
+/// The maximum anonymous memory of a member: its limit for waiting writes, and as much again for
+/// the rest.
 const MEMORY_MB_MAX: f64 = 537.0;
 
 /// What the overloading client has seen.
@@ -127,8 +130,8 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     Ok(figures)
 }
 
-/// The latency of the light client in the idle and in the busy seconds of a load that jumps, and under the same load
-/// when it is constant.
+/// The latency of the light client in the idle and in the busy seconds of the on/off load, and
+/// under the same load when it is constant.
 fn measure_jumps(cluster: &MeasuredCluster, duration: Duration) -> Result<[Summary; 3]> {
     let (writes, busy_times) = steady::during(cluster, 0, || block_on(jump(cluster, duration)))?;
     let (busy, idle): (Vec<_>, Vec<_>) =
@@ -138,7 +141,8 @@ fn measure_jumps(cluster: &MeasuredCluster, duration: Duration) -> Result<[Summa
     Ok([Summary::of(idle), Summary::of(busy), Summary::of(&constant)])
 }
 
-/// Switches the load off and on, and returns the times since the call in which heavy requests were in flight.
+/// Switches the load off and on, and returns the times since the call in which heavy requests were
+/// in flight.
 async fn jump(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Range<Duration>>> {
     let begun = Instant::now();
     let clients = connect(cluster).await?;
@@ -185,7 +189,8 @@ fn heavy(clients: &[Client], number: usize) -> impl Future<Output = bool> + use<
     async move { txn.await.is_ok_and(|answer| answer.succeeded) }
 }
 
-/// Keeps a constant number of heavy requests in flight, which must all succeed. Returns how many do in a second.
+/// Keeps a constant number of heavy requests in flight, which must all succeed. Returns how many do
+/// in a second.
 async fn saturate(clients: &[Client], duration: Duration) -> Result<f64> {
     let begun = Instant::now();
     let mut running = JoinSet::new();
@@ -203,7 +208,8 @@ async fn saturate(clients: &[Client], duration: Duration) -> Result<f64> {
     }
 }
 
-/// Sends heavy requests on schedule. Each connection also renews a lease and checks the member's health.
+/// Sends heavy requests on schedule. Each connection also renews a lease and checks the member's
+/// health.
 async fn flood(clients: Vec<Client>, rate: f64, duration: Duration) -> Result<Flood> {
     let checks = Rc::new(Cell::new(Checks::default()));
     let mut leases = Vec::new();

@@ -1,5 +1,6 @@
-//! Starts requests on schedule, whether or not the earlier ones are answered. So a pause of the server counts against
-//! all requests that are due in it.
+//! An open-loop load generator: requests start on schedule, whether or not earlier ones have
+//! completed. A server pause thus counts against every request that was due during it, which avoids
+//! coordinated omission.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,8 +19,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> 
     LocalSet::new().block_on(&runtime, future)
 }
 
-/// Starts each job at its time after now, and returns the results when all have ended. `start` also gets the moment at
-/// which the job was due.
+/// Starts each job at its time after now, and returns the results when all have ended. `start` also
+/// gets the moment at which the job was due.
 pub(crate) async fn on_schedule<Job: Send + 'static, Call: Future + 'static>(
     jobs: impl Iterator<Item = (Duration, Job)> + Send + 'static,
     start: impl Fn(Instant, Job) -> Call,

@@ -1,4 +1,4 @@
-//! `--only pages`: the time to list all keys in pages, and how it grows with their number.
+//! `--only pages`: the time for a paginated list of all keys, and how it scales with the key count.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,8 @@ use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
 use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
 
-/// A list is given up after this time. If each page counts the remaining keys, a million keys take many minutes.
+/// A list is given up after this time. If each page counts the remaining keys, a million keys take
+/// many minutes.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
 pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {

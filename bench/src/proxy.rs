@@ -1,4 +1,5 @@
-//! `--only proxy`: the CPU time of etcd's gRPC proxy and of ours, in front of the same member of etcd.
+//! `--only proxy`: the CPU time of etcd's gRPC proxy and of ours, in front of the same member of
+//! etcd.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use harness::usage::cpu_seconds;
 use crate::{Comparison, LINEARIZABLE_RANGE, Load, PUT, RANGE, Row, WATCH};
 use crate::{benchmark, load, read_report};
 
-/// The most CPU time of our proxy, as a fraction of that of etcd's.
+/// The maximum CPU time of our proxy, as a fraction of that of etcd's.
 const CPU_MAX: f64 = 1.0 / 3.0;
 
 const LOADS: &[Load] = &[

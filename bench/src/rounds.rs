@@ -11,13 +11,14 @@ use crate::{Row, Side, median};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// What one run has measured: a name, a unit and a value. A value that could not be measured is NaN.
+/// What one run has measured: a name, a unit and a value. A value that could not be measured is
+/// NaN.
 pub(crate) type Figure = (String, &'static str, f64);
 
 /// The servers, and the size of the runs.
 pub(crate) struct Setup {
     pub(crate) sides: [Side; 2],
-    /// The folder of the members' data.
+    /// The directory of the members' data.
     pub(crate) work: PathBuf,
     pub(crate) quick: bool,
     pub(crate) rounds: usize,
@@ -32,7 +33,8 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// Calls `measure` for each server in each round. It must always return the same names in the same order.
+    /// Calls `measure` for each server in each round. It must always return the same names in the
+    /// same order.
     pub(crate) fn alternate(
         &self,
         name: &str,

@@ -1,5 +1,6 @@
-//! `--only scale`: how restart, memory, snapshot, compaction and joining grow from 1 to 10 million keys, and how restart
-//! depends on the size of values. Each data directory is filled once, and both servers start from the same files.
+//! `--only scale`: how restart, memory, snapshot, compaction and joining grow from 1 to 10 million
+//! keys, and how restart depends on the size of values. Each data directory is filled once, and
+//! both servers start from the same files.
 
 mod fill;
 mod member;
@@ -45,7 +46,7 @@ const COLD_RESTART: Quantity = time("restart with a cold cache, s");
 
 type Figures = Vec<(Quantity, f64)>;
 
-/// Measures both servers, judges ours, and returns the table as Markdown.
+/// Measures both servers, checks ours, and returns the table as Markdown.
 pub(crate) fn run(
     _: &Tools,
     setup: &Setup,
@@ -92,7 +93,7 @@ pub(crate) fn run(
     Ok(table)
 }
 
-/// The figures for one database.
+/// The results for one database.
 struct Measured {
     file_bytes: u64,
     etcd: Figures,
@@ -146,7 +147,7 @@ fn measure_restarts(subject: &Subject<'_>) -> Result<Figures> {
 }
 
 impl Quantity {
-    /// Checks the figures for the smaller and the larger database.
+    /// Checks the results for the smaller and the larger database.
     fn judge(&self, etcd: [f64; 2], ours: [f64; 2]) -> std::result::Result<(), String> {
         let growth = ours[1] / ours[0];
         let share = f64::max(ours[0] / etcd[0], ours[1] / etcd[1]);

@@ -1,7 +1,7 @@
 //! Steady loads, whose latency shows how much something else disturbs the clients of a cluster.
 //!
-//! The light client of [`during`] writes new keys, and checks them afterwards. [`puts_and_reads_during`] uses keys that
-//! exist, so that the database keeps its size.
+//! The light client of [`during`] writes new keys, and checks them afterwards.
+//! [`puts_and_reads_during`] uses keys that exist, so that the database keeps its size.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -50,7 +50,8 @@ impl Summary {
     }
 }
 
-/// Writes through `member` for as long as `work` runs on another thread, and checks the writes afterwards.
+/// Writes through `member` for as long as `work` runs on another thread, and checks the writes
+/// afterwards.
 pub(crate) fn during<T: Send>(
     cluster: &MeasuredCluster,
     member: usize,
@@ -77,8 +78,8 @@ pub(crate) fn during<T: Send>(
     })
 }
 
-/// Puts and reads random keys among the first `keys` for as long as `work` runs on another thread. Returns the latencies
-/// of the puts and of the reads.
+/// Puts and reads random keys among the first `keys` for as long as `work` runs on another thread.
+/// Returns the latencies of the puts and of the reads.
 pub(crate) fn puts_and_reads_during<T: Send>(
     endpoint: &str,
     keys: u64,
@@ -108,8 +109,8 @@ pub(crate) fn puts_and_reads_during<T: Send>(
     })
 }
 
-/// Runs `work` on a thread of `scope`, and starts a call after each `interval` until it ends. `start` gets the moment at
-/// which the call was due, and its number.
+/// Runs `work` on a thread of `scope`, and starts a call after each `interval` until it ends.
+/// `start` gets the moment at which the call was due, and its number.
 async fn repeat_beside<'scope, T: Send + 'scope, Call: Future + 'static>(
     scope: &'scope Scope<'scope, '_>,
     work: impl FnOnce() -> Result<T> + Send + 'scope,
@@ -148,7 +149,7 @@ async fn check(client: &Client, prefix: &str, writes: &[Write]) -> Result {
     }
 }
 
-/// Makes a request, and repeats it while the server is too busy for it.
+/// Makes a request, and retries it while the server is too busy for it.
 async fn request(client: &Client, key: &str, is_put: bool) -> client::Result<()> {
     const PATIENCE: Duration = Duration::from_secs(60);
     let begun = Instant::now();

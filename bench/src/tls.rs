@@ -15,11 +15,11 @@ use super::{
     Comparison, Figures, Load, Row, Side, benchmark, cpu_seconds, drive, load, read_report, settle,
 };
 
-/// The most CPU time that ours may need, as a fraction of etcd's.
+/// The maximum CPU time that ours may need, as a fraction of etcd's.
 const PUT_MAX: f64 = 1.0 / 4.0;
 const RANGE_MAX: f64 = 1.0 / 6.0;
 const HANDSHAKE_MAX: f64 = 1.0;
-/// The most CPU time of a range with permission checks, as a multiple of one without.
+/// The maximum CPU time of a range with permission checks, as a multiple of one without.
 const CHECKS_MAX: f64 = 1.02;
 
 const PUT: Load = load(
@@ -38,7 +38,7 @@ const RANGE: Load = load(
 );
 /// The number of clients that make handshakes at the same time.
 const CALLERS: usize = 8;
-/// Requests with and without a user take turns this many times, and the least CPU time of each
+/// Requests with and without a user alternate this many times, and the least CPU time of each
 /// counts. With etcd, which is much slower, there is only one round.
 const ROUNDS: usize = 5;
 const USER: &str = "reader:p";
@@ -48,7 +48,8 @@ struct Secured<'a> {
     tools: &'a Tools,
     certificates: &'a Certificates,
     server: Server,
-    /// The options with which the benchmark tool presents a certificate; they precede the arguments of a load.
+    /// The options with which the benchmark tool presents a certificate; they precede the arguments
+    /// of a load.
     shown: String,
 }
 
@@ -142,7 +143,8 @@ impl Secured<'_> {
         Ok((cpu_seconds(self.server.pid())? - before) * 1e6 / count as f64)
     }
 
-    /// The CPU time of a range by a user with some permissions, as a multiple of that without authentication.
+    /// The CPU time of a range by a user with some permissions, as a multiple of that without
+    /// authentication.
     fn checks(&self, rounds: usize, quick: bool) -> Result<f64, String> {
         let mut steps = vec![
             vec!["user", "add", ROOT],
@@ -164,7 +166,7 @@ impl Secured<'_> {
             Ok::<_, String>(cpu_seconds(self.server.pid())? - before)
         };
         let total = if quick { RANGE.quick } else { 3 * RANGE.full };
-        // The difference leaves out the cost of connecting and logging in.
+        // The difference leaves out the cost of connecting and authenticating.
         let cost = |user: &str| Ok::<_, String>(spend(user, total)? - spend(user, total / 100)?);
         let mut without = f64::MAX;
         let mut with = f64::MAX;

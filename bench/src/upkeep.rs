@@ -1,5 +1,5 @@
-//! `--only upkeep`: the latency of a steady load while a member compacts, defragments, sends snapshots, lets keys
-//! expire, and serves large lists.
+//! `--only upkeep`: the latency of a steady load while a member compacts, defragments, sends
+//! snapshots, lets keys expire, and serves large lists.
 
 mod work;
 
@@ -43,10 +43,10 @@ struct Figures {
     seconds: f64,
 }
 
-/// Measures both servers, judges ours, and returns the table as Markdown.
+/// Measures both servers, checks ours, and returns the table as Markdown.
 pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<String, String> {
     let Setup { sides: [etcd, ours], work: folder, quick, .. } = setup;
-    // Our figures are close to the machine's own pauses, so they need more rounds than etcd's.
+    // Our results are close to the machine's own pauses, so they need more rounds than etcd's.
     let [etcd_size, our_size] = if *quick { [1, 1] } else { [3, 5] }.map(|rounds| Size {
         keys: 1_000_000,
         rounds,
@@ -83,7 +83,7 @@ pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<Str
     Ok(table)
 }
 
-/// Returns the figures in the order of [`Work::ALL`].
+/// Returns the results in the order of [`Work::ALL`].
 fn measure(side: &Side, folder: &Path, size: &Size) -> Result<Vec<Figures>, String> {
     let member = Member::new(folder.join(format!("upkeep-{}", side.name)));
     let _server = Server::start(&side.binary, &member, &[])?;
@@ -119,7 +119,8 @@ fn measure(side: &Side, folder: &Path, size: &Size) -> Result<Vec<Figures>, Stri
 }
 
 impl Figures {
-    /// The median of each percentile, so that one pause of the machine decides nothing, and the highest maximum.
+    /// The median of each percentile, so that one pause of the machine decides nothing, and the
+    /// highest maximum.
     fn of_rounds(rounds: &[Self]) -> Self {
         let combine = |pick: fn(&Self) -> [f64; 4]| {
             let [mut p50, mut p99, mut p999, max]: [Vec<f64>; 4] =

@@ -9,7 +9,7 @@ use crate::release::Release;
 use crate::sbom::Sbom;
 use crate::{Result, files};
 
-/// The name of the archive without `.tar.gz`, and of the folder in it.
+/// The name of the archive without `.tar.gz`, and of the directory in it.
 pub(crate) fn name(binaries: &Binaries) -> String {
     format!("etcd-v{}-linux-{}", api::ETCD_VERSION, binaries.arch.name)
 }
@@ -36,11 +36,11 @@ pub(crate) fn build(
     files::write(&folder.join("sbom.cdx.json"), &sbom.json)?;
     files::write(&release.out.join(format!("{name}.cdx.json")), &sbom.json)?;
     pack(release, &folder, &name, ".tar.gz")?;
-    // Both archives unpack into one folder, because debuggers look beside the program.
+    // Both archives unpack into one directory, because debuggers look beside the binary.
     pack(release, &binaries.debug, &name, "-debug.tar.gz")
 }
 
-/// Packs the content of `folder` as the folder `name`.
+/// Packs the content of `folder` as the directory `name`.
 fn pack(release: &Release, folder: &Path, name: &str, suffix: &str) -> Result {
     eprintln!("dist: packing {name}{suffix}");
     files::normalize_modes(folder)?;

@@ -1,4 +1,4 @@
-//! Builds the static programs, and separates their debug information.
+//! Builds the static binaries, and separates their debug information.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,10 +9,10 @@ use crate::release::Release;
 use crate::{Result, files, pgo};
 
 pub(crate) const PROGRAMS: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
-/// The profile of `Cargo.toml` for programs that are shipped.
+/// The profile of `Cargo.toml` for binaries that are shipped.
 const PROFILE: &str = "dist";
 
-/// A processor architecture, with the names that different tools have for it.
+/// A CPU architecture, with the names that different tools have for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Arch {
     /// The name in Debian, Go and container images.
@@ -36,7 +36,7 @@ impl Arch {
         self.rust == std::env::consts::ARCH
     }
 
-    /// The program that runs this architecture's binaries here, if they need one.
+    /// The emulator that runs this architecture's binaries here, if they need one.
     pub(crate) fn emulator(self) -> Result<Option<PathBuf>> {
         let qemu = || find(&format!("qemu-{}-static", self.rust), "qemu-user-static");
         (!self.is_native()).then(qemu).transpose()
@@ -51,10 +51,10 @@ impl Arch {
 #[derive(Debug)]
 pub(crate) struct Binaries {
     pub(crate) arch: Arch,
-    /// The oldest glibc that runs them, as the `N` of 2.N. Static programs need none.
+    /// The oldest glibc that runs them, as the `N` of 2.N. Static binaries need none.
     pub(crate) glibc_minor: Option<u32>,
     folder: PathBuf,
-    /// The folder with a file `PROGRAM.debug` for each.
+    /// The directory with a file `PROGRAM.debug` for each.
     pub(crate) debug: PathBuf,
 }
 
@@ -119,13 +119,14 @@ fn require_toolchain(arch: Arch) -> Result {
     Ok(())
 }
 
-/// Builds programs, and returns their folder.
+/// Builds binaries, and returns their directory.
 fn compile(arch: Arch, programs: &[&str]) -> Result<PathBuf> {
     run(&mut static_build(arch, &harness::target_dir(), programs))?;
     Ok(built_in(arch, &harness::target_dir()))
 }
 
-/// Builds the server with a profile and the tools without, and returns a folder with all of them.
+/// Builds the server with a profile and the tools without, and returns a directory with all of
+/// them.
 fn compile_with_profile(release: &Release, arch: Arch, kept: Option<&Path>) -> Result<PathBuf> {
     let [server, tools @ ..] = PROGRAMS;
     let folder = release.scratch("pgo-programs")?;
@@ -135,7 +136,7 @@ fn compile_with_profile(release: &Release, arch: Arch, kept: Option<&Path>) -> R
     Ok(folder)
 }
 
-/// The command that builds static programs in a target folder of cargo.
+/// The command that builds static binaries in a target directory of cargo.
 pub(crate) fn static_build(arch: Arch, folder: &Path, programs: &[&str]) -> Command {
     let target = arch.target("musl");
     let mut build = cargo(&harness::root());
@@ -147,7 +148,7 @@ pub(crate) fn static_build(arch: Arch, folder: &Path, programs: &[&str]) -> Comm
     build
 }
 
-/// Where [`static_build`] leaves its programs.
+/// Where [`static_build`] leaves its binaries.
 pub(crate) fn built_in(arch: Arch, folder: &Path) -> PathBuf {
     folder.join(arch.target("musl")).join(PROFILE)
 }
@@ -193,7 +194,7 @@ pub(crate) fn llvm_tool(name: &str) -> Result<Option<Command>> {
     Ok(Some(tool))
 }
 
-/// Reads the architecture of the programs in a folder, and the glibc that they need.
+/// Reads the architecture of the binaries in a directory, and the glibc that they need.
 fn inspect(folder: &Path) -> Result<(Arch, Option<u32>)> {
     if let Some(name) = PROGRAMS.iter().find(|name| !folder.join(name).is_file()) {
         return Err(format!(

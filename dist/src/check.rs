@@ -1,4 +1,4 @@
-//! Tries the files of a release as a user would.
+//! Smoke-tests the release artifacts as a user would.
 
 mod archive;
 mod crates;
@@ -77,7 +77,7 @@ fn case(outcome: &mut Outcome, name: &str, check: impl FnOnce(&mut Outcome) -> R
     outcome.case(name, result);
 }
 
-/// Whether this process can run a program that needs root. If not, its check is recorded as skipped.
+/// Whether this process can run a binary that needs root. If not, its check is recorded as skipped.
 fn can_run(program: &str, package: &str, outcome: &mut Outcome) -> bool {
     let is_root = output(Command::new("id").arg("-u")).is_ok_and(|id| id.trim() == "0");
     let found = if is_root {
@@ -92,8 +92,8 @@ fn expect_text(text: &str, expected: &str) -> Result {
     if text.contains(expected) { Ok(()) } else { Err(format!("expected {expected:?} in {text:?}")) }
 }
 
-/// Writes, reads and backs up a key with the three programs. `program` makes the command for a program's name, and
-/// `folder` is where the programs keep their files.
+/// Writes, reads and backs up a key with the three binaries. `program` makes the command for a
+/// binary's name, and `folder` is where the binaries keep their files.
 fn round_trip(log: &Path, folder: &str, program: impl Fn(&str) -> Command) -> Result {
     let member = Member::new(format!("{folder}/data").into());
     let backup = format!("{folder}/backup.db");

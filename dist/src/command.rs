@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::Result;
 
-/// Ends a tool or a check that hangs.
+/// The timeout for a tool or a check.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(900);
 
-/// A program that runs in `folder`, with output that does not depend on the locale.
+/// A binary that runs in `folder`, with output that does not depend on the locale.
 pub(crate) fn tool(name: &str, folder: &Path) -> Command {
     let mut command = Command::new(name);
     command.current_dir(folder).env("LC_ALL", "C");
@@ -40,7 +40,7 @@ pub(crate) fn run(command: &mut Command) -> Result {
     }
 }
 
-/// Finds a program in `PATH`. The error names the Debian package that has it.
+/// Finds a binary in `PATH`. The error names the Debian package that has it.
 pub(crate) fn find(program: &str, package: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|dir| dir.join(program)).find(|it| it.is_file());

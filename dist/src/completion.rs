@@ -7,7 +7,8 @@ use crate::binaries::Binaries;
 use crate::command::output;
 use crate::help::Help;
 
-/// Returns a program's scripts, by their paths below `/usr/share`. `commands` begins with the program itself.
+/// Returns a binary's scripts, by their paths below `/usr/share`. `commands` begins with the binary
+/// itself.
 pub(crate) fn scripts(
     binaries: &Binaries,
     program: &str,

@@ -4,7 +4,8 @@ use crate::command::{cargo, run};
 use crate::release::Release;
 use crate::{Result, files, stage};
 
-/// Leaves the files in the folder `crates`, and the workspace from which to publish in `workspace`.
+/// Leaves the files in the directory `crates`, and the workspace from which to publish in
+/// `workspace`.
 pub(crate) fn build(release: &Release) -> Result {
     let workspace = files::empty_folder(release.out.join("workspace"))?;
     stage::write_workspace(release, &workspace)?;

@@ -1,4 +1,4 @@
-//! File operations that create missing folders, and whose errors name the file.
+//! File operations that create missing directories, and whose errors name the file.
 
 use std::fmt::Display;
 use std::fs;
@@ -43,7 +43,7 @@ pub(crate) fn copy_source(from: &str, to: &Path) -> Result {
     copy(&harness::root().join(from), to)
 }
 
-/// Copies a folder of the repository. Files that git does not track stay out of a release.
+/// Copies a directory of the repository. Files that git does not track stay out of a release.
 pub(crate) fn copy_tracked(from: &Path, to: &Path) -> Result {
     let names = git(&["-C", &from.to_string_lossy(), "ls-files", "-z"])?;
     names.split_terminator('\0').try_for_each(|name| copy(&from.join(name), &to.join(name)))
@@ -53,7 +53,7 @@ fn create_parent(path: &Path) -> Result {
     path.parent().map_or(Ok(()), |parent| fs::create_dir_all(parent).map_err(at(parent)))
 }
 
-/// Creates a folder, or empties it.
+/// Creates a directory, or empties it.
 pub(crate) fn empty_folder(path: PathBuf) -> Result<PathBuf> {
     if path.exists() {
         remove_folder(&path)?;
@@ -66,7 +66,7 @@ pub(crate) fn remove_folder(path: &Path) -> Result {
     fs::remove_dir_all(path).map_err(at(path))
 }
 
-/// The sorted names of the files in a folder, without its subfolders.
+/// The sorted names of the files in a directory, without its subdirectories.
 pub(crate) fn list(folder: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(folder).map_err(at(folder))? {
@@ -79,7 +79,8 @@ pub(crate) fn list(folder: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Sets all modes in a folder to 644 or 755, so that the builder's umask does not reach a package.
+/// Sets all modes in a directory to 644 or 755, so that the builder's umask does not reach a
+/// package.
 pub(crate) fn normalize_modes(folder: &Path) -> Result {
     run(tool("chmod", folder).args(["-R", "u=rwX,go=rX,a-s", "."]))
 }

@@ -1,4 +1,5 @@
-//! Collects the help of the programs. Man pages and completions are made of it, so they list every command and flag.
+//! Collects the help of the binaries. Man pages and completions are generated from it, so they list
+//! every command and flag.
 
 use crate::Result;
 use crate::binaries::{Binaries, PROGRAMS};
@@ -49,7 +50,7 @@ pub(crate) fn is_flag(line: &str) -> bool {
     (line.starts_with("  -") && !line.starts_with("  - ")) || line.starts_with("      --")
 }
 
-/// The help of a program, followed by that of all its commands.
+/// The help of a binary, followed by that of all its commands.
 #[derive(Debug)]
 pub(crate) struct Manual {
     pub(crate) program: &'static str,

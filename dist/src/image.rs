@@ -1,4 +1,5 @@
-//! The files of the container image besides the programs: those of etcd's base image that the programs or users need.
+//! The files of the container image besides the binaries: those of etcd's base image that the
+//! binaries or users need.
 
 use std::path::Path;
 
@@ -6,7 +7,7 @@ use crate::command::{output, run, tool};
 use crate::release::{NAME, Release, VERSION};
 use crate::{Result, files};
 
-/// The folders that begin empty, with their modes.
+/// The directories that begin empty, with their modes.
 const FOLDERS: [(&str, &str); 7] = [
     ("home", "755"),
     ("root", "700"),
@@ -18,7 +19,8 @@ const FOLDERS: [(&str, &str); 7] = [
 ];
 /// The user `nonroot` of `dist/image/passwd`.
 pub(crate) const NONROOT: &str = "65532";
-/// Mozilla's authorities, as Debian ships them. The bundle in `/etc` also has those that only this machine trusts.
+/// Mozilla's CA certificates, as Debian ships them. The bundle in `/etc` also has those that only
+/// this machine trusts.
 const AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
 const ZONES: &str = "/usr/share/zoneinfo";
 
@@ -35,7 +37,8 @@ fn tags() -> [String; 4] {
     ]
 }
 
-/// Writes `image/tags` and `image/root.tar`. Unlike a folder, that keeps owners and modes on its way into the image.
+/// Writes `image/tags` and `image/root.tar`. Unlike a directory, that keeps owners and modes when
+/// it is copied into the image.
 pub(crate) fn build(release: &Release) -> Result {
     let root = release.scratch("image-root")?;
     for name in ["passwd", "group"] {
@@ -73,7 +76,7 @@ fn add_zones(root: &Path) -> Result {
     let folder = Path::new(ZONES);
     require(folder, "tzdata", root)?;
     let names = output(tool("find", folder).args([".", "-xtype", "f", "-printf", "%P\n"]))?;
-    // `localtime` is the zone of this machine, and the two folders have variants of all zones.
+    // `localtime` is the zone of this machine, and the two directories have variants of all zones.
     let is_zone =
         |name: &&str| !["localtime", "posix/", "right/"].iter().any(|it| name.starts_with(it));
     let copy = |name| files::copy(&folder.join(name), &root.join("usr/share/zoneinfo").join(name));

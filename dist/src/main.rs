@@ -1,4 +1,5 @@
-//! `cargo xtask dist`: builds the files of a release in `target/dist`, and checks them as a user would.
+//! `cargo xtask dist`: builds the release artifacts in `target/dist`, and checks them as a user
+//! would.
 //!
 //! ```text
 //! binaries --> help --> man, completion --+--> archive, deb --> SHA256SUMS
@@ -78,7 +79,7 @@ fn build(options: &Options, release: &Release) -> Result<Vec<Binaries>> {
 }
 
 fn package_binaries(options: &Options, release: &Release, all: &[Binaries]) -> Result {
-    // The help is the same for all architectures, and native programs need no emulator.
+    // The help is the same for all architectures, and native binaries need no emulator.
     let native = all.iter().find(|binaries| binaries.arch.is_native());
     let manuals = Manual::read_all(native.unwrap_or(&all[0]))?;
     for binaries in all {

@@ -1,4 +1,4 @@
-//! Formats a program's help as a man page, with a section for each command.
+//! Formats a binary's help as a man page, with a section for each command.
 
 use crate::binaries::PROGRAMS;
 use crate::help::{Manual, is_flag};

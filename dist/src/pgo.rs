@@ -1,10 +1,12 @@
-//! `--pgo`: builds the server with profile-guided optimisation.
+//! `--pgo`: builds the server with profile-guided optimisation (PGO).
 //!
-//! A first build counts which branches it takes under a training load, and a second one is optimised for these counts. Code
-//! that the training does not reach is optimised for size. So the load of Kubernetes, which is most of the training, is followed
-//! by frequent requests that it lacks.
+//! An instrumented build records a branch profile under a training workload, and a second build is
+//! optimised with it. Code that the training does not reach is optimised for size. So the
+//! Kubernetes workload, which is most of the training, is followed by the common requests that it
+//! lacks.
 //!
-//! The counts depend on timing. So a release keeps them, and `--pgo-profile` repeats the second build alone.
+//! The profile depends on timing. So a release keeps it, and `--pgo-profile` repeats the second
+//! build alone.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,10 +19,12 @@ use crate::command::{output, run};
 use crate::release::{NAME, Release, VERSION};
 use crate::{Result, files};
 
-/// The arguments of `bench` for three members with mutual TLS. They must keep up although they count, also on a small machine.
+/// The arguments of `bench` for three members with mTLS. They must keep up despite the
+/// instrumentation, even on a small machine.
 const KUBERNETES: &str = "--only kubernetes --rounds 1 --nodes 2000 --seconds 30";
 
-/// The arguments of `benchmark` for a lone member without TLS. Its keys are binary, and few lie between A and z.
+/// The arguments of `benchmark` for a single-member cluster without TLS. Its keys are binary, and
+/// few lie between A and z.
 const PLAIN_LOADS: [&str; 6] = [
     "--conns 1 --clients 1 put --key-size 32 --val-size 256 --key-space-size 1000000 --total 5000",
     "--conns 100 --clients 1000 put --key-size 32 --val-size 256 --key-space-size 1000000 --total 100000",
@@ -56,18 +60,19 @@ pub(crate) fn build(release: &Release, arch: Arch, kept: Option<&Path>) -> Resul
     compile(arch, &release.work.join("pgo-optimised"), &[&flag, NO_VALUE_PROFILE])
 }
 
-/// Builds a server that counts, runs the loads on it, and returns the path of the profile.
+/// Builds an instrumented server, runs the workloads on it, and returns the path of the profile.
 fn train(release: &Release, arch: Arch) -> Result<PathBuf> {
     let mut merge = profdata()?;
     let bench = harness::cargo_build(&["--release"], "release", "bench")?;
     let benchmark = harness::cargo_build(&["--release"], "release", "benchmark")?;
     eprintln!("dist: building a server that counts its branches");
-    // With relocated counters, the counts go straight to a file. Members end by a signal, and would not write them.
+    // With relocated counters, the counts go straight to a file. Members are killed by a signal,
+    // and would not write them.
     let flags = ["-Cprofile-generate", "-Cllvm-args=-runtime-counter-relocation", NO_VALUE_PROFILE];
     let counting = compile(arch, &release.work.join("pgo-counting"), &flags)?;
 
     let counts = release.scratch("pgo-counts")?;
-    // %p is the id of the process, and %c keeps the file up to date.
+    // %p is the ID of the process, and %c keeps the file up to date.
     let pattern = counts.join("%p%c.profraw").display().to_string();
     train_on_kubernetes(&counting, &bench, &pattern)?;
     let data = release.scratch("pgo-data")?;
@@ -78,13 +83,14 @@ fn train(release: &Release, arch: Arch) -> Result<PathBuf> {
     Ok(profile)
 }
 
-/// Rust's own `llvm-profdata`. That of another LLVM release could not read the counts.
+/// Rust's own `llvm-profdata`. That of another LLVM release could not read the raw profiles.
 pub(crate) fn profdata() -> Result<Command> {
     binaries::llvm_tool("llvm-profdata")?
         .ok_or_else(|| "llvm-profdata is missing: rustup component add llvm-tools".to_owned())
 }
 
-/// Builds the server with more flags for the compiler. Each set of flags has its own folder, so that its results are kept.
+/// Builds the server with more flags for the compiler. Each set of flags has its own directory, so
+/// that its results are kept.
 fn compile(arch: Arch, folder: &Path, flags: &[&str]) -> Result<PathBuf> {
     let given = std::env::var("RUSTFLAGS").unwrap_or_default();
     let flags: Vec<&str> = given.split_whitespace().chain(flags.iter().copied()).collect();
@@ -93,7 +99,8 @@ fn compile(arch: Arch, folder: &Path, flags: &[&str]) -> Result<PathBuf> {
     Ok(binaries::built_in(arch, folder).join("etcd"))
 }
 
-/// Runs the load of Kubernetes. The members inherit the `pattern` for their files of counts from `bench`.
+/// Runs the load of Kubernetes. The members inherit the `pattern` for their raw profiles from
+/// `bench`.
 fn train_on_kubernetes(server: &Path, bench: &Path, pattern: &str) -> Result {
     eprintln!("dist: training three members on the load of Kubernetes");
     // Only the earlier release watches with previous values.
@@ -101,7 +108,8 @@ fn train_on_kubernetes(server: &Path, bench: &Path, pattern: &str) -> Result {
         let mut bench = Command::new(bench);
         bench.args(KUBERNETES.split(' ')).args(["--kubernetes", release]);
         bench.env(COUNTS_VARIABLE, pattern);
-        // The server takes etcd's turn, too. So the load runs twice, and etcd need not be built.
+        // The server also runs in place of etcd. So the load runs twice, and etcd need not be
+        // built.
         run(bench.arg("--ours").arg(server).arg("--etcd").arg(server))?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! What all files of a release have in common: name, version, origin and folders.
+//! What all files of a release have in common: name, version, origin and directories.
 
 use std::path::PathBuf;
 
@@ -12,9 +12,9 @@ pub(crate) const CHECKSUMS: &str = "SHA256SUMS";
 
 #[derive(Debug)]
 pub(crate) struct Release {
-    /// The folder of the finished files.
+    /// The directory of the finished files.
     pub(crate) out: PathBuf,
-    /// The folder of everything else.
+    /// The directory of everything else.
     pub(crate) work: PathBuf,
     pub(crate) repository: Option<String>,
     pub(crate) maintainer: String,
@@ -41,7 +41,7 @@ impl Release {
         })
     }
 
-    /// An empty folder for one step.
+    /// An empty directory for one step.
     pub(crate) fn scratch(&self, name: &str) -> Result<PathBuf> {
         files::empty_folder(self.work.join(name))
     }
@@ -56,7 +56,8 @@ impl Release {
     }
 }
 
-/// Cargo builds the profile `dist` in the folder of the finished files, and leaves hidden files of its own there.
+/// Cargo builds the profile `dist` in the directory of the finished files, and leaves hidden files
+/// of its own there.
 fn needs_checksum(name: &str) -> bool {
     name != CHECKSUMS && !name.starts_with('.')
 }

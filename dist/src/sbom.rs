@@ -1,4 +1,5 @@
-//! The software bill of materials: what the programs are built from, and under which licences.
+//! The software bill of materials (SBOM): what the binaries are built from, and under which
+//! licences.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
 //! Stages the library crates as a workspace that can be published.
 //!
-//! Programs that depend on the repository name its packages `client` or `raft`, and the registry has given such names to
-//! others. So only this copy has the prefix `quorate-`. The libraries keep their names, and no source file changes.
+//! Applications that depend on the repository name its packages `client` or `raft`, and the
+//! registry has given such names to others. So only this copy has the prefix `quorate-`. The
+//! libraries keep their names, and no source file changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -49,7 +50,7 @@ pub(crate) fn published_crates() -> Result<Vec<Package>> {
     Ok(packages)
 }
 
-/// Writes the workspace into an empty folder.
+/// Writes the workspace into an empty directory.
 pub(crate) fn write_workspace(release: &Release, folder: &Path) -> Result {
     let packages = published_crates()?;
     let public = public_crates()?;

@@ -1,4 +1,5 @@
-//! Opens and checks a database file. The input serves as the whole file, and as damage to a valid one.
+//! Opens and checks a database file. The input serves as the whole file, and as mutations of a
+//! valid one.
 
 use std::path::Path;
 use std::sync::LazyLock;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use platform::{Disk as _, File as _, MemDisk, Open};
 
-/// The folder of all files.
+/// The directory of all files.
 pub(crate) const FOLDER: &str = "/d";
 
 pub(crate) fn disk_with(path: &Path, data: &[u8]) -> MemDisk {

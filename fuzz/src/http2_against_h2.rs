@@ -1,4 +1,5 @@
-//! Compares `http2` with the `h2` crate. The judge is `http2-fuzz`, which explains the first two bytes.
+//! Compares `http2` with the `h2` crate. The checker is `http2-fuzz`, which explains the first two
+//! bytes.
 
 use http2_fuzz::{FuzzStats, judge};
 

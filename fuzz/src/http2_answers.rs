@@ -1,5 +1,5 @@
 //! Reads what a server sends to a client with open streams. The first byte is the size of the
-//! pieces in which the rest arrives.
+//! chunks in which the rest arrives.
 
 pub fn run(data: &[u8]) {
     let Some((&size, data)) = data.split_first() else { return };

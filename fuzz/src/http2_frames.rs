@@ -1,5 +1,5 @@
 //! Reads what a client sends to a server, including header blocks. The first byte is the size of
-//! the pieces in which the rest arrives.
+//! the chunks in which the rest arrives.
 
 pub fn run(data: &[u8]) {
     let Some((&size, data)) = data.split_first() else { return };

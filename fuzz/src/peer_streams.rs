@@ -1,5 +1,5 @@
 //! Decodes the streams between members. The first byte selects the format, the second is the size
-//! of the pieces in which the rest arrives.
+//! of the chunks in which the rest arrives.
 
 use transport::codec::{AppendDecoder, MessageDecoder};
 

@@ -1,4 +1,4 @@
-//! Messages of `raftpb`: what can be read can be written and read again.
+//! Round-trip test of `raftpb`: any message that decodes can be encoded and decoded again.
 
 use raft::{
     ConfChange, ConfChangeV2, ConfState, Entry, HardState, Message, Snapshot, SnapshotMetadata,

@@ -1,4 +1,5 @@
-//! Reads a segment of the WAL. The input serves as the whole segment, and as damage to a valid one.
+//! Reads a segment of the WAL. The input serves as the whole segment, and as mutations of a valid
+//! one.
 
 use std::path::Path;
 use std::sync::LazyLock;

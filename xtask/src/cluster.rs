@@ -19,9 +19,9 @@ Builds the server and etcdctl, and runs three members on this machine until Ctrl
 /// How long a member may take until it serves.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long a member may take for one answer.
+/// How long a member may take for one response.
 const ANSWER: Duration = Duration::from_secs(2);
-/// How much of a member's log is shown when it has ended by itself.
+/// How much of a member's log is shown when it exits unexpectedly.
 const LAST_LINES: usize = 5;
 
 /// An event while the members run.
@@ -52,8 +52,8 @@ impl Entry {
     }
 }
 
-/// Runs the members until a signal arrives or all have ended. False if they have ended by
-/// themselves.
+/// Runs the members until a signal arrives or all have exited. Returns false if they exited
+/// unprompted.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
     let with_learner = match args {
         [] => false,
@@ -109,7 +109,7 @@ fn build(root: &Path) -> Result<(), String> {
 
 struct Members<'a> {
     root: &'a Path,
-    /// The folder of the members' logs.
+    /// The directory of the members' logs.
     logs: PathBuf,
     sender: Sender<Event>,
     events: Receiver<Event>,
@@ -246,7 +246,7 @@ impl Members<'_> {
         );
     }
 
-    /// Asks all members to end, and waits until they have.
+    /// Asks all members to exit, and waits until they have.
     fn stop(&mut self) {
         for (_, pid) in &self.running {
             // It may have ended already.
@@ -263,8 +263,8 @@ impl Members<'_> {
     }
 }
 
-/// Asks a member to add the learner. It refuses until all members have been connected for some
-/// seconds.
+/// Asks a member to add the learner. It rejects the request until all members have been connected
+/// for some seconds.
 fn add_learner(root: &Path, first: &Entry, learner: &Entry) -> bool {
     let mut etcdctl = Command::new(root.join("target/release/etcdctl"));
     etcdctl.args(["--endpoints", first.client(), "member", "add", learner.value("--name")]);

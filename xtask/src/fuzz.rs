@@ -76,7 +76,7 @@ fn parse(arguments: &[String], all: &[String]) -> Result<Options, lexopt::Error>
     Ok(options)
 }
 
-/// Builds all targets, and returns the folder of their binaries.
+/// Builds all targets, and returns the directory of their binaries.
 fn build(is_release: bool) -> Result<PathBuf, String> {
     let host = Command::new("rustc").args(["--print", "host-tuple"]).output();
     let host = host.map_err(|err| format!("rustc: {err}"))?;

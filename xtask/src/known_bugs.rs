@@ -1,5 +1,5 @@
-//! `cargo xtask known-bugs`: puts known bugs back, one at a time, and demands that a test finds
-//! each.
+//! `cargo xtask known-bugs`: reintroduces known bugs one at a time, and requires that a test
+//! detects each.
 //!
 //! A bug is in the source, behind `known_bug!("NAME")`, and in the `known-bugs.txt` of a crate.
 //! That crate decides what must find it: the simulator for `sim`, the random test with etcd members

@@ -1,4 +1,4 @@
-//! `cargo xtask`: the tasks of this repository, the same at home as in CI.
+//! `cargo xtask`: this repository's development tasks, which run the same locally and in CI.
 //!
 //! This program depends on little, so that `tidy` and `cluster` start within seconds. The tests
 //! with real processes, the benchmarks and the fuzzer are programs of their own, which it builds
@@ -89,7 +89,7 @@ fn root() -> PathBuf {
     manifest.parent().unwrap_or(manifest).to_path_buf()
 }
 
-/// The folder in which cargo builds the workspace.
+/// The directory in which cargo builds the workspace.
 fn target_dir() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }

@@ -1,8 +1,8 @@
 //! `cargo xtask semver`: compares the public crates with each release, by cargo-semver-checks.
 //!
-//! Left to itself, the tool would compile each crate of each release in a folder of its own, with
-//! the newest versions of the dependencies. So this task has rustdoc describe the crates, with
-//! their lock file and in one folder, and passes the descriptions to the tool.
+//! Left to itself, the tool would compile each crate of each release in a directory of its own,
+//! with the newest versions of the dependencies. So this task has rustdoc describe the crates, with
+//! their lock file and in one directory, and passes the descriptions to the tool.
 //!
 //! The tool sees neither the types of parameters and fields, nor items that a crate exports from
 //! another. The programs in `tests/released` check those.

@@ -28,7 +28,7 @@ pub(crate) use docs::{links, prose};
 pub(crate) use manual::resolve;
 use source::Source;
 
-/// A breach of a rule.
+/// A violation of a rule.
 #[derive(Debug)]
 pub(crate) struct Finding {
     path: String,
@@ -108,7 +108,7 @@ fn check_rust(texts: &[Text], rust: &[(&Text, Source)], findings: &mut Vec<Findi
     remedies::check(texts, &product, findings);
 }
 
-/// The name of the crate's folder to which a file belongs.
+/// The name of the crate's directory to which a file belongs.
 fn crate_of(path: &str) -> &str {
     let mut shelves = ["crates/", "fuzz/", "tests/"].iter();
     let in_shelf = shelves.find_map(|shelf| path.strip_prefix(shelf));

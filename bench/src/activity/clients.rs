@@ -19,7 +19,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// Connects to a server. The requests go through this many keys again and again, in a mixed order.
+    /// Connects to a server. The requests go through this many keys repeatedly, in a mixed order.
     pub(super) fn connect(endpoint: &str, keys: usize) -> io::Result<Self> {
         let connect = |_| {
             let socket = TcpStream::connect(endpoint)?;

@@ -1,7 +1,8 @@
-//! The floor: the CPU time that this machine needs for the least work of a replicated, synced write.
+//! The floor: a lower bound on the CPU time of a replicated, fsynced write on this machine.
 //!
-//! Three threads stand for the members. They pass each write on over TCP, sync it, acknowledge it, announce its commit and
-//! send one event each. They have no TLS, no database and no reads, and they batch nothing.
+//! Three threads model the members. They replicate each write over TCP, fsync it, acknowledge it,
+//! announce its commit and send one event each. They have no TLS, no database and no reads, and
+//! they batch nothing.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -14,11 +15,11 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::time::{ClockId, clock_gettime};
 
-/// About the mean size of a value in the load of Kubernetes.
+/// About the mean size of a value in the Kubernetes workload.
 const WRITE_BYTES: usize = 2700;
 /// An event has the value and the previous one.
 const EVENT: &[u8] = &[1; 2 * WRITE_BYTES];
-/// An acknowledgement, or the news of a commit.
+/// An acknowledgement or a commit notification.
 const NOTE_BYTES: usize = 40;
 const BUFFER_BYTES: usize = 128 << 10;
 
@@ -27,7 +28,7 @@ const BUFFER_BYTES: usize = 128 << 10;
 pub(super) struct Floor {
     /// The CPU time of the three members for each write, without their clients.
     pub(super) cpu_us: f64,
-    /// The writes a second. They are fewer than asked for if the disk cannot sync so often.
+    /// Writes per second. This is below the requested rate if fsync cannot keep up.
     pub(super) rate: f64,
 }
 
@@ -39,7 +40,7 @@ struct Member {
     log: File,
 }
 
-/// Sends `rate` writes a second for this duration. The logs are in `folder`.
+/// Sends `rate` writes a second for this duration. The WAL files are in `folder`.
 pub(super) fn measure(folder: &Path, rate: f64, duration: Duration) -> io::Result<Floor> {
     let writes = ((rate * duration.as_secs_f64()) as u32).max(1);
     let (members, clients) = connect(folder, writes)?;
@@ -90,8 +91,8 @@ fn new_log(folder: &Path, writes: u32) -> io::Result<File> {
     Ok(log)
 }
 
-/// Returns the number of writes, and the members' CPU time in seconds. A member that ends closes its sockets, which ends
-/// all other threads.
+/// Returns the number of writes, and the members' CPU time in seconds. A member that ends closes
+/// its sockets, which ends all other threads.
 fn run(
     members: Vec<Member>,
     clients: &[TcpStream],
@@ -133,7 +134,8 @@ fn send(mut leader: &TcpStream, writes: u32, duration: Duration) -> io::Result<u
 }
 
 impl Member {
-    /// Handles writes until their sender has finished. Returns the CPU time of this thread in seconds.
+    /// Handles writes until their sender has finished. Returns the CPU time of this thread in
+    /// seconds.
     fn serve(self) -> io::Result<f64> {
         let mut write = [0; WRITE_BYTES];
         let mut note = [0; NOTE_BYTES];

@@ -1,4 +1,5 @@
-//! Counts the slow writes of a run, so that it can end as soon as its p99 is certain to be too high.
+//! Counts the slow writes of a run, so that it can end as soon as its p99 is certain to be too
+//! high.
 
 use std::cell::Cell;
 use std::error::Error;

@@ -14,11 +14,13 @@ const TXN_PUTS: u64 = 100;
 const CALLS_AT_ONCE: usize = 4;
 /// The default of `--max-wals`.
 const LOG_SEGMENTS: usize = 5;
-/// Transactions are a hundred times as long as puts, so the log is kept a hundred times as short as by default.
+/// Transactions are a hundred times as long as puts, so the Raft log is kept a hundred times as
+/// short as by default.
 const FLAGS: [&str; 3] =
     ["--quota-backend-bytes=-1", "--snapshot-count=100", "--snapshot-catchup-entries=50"];
 
-/// Keys of 32 bytes, written in random order. A tenth of them is written twice, for a compaction to remove.
+/// Keys of 32 bytes, written in random order. A tenth of them is written twice, for a compaction to
+/// remove.
 #[derive(Clone, Copy)]
 pub(super) struct Data {
     pub(super) keys: u64,
@@ -34,7 +36,8 @@ impl Data {
         let member = Member::new(dir);
         let server = Server::start(binary, &member, &FLAGS)?;
         with_client(&member.endpoint(), async |client| self.send(client).await)?;
-        // The member would do this within 30 seconds. While it runs, it locks the segments that it still needs.
+        // The member would do this within 30 seconds. While it runs, it locks the segments that it
+        // still needs.
         wal::purge(&OsDisk, &member.dir.join("member/wal"), LOG_SEGMENTS)?;
         server.stop()?;
         Ok(member)
@@ -52,7 +55,8 @@ impl Data {
         for result in running.join_all().await {
             result?;
         }
-        // A download begins when the file has caught up with the log. The puts lead to a raft snapshot after that.
+        // A download begins when the backend has caught up with the Raft log. The puts lead to a
+        // Raft snapshot after that.
         for _ in 0..2 {
             client.snapshot().await?.next().await?;
             for _ in 0..=TXN_PUTS {

@@ -14,7 +14,8 @@ use rustix::fs::{Advice, fadvise};
 use super::{Result, with_client};
 use crate::median;
 
-/// With the default pause of 10 ms between its steps, a compaction would measure little but the pauses.
+/// With the default pause of 10 ms between its steps, a compaction would measure little but the
+/// pauses.
 const FLAGS: [&str; 2] = ["--quota-backend-bytes=-1", "--compaction-sleep-interval=1ms"];
 const TIME_LIMIT: Duration = Duration::from_secs(400);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
@@ -87,7 +88,7 @@ impl Subject<'_> {
         })
     }
 
-    /// Starts the member, and calls `meanwhile` again and again until it is healthy.
+    /// Starts the member, and calls `meanwhile` repeatedly until it is healthy.
     fn start(&self, flags: &[&str], meanwhile: impl Fn()) -> Result<(Server, Start)> {
         let mut server = Server::launch(self.binary, &self.member, &[&FLAGS, flags].concat())?;
         let pid = server.pid();

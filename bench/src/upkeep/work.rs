@@ -15,9 +15,9 @@ use super::{VALUE, key};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// The most operations that a transaction may have by default.
+/// The maximum number of operations that a transaction may have by default.
 const TXN_PUTS: usize = 128;
-/// The number of calls that are under way at once while data is written.
+/// The number of calls that are in flight at once while data is written.
 const CALLS_AT_ONCE: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Long enough to attach all keys to their leases before the first lease expires.
@@ -45,8 +45,8 @@ pub(super) struct Target<'a> {
 }
 
 impl Work {
-    /// The order of a round. The disk can stall while it frees the files that a defragmentation has replaced, so only the
-    /// first snapshot to a client shows what a snapshot costs by itself.
+    /// The order of a round. The disk can stall while it frees the files that a defragmentation has
+    /// replaced, so only the first snapshot to a client shows what a snapshot costs by itself.
     pub(super) const ALL: [(Self, &str); 8] = [
         (Self::Idle, "idle"),
         (Self::ClientSnapshot, "snapshot to a client"),
@@ -112,7 +112,8 @@ impl Target<'_> {
             }
             Work::MemberSnapshot => self.add_and_remove_learner(client).await?,
             Work::Expiry => {
-                // Counting all keys again and again would be a load of its own, so the last key is awaited first.
+                // Counting all keys repeatedly would be a load of its own, so the last key is
+                // awaited first.
                 let last = format!("/leased/{:024}", self.leases() * 10 - 1);
                 for prefix in [last.as_str(), "/leased/"] {
                     while client.get(prefix).prefix().count_only().await?.count > 0 {
@@ -142,7 +143,8 @@ impl Target<'_> {
         Ok(())
     }
 
-    /// The learner stands for another machine: it has the priority of this thread, and its files are in memory.
+    /// The learner stands for another machine: it has the priority of this thread, and its files
+    /// are in memory.
     async fn add_and_remove_learner(&self, client: &Client) -> Result {
         let folder = Path::new("/dev/shm").join(format!("upkeep-{}", std::process::id()));
         let learner = Member::named("learner", folder.join("data"));
@@ -158,8 +160,9 @@ impl Target<'_> {
     }
 }
 
-/// Gives this thread, and the processes that it starts, only the CPU time that others leave. The clients of
-/// maintenance would otherwise compete with the member, which they don't from a machine of their own.
+/// Gives this thread, and the processes that it starts, only the CPU time that others leave. The
+/// clients of maintenance would otherwise compete with the member, which they don't from a machine
+/// of their own.
 pub(super) fn yield_to_others() -> std::result::Result<(), String> {
     let thread = std::fs::read_link("/proc/thread-self").map_err(|err| err.to_string())?;
     let mut chrt = Command::new("chrt");
@@ -167,7 +170,7 @@ pub(super) fn yield_to_others() -> std::result::Result<(), String> {
     process::run(&mut chrt, b"", Duration::from_secs(10))?.success("chrt").map(drop)
 }
 
-/// Writes keys, and waits until the member has had time to commit them to its file.
+/// Writes keys, and waits until the member has had time to commit them to the backend.
 pub(crate) async fn write(client: &Client, puts: impl Iterator<Item = Put>) -> Result {
     let mut puts = puts.peekable();
     let transactions = std::iter::from_fn(|| {

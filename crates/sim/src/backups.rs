@@ -79,7 +79,7 @@ impl World {
         read?;
         let restored = self.restore_backup(site, &database)?;
         if has_stray_row(&restored.reader) {
-            // No check of a single member can find this damage.
+            // No check of a single member can find this corruption.
             return Ok(());
         }
         let revision = restored.reader.current_revision();

@@ -1,4 +1,4 @@
-//! Judges of what clients have seen.
+//! Checkers for the histories that clients observe.
 
 pub mod linear;
 pub mod users;

@@ -1,4 +1,4 @@
-//! Simulated clients, which make one call after the other and give up those that take too long.
+//! Simulated clients, which send one request at a time, each with a timeout.
 
 mod bulk;
 mod distance;
@@ -31,7 +31,7 @@ use crate::rng::Rng;
 use crate::world::{Action, World};
 use crate::{backups, users};
 
-/// A call that waits for its answer.
+/// A request that waits for its response.
 #[derive(Clone, Debug)]
 struct PendingCall {
     client: usize,
@@ -41,11 +41,11 @@ struct PendingCall {
     begin: u64,
     /// When the client gives up.
     deadline: u64,
-    /// The highest revision that any client had seen when the call began.
+    /// The highest revision that any client had seen when the request began.
     floor: i64,
-    /// How long the client waits before the next call.
+    /// How long the client waits before the next request.
     think: u64,
-    /// The user that makes the call; empty for none.
+    /// The user that makes the request; empty for none.
     caller: &'static str,
     op: Op,
 }
@@ -55,7 +55,7 @@ struct PendingCall {
 pub struct Lease {
     /// Seconds granted.
     pub ttl: i64,
-    /// When the grant and each successful renewal began.
+    /// When the grant and each successful keep-alive began.
     pub renewed: Vec<u64>,
     /// Whether a client has asked to revoke it.
     pub is_given_up: bool,
@@ -73,10 +73,10 @@ pub(crate) struct Knowledge {
 #[derive(Debug)]
 pub struct Clients {
     pending: BTreeMap<u64, PendingCall>,
-    /// The calls that the gate of a standby has made wait for a linearizable read.
+    /// The requests that a standby has delayed until a linearizable read completes.
     catching_up: BTreeSet<u64>,
     busy: BTreeSet<usize>,
-    /// The calls on each key that have ended, with or without an answer.
+    /// The requests on each key that have ended, with or without a response.
     histories: BTreeMap<u64, Vec<Call>>,
     /// The leases whose grant was acknowledged.
     pub leases: BTreeMap<i64, Lease>,
@@ -84,20 +84,20 @@ pub struct Clients {
     seen: BTreeMap<u64, (Value, Bytes)>,
     /// The highest revision that any client has seen.
     pub floor: i64,
-    /// Calls that were answered.
+    /// Requests that were answered.
     pub answered: u64,
-    /// Changes without an answer, which may have taken effect.
+    /// Changes without a response, which may have taken effect.
     pub unknown: u64,
-    /// Calls that had no effect.
+    /// Requests that had no effect.
     pub failed: u64,
     /// For each site, when the last successful put through it began.
     pub served: BTreeMap<usize, u64>,
     /// When all faults ended. From then on, clients favour puts through members that have not
     /// served one since.
     pub healed: Option<u64>,
-    /// Whether clients make further calls.
+    /// Whether clients make further requests.
     pub is_working: bool,
-    /// Clients make no calls before this time, while faults last.
+    /// Clients send no requests before this time, while faults last.
     pub idle_until: u64,
     /// How many values were drawn with the limit for large ones.
     pub large: u64,
@@ -115,7 +115,7 @@ pub struct Clients {
     numbers: u64,
     /// How many turns clients have had.
     turns: u64,
-    /// The numbers of the turns at which a client made a call.
+    /// The numbers of the turns at which a client made a request.
     pub made: Vec<u64>,
     /// The generator for everything that clients draw.
     pub rng: Rng,
@@ -156,7 +156,8 @@ impl Clients {
         }
     }
 
-    /// The calls on each key, including those that still wait for an answer. `cluster_id` must be in focus.
+    /// The requests on each key, including those that still wait for a response. `cluster_id` must
+    /// be in focus.
     #[must_use]
     pub fn histories(&self, cluster_id: u64) -> BTreeMap<u64, Vec<Call>> {
         let mut histories = self.histories.clone();
@@ -184,7 +185,7 @@ impl Clients {
         Knowledge { histories: (0..self.keys).map(history).collect(), leases, floor }
     }
 
-    /// Whether the client of this call still waits for its answer.
+    /// Whether the client of this request still waits for its response.
     #[must_use]
     pub fn is_waiting_for(&self, id: u64) -> bool {
         self.pending.contains_key(&id)
@@ -206,7 +207,8 @@ fn parse(value: &[u8]) -> Value {
 }
 
 impl World {
-    /// Ends most of the calls to a site whose process has died, as if their connections had broken.
+    /// Ends most of the requests to a site whose process has died, as if their connections had
+    /// broken.
     pub fn hang_up(&mut self, site: usize) {
         let pending = self.clients.pending.iter().filter(|(_, pending)| pending.site == site);
         let waiting: Vec<u64> = pending.map(|(id, _)| *id).collect();
@@ -218,14 +220,14 @@ impl World {
         }
     }
 
-    /// Ends the open calls of a site, as a member does when it is superseded.
+    /// Fails the in-flight requests of a site, as a member does when it is fenced.
     pub(crate) fn end_calls(&mut self, site: usize) {
         let pending = self.clients.pending.iter().filter(|(_, pending)| pending.site == site);
         let waiting: Vec<u64> = pending.map(|(id, _)| *id).collect();
         waiting.into_iter().for_each(|id| self.handle_timeout(id));
     }
 
-    /// Lets a client begin a call, unless it still waits for an answer.
+    /// Lets a client begin a request, unless it still waits for a response.
     pub fn client_turn(&mut self, client: usize) {
         if !self.clients.is_working || self.clients.busy.contains(&client) {
             return;
@@ -254,7 +256,8 @@ impl World {
         let mut caller = "";
         if self.plan.has_users {
             caller = users::caller(&mut self.clients.rng);
-            // Runs with standbys have few calls, and must get as far as authentication all the same.
+            // Runs with standbys have few requests, and must get as far as authentication all the
+            // same.
             let changes = if self.has_standbys() { 200_000 } else { 60_000 };
             if let Some((_, known)) = self.observer.users.last_key_value()
                 && self.clients.rng.chance(changes)
@@ -287,8 +290,8 @@ impl World {
         let life = self.sites[site].life;
         let think = self.clients.rng.below(2 * self.clients.think + 1);
         let begin = self.now;
-        let patience = *self.clients.rng.pick(&[SECOND, 3 * SECOND, 6 * SECOND]);
-        let deadline = begin + patience;
+        let timeout = *self.clients.rng.pick(&[SECOND, 3 * SECOND, 6 * SECOND]);
+        let deadline = begin + timeout;
         let asked = op.clone();
         let cluster_id = self.cluster_id;
         let pending = PendingCall {
@@ -310,7 +313,7 @@ impl World {
         self.clients.pending.insert(id, pending);
         self.clients.busy.insert(client);
         self.trace.add(self.now, &[5, client as u64, site as u64, id]);
-        self.after(patience, Action::Timeout(id));
+        self.after(timeout, Action::Timeout(id));
         self.ask(site, id, caller, &op);
     }
 
@@ -354,7 +357,7 @@ impl World {
         self.schedule(site);
     }
 
-    /// Handles what a member's front door sends to clients and watchers.
+    /// Handles what a member's RPC layer sends to clients and watchers.
     pub fn handle_output(&mut self, site: usize, output: Output) {
         match output {
             Output::Reply(reply) if self.has_mistakes() => self.note_reply(site, &reply),
@@ -404,7 +407,7 @@ impl World {
         }
     }
 
-    /// Removes and returns a call, if it was made to the process that now runs at the site.
+    /// Removes and returns a request, if it was made to the process that now runs at the site.
     fn take(&mut self, site: usize, id: u64) -> Option<PendingCall> {
         let pending = self.clients.pending.get(&id)?;
         if pending.site != site || pending.life != self.sites[site].life {
@@ -421,7 +424,7 @@ impl World {
         self.after(pending.think, Action::Client(pending.client));
     }
 
-    /// Gives up a call that got no answer in time.
+    /// Abandons a request that has timed out.
     pub fn handle_timeout(&mut self, id: u64) {
         let Some(pending) = self.clients.pending.remove(&id) else { return };
         self.withdraw(pending.site, id);
@@ -456,7 +459,7 @@ impl World {
                 self.judge(&pending, outcome);
                 self.check_write(site);
             }
-            // A request that exceeds the quota is applied, although its answer is an error. Later
+            // A request that exceeds the quota is applied, although its response is an error. Later
             // ones are not.
             Err(api::Error::NoSpace) if self.was_done(&pending) => {
                 note_unknown(&mut self.clients.histories, &pending);

@@ -1,4 +1,4 @@
-//! Damages and wipes disks, and replaces the members that can't start from them.
+//! Corrupts and wipes disks, and replaces the members that can't start from them.
 
 use std::path::Path;
 
@@ -35,7 +35,7 @@ impl World {
     }
 
     /// Flips a bit on the disk of a member, which is killed before. Does so only if a majority of
-    /// the voters keeps what it has synced, and returns whether it did.
+    /// the voters keeps what it has fsynced, and returns whether it did.
     pub fn corrupt_disk(&mut self, site: usize) -> bool {
         self.can_bear_loss(site) && self.flip_bit(site)
     }
@@ -49,7 +49,8 @@ impl World {
             if name == "db" {
                 *len = META_BYTES.min(*len);
             }
-            // Damage to the database's other pages can't be detected, since they have no checksums.
+            // Corruption of the database's other pages can't be detected, since they have no
+            // checksums.
             *len > 0 && (name == "db" || name.ends_with(".wal") || name.ends_with(".snap"))
         });
         if places.is_empty() {
@@ -79,7 +80,7 @@ impl World {
         }
         self.kill(site);
         self.sites[site].is_corrupted = true;
-        // If it started with an empty disk and its old id, it would have forgotten its votes.
+        // If it started with an empty disk and its old ID, it would have forgotten its votes.
         self.give_up(site);
         true
     }
@@ -88,18 +89,18 @@ impl World {
         let members = self.members();
         let voters: Vec<usize> = members.into_iter().filter(|site| self.is_voter(*site)).collect();
         let damaged = self.sites.iter().filter(|place| place.is_corrupted).count();
-        // A removed voter and a damaged one may be too many together.
+        // Removing one voter and corrupting another could lose the quorum.
         let removes = self.plan.has(Fault::Members(Change::Remove));
         voters.contains(&site) && !removes && damaged < voters.len().saturating_sub(1) / 2
     }
 
-    /// Gives up a member that can't start from its disk, and has it replaced.
+    /// Abandons a member that can't start from its disk, and schedules its replacement.
     pub fn give_up(&mut self, site: usize) {
         self.sites[site].is_gone = true;
         self.after(SECOND, Action::Replace(site));
     }
 
-    /// Removes the member whose disk is damaged, and when that is done adds another.
+    /// Removes the member whose disk is corrupted, and when that is done adds another.
     pub fn replace(&mut self, site: usize) {
         if self.after_damage(site).is_none() {
             self.after(SECOND, Action::Replace(site));
@@ -117,8 +118,9 @@ impl World {
             return None;
         }
         // A new leader may not have applied yet that the member was added.
-        cluster.is_removed(id).then_some(())?;
-        self.add_member(Change::AddVoter, leader).then_some(())?;
+        if !cluster.is_removed(id) || !self.add_member(Change::AddVoter, leader) {
+            return None;
+        }
         self.sites[site].is_corrupted = false;
         self.count_fault(REPLACED);
         Some(())

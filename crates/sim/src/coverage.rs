@@ -75,7 +75,7 @@ pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&
     all.into_iter().filter(|name| counts.get(name).is_none_or(|count| *count == 0)).collect()
 }
 
-/// How often runs may meet a limit or need an excuse.
+/// An upper bound on how often runs may hit a known limitation or need an exemption.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ceiling {
     pub(crate) name: &'static str,
@@ -93,13 +93,14 @@ fn ceilings() -> impl Iterator<Item = Ceiling> {
     of_mistakes.chain(healing::CEILINGS)
 }
 
-/// Whether this counts a known limit of self-healing.
+/// Whether this counts a known limitation of self-healing.
 #[must_use]
 pub fn is_healing_limit(name: &str) -> bool {
     healing::CEILINGS.iter().any(|ceiling| ceiling.name == name)
 }
 
-/// The limits and excuses that so many runs have needed more often than their ceilings allow, each with what was allowed.
+/// The limitations and exemptions that exceeded their upper bounds for this number of runs, each
+/// with its bound.
 #[must_use]
 pub fn too_frequent(counts: &BTreeMap<&'static str, u64>, runs: u64) -> Vec<(&'static str, u64)> {
     let allowed = ceilings().map(|Ceiling { name, among, per_thousand }| {

@@ -1,5 +1,5 @@
-//! Simulates a power failure after each disk operation of a history, and checks that the member
-//! recovers from every state in which the disk may be left.
+//! Crash-consistency testing: simulates a power failure after each disk operation of a workload,
+//! and checks that the member recovers from every resulting disk image.
 //!
 //! ```text
 //! history, seed -> Scene plays it on a recorded disk -> Life: moments, promises
@@ -41,10 +41,10 @@ pub struct Case {
 /// How thoroughly a case is examined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Look {
-    /// Only one image in this many is judged.
+    /// Only one image in this many is checked.
     pub stride: u64,
     /// Pretends that members made each promise this many disk operations too early, so that images
-    /// must fail. This tests the judge.
+    /// must fail. This tests the checker.
     pub foresight: u64,
 }
 
@@ -87,7 +87,7 @@ pub struct CrashStats {
     pub recoveries: u64,
     /// Operations at which the power failed.
     pub moments: u64,
-    /// Images that were skipped, since an equal one had been judged.
+    /// Images that were skipped, since an equal one had been checked.
     pub repeated: u64,
 }
 
@@ -136,7 +136,7 @@ pub fn cases(first_seed: u64) -> impl Iterator<Item = Case> {
     (first_seed..).flat_map(|seed| HISTORIES.iter().map(move |history| Case { history, seed }))
 }
 
-/// A history that was played, with what is needed to judge its images.
+/// A history that was run, with what is needed to check its images.
 #[derive(Debug)]
 struct Played {
     reference: Reference,
@@ -251,7 +251,7 @@ fn number_of(failures: &[PowerFailure]) -> u64 {
     Rng::new((life as u64) << 48 | (moment as u64) << 16 | way as u64).draw() >> 24
 }
 
-/// Judges an image; a panic counts as a failure.
+/// Checks an image; a panic counts as a failure.
 fn judge(
     reference: &Reference,
     disk: &MemDisk,
@@ -271,7 +271,7 @@ fn judge(
     judged.unwrap_or_else(|panic| Err(format!("it panics: {}", told(&*panic))))
 }
 
-/// Lets the power fail once more, keeping only what was synced, and judges the result.
+/// Lets the power fail once more, keeping only what was fsynced, and checks the result.
 fn again(
     reference: &Reference,
     scene: Scene,
@@ -283,7 +283,7 @@ fn again(
     reference.judge(&disk, &promise, number, false)
 }
 
-/// Makes a life of a recovery, so that its disk operations can be examined as well.
+/// Records a recovery as a `Life`, so that power failures can be injected into it as well.
 fn recovery(reference: &Reference, scene: Scene, promise: &Promise) -> (Reference, Life) {
     let moments = scene.seats[TARGET].disk.recorded();
     let first = Promise { operations: 0, ..*promise };
@@ -320,7 +320,7 @@ impl Life {
     }
 }
 
-/// Judges one image by its name, and describes it.
+/// Checks one image by its name, and describes it.
 ///
 /// # Errors
 /// If there is no such image.

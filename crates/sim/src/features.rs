@@ -15,13 +15,13 @@ pub enum Feature {
     AutoFree,
     /// Tenants meet their quotas by prefix.
     PrefixQuotas,
-    /// `--standby`: an operator moves the cluster to a second site, or takes over there.
+    /// `--standby`: an operator performs a planned switchover or a failover to the standby site.
     Standbys,
     /// Backups are saved and restored.
     Backups,
     /// `--max-cluster-version` is 3.5 or 3.6.
     HeldVersion,
-    /// One founder has none of our features, like a member of etcd.
+    /// One initial member has none of our features, like a member of etcd.
     EtcdMember,
 }
 
@@ -64,7 +64,7 @@ impl Feature {
 }
 
 /// Long runs draw each feature this many times less often, because self-healing and standbys
-/// replace the random changes of members and the phase at a distance.
+/// replace the random membership changes and the high-latency phase.
 const LONG_RUN_DIVISOR: u64 = 4;
 
 /// A set of features.

@@ -1,4 +1,5 @@
-//! The front door of a member, as far as writes go: they pass through the `replica::admission` that the server runs.
+//! The write path of a member's RPC layer. Writes pass through the same admission control as in the
+//! server, `replica::admission`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -17,9 +18,10 @@ use crate::process::Process;
 use crate::users;
 use crate::world::{Action, World};
 
-/// The memory for writes, as a multiple of the plain window. A stretched window takes at most a quarter of it.
+/// The memory for writes, as a multiple of the base admission window. A fully grown window takes at
+/// most a quarter of it.
 pub(crate) const MEMORY_WINDOWS: usize = 32;
-/// The interval at which a front door with a leader looks at its writes, if nothing happens.
+/// The interval at which an idle RPC layer checks its pending writes while there is a leader.
 pub(crate) const DOOR_TICK: u64 = 100 * MS;
 /// The number of the connection of [`World::admit_request`].
 const OTHER_CLIENT: usize = 300;
@@ -27,7 +29,7 @@ const OTHER_CLIENT: usize = 300;
 /// A client's write.
 #[derive(Debug)]
 pub struct Write {
-    /// The id of the call and of its proposal.
+    /// The ID of the call and of its proposal.
     pub id: u64,
     /// The number of the client, which has one connection.
     pub client: usize,
@@ -79,7 +81,7 @@ impl Drop for Reservation {
     }
 }
 
-/// The member as its front door sees it.
+/// The member as its RPC layer sees it.
 struct View<'a> {
     process: &'a Process,
     plan: &'a Plan,
@@ -131,10 +133,10 @@ pub struct FrontDoor {
     admission: Admission<Write>,
     memory: Rc<Cell<usize>>,
     is_tick_scheduled: bool,
-    /// The room that the writes have claimed in the quotas by prefix, by their ids.
+    /// The prefix quota reservations of the writes, by request ID.
     claims: BTreeMap<u64, Claim>,
     doubts: Doubts,
-    /// From then on, the doubts may get their next probe.
+    /// The earliest time for the next probe of in-doubt quota reservations.
     probe_at: u64,
 }
 
@@ -154,7 +156,7 @@ impl FrontDoor {
 }
 
 impl World {
-    /// Runs `step` on the front door of a running process.
+    /// Runs `step` on the RPC layer of a running process.
     fn at_door<T>(
         &mut self,
         site: usize,
@@ -168,7 +170,7 @@ impl World {
         Some(step(&mut place.door.admission, &view, now))
     }
 
-    /// Gives a write to a member.
+    /// Submits a write to a member.
     pub(crate) fn admit(&mut self, site: usize, write: Write, user: &str) {
         let id = write.id;
         let added =
@@ -180,13 +182,14 @@ impl World {
         self.end_door_turn(site);
     }
 
-    /// An id for a request of which the ordinary clients know nothing.
+    /// An ID for a request of which the ordinary clients know nothing.
     pub(crate) fn next_request_id(&mut self, site: usize) -> u64 {
         self.requests += 1;
         (self.sites[site].identity.metadata.node_id << 48) | (1 << 40) | self.requests
     }
 
-    /// Gives such a request to a member, with the room that it has claimed. Returns whether the member has taken it.
+    /// Submits such a request to a member, with its quota reservation. Returns whether it was
+    /// admitted.
     pub(crate) fn admit_request(
         &mut self,
         site: usize,
@@ -206,11 +209,13 @@ impl World {
         self.admit(site, write, &identity.name);
         let door = &mut self.sites[site].door;
         let is_taken = door.admission.get(id).is_some();
-        door.claims.extend(claim.filter(|_| is_taken).map(|claim| (id, claim)));
+        if is_taken && let Some(claim) = claim {
+            door.claims.insert(id, claim);
+        }
         is_taken
     }
 
-    /// Proposes a probe for the claims in doubt, if one is due.
+    /// Proposes a probe for the in-doubt quota reservations, if one is due.
     pub(crate) fn probe_doubts(&mut self, site: usize) {
         let place = &self.sites[site];
         let has_leader = place.process.as_ref().is_some_and(|it| it.leadership.leader != 0);
@@ -228,10 +233,13 @@ impl World {
         self.end_door_turn(site);
     }
 
-    /// Gives back the claim of a write that has ended without a result, unless it may still be applied.
+    /// Releases the quota reservation of a write that has ended without a result, unless it may
+    /// still be applied.
     fn end_claim(&mut self, site: usize, ended: &Ended<Write>) {
         let door = &mut self.sites[site].door;
-        if let Some(claim) = door.claims.remove(&ended.id).filter(|_| ended.stage == Stage::Sent) {
+        if let Some(claim) = door.claims.remove(&ended.id)
+            && ended.stage == Stage::Sent
+        {
             door.doubts.add(claim);
             self.count_fault("claim in doubt");
         }
@@ -279,7 +287,7 @@ impl World {
         self.end_door_turn(site);
     }
 
-    /// Tells a member that a client has given up its call.
+    /// Notifies a member that a client has cancelled its request.
     pub(crate) fn withdraw(&mut self, site: usize, id: u64) {
         if self.sites[site].door.admission.withdraw(id).is_some() {
             self.end_door_turn(site);
@@ -310,7 +318,7 @@ impl World {
         }
     }
 
-    /// Hands over the writes that may leave the queue.
+    /// Submits the writes that may leave the queue.
     fn end_door_turn(&mut self, site: usize) {
         let batch = self.at_door(site, |door, view, now| {
             if door.has_waiting() {
@@ -334,7 +342,8 @@ impl World {
         self.schedule(site);
     }
 
-    /// Checks that a front door without writes has all of its window and its memory back.
+    /// Checks that an RPC layer without pending writes has leaked neither window capacity nor
+    /// memory.
     fn check_door(&mut self, site: usize) {
         let door = &self.sites[site].door;
         if !door.admission.is_unused() || door.memory.get() > 0 || !door.claims.is_empty() {
@@ -342,7 +351,7 @@ impl World {
         }
     }
 
-    /// Checks that the members of a quiet cluster have all budgets back.
+    /// Checks that the members of an idle cluster have released all budgets.
     pub(crate) fn check_budgets(&mut self) {
         for site in self.members() {
             self.check_door(site);

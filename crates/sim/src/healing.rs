@@ -1,5 +1,5 @@
-//! Runs with `--self-heal` and `AutoPromoteLearners`. The decisions are those of [`replica::heal`]; this module carries their
-//! questions and actions, as `server::heal` does.
+//! Runs with `--self-heal` and `AutoPromoteLearners`. [`replica::heal`] makes the decisions; this
+//! module performs the resulting I/O, as `server::heal` does.
 
 mod checks;
 mod damage;
@@ -29,11 +29,11 @@ use crate::plan::MS;
 use crate::process::{Death, Process};
 use crate::world::{Action, Site, World};
 
-/// The time between two turns of a site.
+/// The interval between two self-healing steps of a site.
 const TURN: u64 = 50 * MS;
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a damaged member waits for its replacement before it starts on its own data.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a corrupted member waits for its replacement before it starts on its own data.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What must happen at least once in many runs.
 pub(crate) const EVENTS: [&str; 22] = [
@@ -66,25 +66,26 @@ pub(crate) const EVENTS: [&str; 22] = [
 pub struct Healer {
     /// The part that ends with the process.
     pub(crate) task: Option<Task>,
-    /// The questions that the task waits for.
+    /// The peer queries that the task is waiting for.
     round: Option<Round>,
     /// Whether the site has lost data and is not healed yet.
     pub(crate) is_hit: bool,
-    /// Whether that loss may have touched its log. Otherwise it must keep its id.
+    /// Whether that loss may have touched its WAL. Otherwise it must keep its ID.
     is_log_hit: bool,
-    /// What it has last sent ahead of a message.
+    /// The handshake that it last sent before a message.
     pub(crate) introduction: Bytes,
     /// Whether it has refused a message since its monitor's last turn.
     has_refused: bool,
-    /// Whether the other founders have stored that it has run.
+    /// Whether the other initial members have stored that it has run.
     is_established: bool,
-    /// Whether its last clearance was refused.
+    /// Whether its last startup recovery was refused.
     is_refused: bool,
     /// Whether an operator has removed its member.
     is_removed: bool,
-    /// What its clearance has last waited for.
+    /// What its startup recovery has last waited for.
     obstacle: Option<heal::Obstacle>,
-    /// When it has last made a step towards serving: a pause or a proposal of its clearance, a start, or a snapshot.
+    /// When it has last made a step towards serving: a pause or a proposal of its startup recovery,
+    /// a start, or a snapshot.
     pub(crate) busy_until: u64,
 }
 
@@ -123,12 +124,12 @@ impl Site {
         self.healer.is_hit || !(self.healer.is_established || self.runs_etcd)
     }
 
-    /// Whether its clearance is running.
+    /// Whether its startup recovery is running.
     pub(crate) fn is_applying(&self) -> bool {
         matches!(self.healer.task, Some(Task::Clearance { .. }))
     }
 
-    /// Why its clearance waits.
+    /// Why its startup recovery waits.
     pub(crate) fn obstacle(&self) -> Option<heal::Obstacle> {
         if self.is_applying() { self.healer.obstacle } else { None }
     }
@@ -153,7 +154,7 @@ impl World {
         self.sites.iter().any(|place| place.runs_etcd)
     }
 
-    /// Starts a member that has usable data, or else its clearance.
+    /// Starts a member that has usable data, or else its startup recovery.
     pub(crate) fn boot_healing(&mut self, site: usize, forces: bool) {
         let result = self.resume_or_apply(site, forces);
         self.end_on_error(site, result);
@@ -185,7 +186,7 @@ impl World {
                 .map(|it| Member { peer_urls: vec![url(it)], ..Member::default() })
                 .collect(),
             max_learners: self.max_learners(site),
-            patience: PATIENCE,
+            patience: REPLACEMENT_TIMEOUT,
         };
         let clearance = Clearance::new(files, applicant)?;
         let clearance = Box::new(match self.join_options(site) {
@@ -196,7 +197,7 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether a sound member may join those that it reaches.
+    /// Returns whether a healthy member may join those that it reaches.
     fn precheck(&self, site: usize, files: &Files<MemDisk>) -> io::Result<bool> {
         let testimony = |other: usize| Some((url(other), self.sites[other].testimony()?));
         let testimonies = self.reachable(site).into_iter().filter_map(testimony).collect();
@@ -239,7 +240,8 @@ impl World {
         Ok(())
     }
 
-    /// Does what the server does when its process can't go on. Returns whether the program restarts itself.
+    /// Does what the server does when its process can't go on. Returns whether the binary restarts
+    /// itself.
     pub(crate) fn heal_after_death(&mut self, site: usize, death: &Death) -> bool {
         let files = self.sites[site].files();
         match death {
@@ -249,7 +251,7 @@ impl World {
             Death::Refused(_) => false,
             Death::Removed => self.sites[site].monitor().is_some_and(|(monitor, process)| {
                 if let Some(join) = self.join_options(site) {
-                    // The process ends in any case.
+                    // The process exits in any case.
                     let _ = monitor.record_removal(&join.incarnation);
                 }
                 let own = process.applier.cluster();
@@ -270,7 +272,7 @@ impl World {
         }
     }
 
-    /// Lets the clearance or the monitor of a site take a step.
+    /// Lets startup recovery or the monitor of a site take a step.
     pub(crate) fn heal_turn(&mut self, site: usize, life: u64) {
         if self.sites[site].life != life {
             return;
@@ -278,7 +280,8 @@ impl World {
         if self.sites[site].paused_until <= self.now {
             self.step_healer(site);
         }
-        // Runs with an operator must be short, so a task that waits for no answer takes fewer turns there.
+        // Runs with an operator must be short, so a task that waits for no response takes fewer
+        // turns there.
         let is_idle = self.has_operator() && self.sites[site].healer.round.is_none();
         self.after(if is_idle { 3 * TURN } else { TURN }, Action::Heal(site, life));
     }

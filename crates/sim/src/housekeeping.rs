@@ -1,5 +1,6 @@
-//! A story in which the periodic duties of the core must meet their deadlines, while writes never pause, all disks are slow, and
-//! the leader changes more often than the retention of automatic compaction.
+//! A scenario in which the periodic maintenance tasks must meet their deadlines, while writes never
+//! pause, all disks are slow, and the leader changes more often than the retention of automatic
+//! compaction.
 //!
 //! It has a world of its own, because no deadline holds among faults that stop members for any time.
 
@@ -29,15 +30,15 @@ const LEASES: &str = "lease checkpoints on time";
 /// What must happen in a run over many seeds.
 pub const EVENTS: [&str; 3] = [BY_AGE, BY_NUMBER, LEASES];
 
-/// Each seed that is a multiple of this plays the story.
+/// Each seed that is a multiple of this runs the scenario.
 const SEEDS_PER_STORY: u64 = 25;
 const RETENTION: u64 = 5 * SECOND;
 const KEPT_REVISIONS: i64 = 3;
-/// etcd's interval of compactions by number.
+/// etcd's auto-compaction interval in revision mode.
 const REVISION_INTERVAL: u64 = 300 * SECOND;
-/// The time for a duty that is due: a leader change, a replication, and a few commits.
+/// The time for a task that is due: a leader change, a replication, and a few commits.
 const WORK_TIME: u64 = 4 * SECOND;
-/// No less than the simulator's intervals of purges and of audits.
+/// No less than the simulator's intervals of purges and of hash checks.
 const TIMER_INTERVAL: u64 = 5 * SECOND;
 /// A leader that lasts for this long has time to checkpoint the long lease, and to revoke the short one.
 const LEASE_TENURE: u64 = 7 * SECOND / 2;
@@ -61,12 +62,12 @@ struct Story {
     progress: BTreeMap<u64, Progress>,
 }
 
-/// Whether a seed plays the story.
+/// Whether a seed runs the scenario.
 pub(crate) fn has_story(seed: u64) -> bool {
     seed.is_multiple_of(SEEDS_PER_STORY)
 }
 
-/// Plays the story of a seed.
+/// Runs the scenario of a seed.
 pub(crate) fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
     let mut plan = draw_plan(&mut rng);

@@ -1,8 +1,9 @@
-//! A simulator that runs a whole cluster in one thread from one seed, with its network, disks, clocks and clients.
+//! Deterministic simulation testing: runs a whole cluster on one thread from one seed, with a
+//! simulated network, disks, clocks and clients.
 //!
-//! It has no model of a member, but runs the code that production runs, from `raft` to `replica`. [`run::run`] plays a
-//! [`plan::Plan`] and returns a [`run::Report`]. Runs share nothing with each other. `cargo xtask sim --seeds 1000`
-//! runs many.
+//! Members run the production code, from `raft` to `replica`. [`run::run`] executes a
+//! [`plan::Plan`] and returns a [`run::Report`]. Runs share nothing with each other.
+//! `cargo xtask sim --seeds 1000` runs many.
 //!
 //! ```text
 //! seed -> Plan -> World: queue of actions by time -> members' stages, messages, clients, faults
@@ -14,8 +15,8 @@
 //! stage runs and how much it takes, when a message arrives, what survives a power failure. Nothing
 //! depends on the order of a hash map or on an address, so a seed always gives the same run.
 //!
-//! A run begins with faults, during which only safety is checked. Then the faults end, and the
-//! members must serve and agree within a time limit.
+//! A run begins with fault injection, during which only safety is checked. Then the faults stop and
+//! liveness is checked: the members must serve requests and converge before a deadline.
 
 pub mod backups;
 pub mod check;

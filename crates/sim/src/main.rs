@@ -19,7 +19,7 @@ use sim::{coverage, shrink};
 use summary::Summary;
 
 /// The interval of the progress line.
-const TELL_INTERVAL: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -55,7 +55,7 @@ fn quiet_hour(options: &Options) -> bool {
     report.violations.is_empty()
 }
 
-/// The processor time of this thread, where the system tells it.
+/// The CPU time of this thread, if the OS reports it.
 fn cpu_time() -> Option<Duration> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     text.split_whitespace().next()?.parse().ok().map(Duration::from_nanos)
@@ -135,7 +135,7 @@ fn run_all(options: &Options) -> bool {
         for report in receive {
             tell(options, &report);
             summary.add(&report);
-            if told.elapsed() > TELL_INTERVAL {
+            if told.elapsed() > PROGRESS_INTERVAL {
                 told = Instant::now();
                 let passed = summary.passed;
                 let failed = summary.failed;

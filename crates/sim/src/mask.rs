@@ -1,4 +1,5 @@
-//! Selects the faults and calls of a run that take place: all, or those that a shrinker has left.
+//! Selects the faults and requests of a run that take place: all, or those that a shrinker has
+//! left.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Changes the members of the cluster during a run.
+//! Membership changes during a run.
 
 use api::etcdserverpb::AlarmRequest;
 use api::etcdserverpb::alarm_request::AlarmAction;
@@ -16,15 +16,15 @@ use crate::plan::{MS, SECOND};
 use crate::process::Identity;
 use crate::world::{Action, Site, World};
 
-/// The most sites, including those of removed members.
+/// The maximum number of sites, including those of removed members.
 const SITES_MAX: usize = 16;
-/// The most sites without those of removed members.
+/// The maximum number of sites without those of removed members.
 const SITES_ALIVE_MAX: usize = 7;
 
 /// How often an operator tries to promote a learner.
 const PROMOTION_TRIES: u64 = 30;
 
-/// A change of the members.
+/// A membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A new member without a vote.
@@ -98,7 +98,7 @@ impl World {
         self.propose_change(site, change_type, node_id, context)
     }
 
-    /// Asks the leader for a change of the members that this run allows, while other faults last.
+    /// Asks the leader for a membership change that this run allows, while other faults last.
     pub fn meddle(&mut self) {
         let mut changes =
             vec![Change::AddLearner, Change::AddVoter, Change::Promote, Change::Remove];
@@ -213,7 +213,7 @@ impl World {
         !alarms.is_empty()
     }
 
-    /// Clears all alarms, and does so again and again as long as clients work.
+    /// Clears all alarms, and does so repeatedly as long as clients work.
     pub fn disarm_until_quiet(&mut self) {
         self.disarm();
         if self.clients.is_working {
@@ -223,7 +223,7 @@ impl World {
 
     pub(crate) fn change_id(&mut self, site: usize) -> u64 {
         let member = self.sites[site].identity.metadata.node_id & 0xffff;
-        // The reactor number differs from those in the ids of clients' calls.
+        // The reactor number differs from those in the IDs of clients' calls.
         (member << 48) | (1 << 44) | self.rng.below(1 << 40)
     }
 

@@ -5,9 +5,10 @@
 //!                   +-> twin without it -----------------------------------------> Outcome -+
 //! ```
 //!
-//! Mistakes break the assumptions of raft, so members may diverge or panic in both runs, and the checks of ordinary runs are
-//! off. `rule.rs` has the rule for the data, and `deeds.rs` those for what self-healing does. They have no excuses.
-//! `outcome.rs` compares how much the two runs serve.
+//! Mistakes break the assumptions of Raft, so members may diverge or panic in both runs, and the
+//! checks of ordinary runs are off. `rule.rs` has the rule for the data, and `deeds.rs` those for
+//! what self-healing does. These rules have no exemptions. `outcome.rs` compares the availability
+//! of the two runs.
 
 mod deeds;
 mod operator;
@@ -33,7 +34,8 @@ use crate::run::{self, Options, Report};
 use crate::trace::Trace;
 use crate::world::World;
 
-/// How often a harm is looked for again with other luck, in runs with self-healing and in twins.
+/// How many reruns with different random timing try to reproduce a regression, both with
+/// self-healing and without.
 const RERUNS: u64 = 8;
 const TWIN_RERUNS: u64 = 200;
 
@@ -77,7 +79,7 @@ pub(crate) const EVENTS: [&str; 33] = [
 /// Shows that the rule can be broken, and that its check notices.
 const TWIN_BREAKS_RULE: &str = "the twin breaks the rule";
 
-/// How many of a thousand runs may meet each limit or need each excuse.
+/// How many of a thousand runs may hit each known limitation or need each exemption.
 pub(crate) fn ceilings() -> impl Iterator<Item = (&'static str, u64)> {
     let excuses = Excuse::ALL.into_iter().map(|(_, name, ceiling)| (name, ceiling));
     excuses.chain([(rule::UNCONTRADICTED, 10)])
@@ -93,7 +95,8 @@ impl Plan {
         plan.watchers = 0;
         plan.drift = 0;
         plan.weights.interval = 3600 * SECOND;
-        // A leader and a follower whose log has gone back exchange appends and refusals as fast as the network allows.
+        // A leader and a follower whose log has gone back exchange appends and rejections as fast
+        // as the network allows.
         plan.net.delay = (4 * MS, *rng.pick(&[6 * MS, 20 * MS]));
         plan.net.queue = 8;
         plan.settings.tick = std::time::Duration::from_millis(100);
@@ -110,13 +113,13 @@ impl Plan {
     }
 }
 
-/// A seed with its plan, which can be played again and again.
+/// A seed with its plan, which can be run repeatedly.
 struct Trial<'a> {
     seed: u64,
     plan: Plan,
     rng: Rng,
     options: &'a Options,
-    /// The reports of the runs with other luck that have found something.
+    /// The reports of the reruns that found a violation.
     failed_reruns: RefCell<Vec<Report>>,
 }
 
@@ -160,7 +163,8 @@ pub fn run(seed: u64, options: &Options) -> Report {
 }
 
 impl Trial<'_> {
-    /// Plays the schedule. `luck` chooses all that the schedule leaves open, such as delays and the winners of elections.
+    /// Runs the schedule. `luck` chooses all that the schedule leaves open, such as delays and the
+    /// winners of elections.
     fn play(&self, heals: bool, luck: u64) -> (Report, Outcome) {
         let mut trace = if self.options.tell { Trace::telling() } else { Trace::default() };
         trace
@@ -172,7 +176,8 @@ impl Trial<'_> {
         }
         let mut world = World::new(plan, rng, trace);
         world.mask = self.options.mask.clone();
-        // A clearance makes a start slower, so it must not count against self-healing that a twin is quick.
+        // Startup recovery slows startup down, and a faster start of the control run must not count
+        // against self-healing.
         world.operator.start_delay = luck % 2 * 3 * SECOND;
         let outcome = catch_unwind(AssertUnwindSafe(|| world.follow_schedule()));
         let outcome = outcome.unwrap_or_else(|panic| {
@@ -196,8 +201,8 @@ impl Trial<'_> {
         outcome
     }
 
-    /// Plays the schedule again and again, to find out whether a harm is due to chance. The long search among twins is made
-    /// only if the run would fail otherwise.
+    /// Reruns the schedule to find out whether a regression is due to chance. The long search among
+    /// control runs happens only if the run would otherwise fail.
     fn blame_luck(
         &self,
         harm: Harm,

@@ -23,9 +23,9 @@ pub enum Fault {
     KillWithin,
     /// The power fails everywhere at once.
     CrashAll,
-    /// The process ends soon after each start, several times in a row.
+    /// The process dies soon after each start, several times in a row.
     CrashLoop,
-    /// The process is suspended for a while, and may get little processor time afterwards.
+    /// The process is suspended for a while, and may get little CPU time afterwards.
     Pause,
     /// One of the process's threads is suspended for a while.
     Stall,
@@ -45,7 +45,7 @@ pub enum Fault {
     SlowWay,
     /// Messages that were sent long ago arrive once more.
     Replay,
-    /// The network loses, doubles and delays more messages.
+    /// The network loses, duplicates and delays more messages.
     Weather,
     /// Writes fail.
     FailWrite,
@@ -53,7 +53,7 @@ pub enum Fault {
     ShortWrite,
     /// Reads fail.
     FailRead,
-    /// Syncs fail.
+    /// `fsync` fails.
     FailSync,
     /// Creating and renaming files fails.
     FailName,
@@ -77,7 +77,7 @@ pub enum Fault {
     Leap,
     /// An operator clears alarms.
     Disarm,
-    /// The clients make no calls for a while.
+    /// The clients send no requests for a while.
     Lull,
     /// One connection breaks for a moment, and loses what is on it.
     Break,
@@ -156,7 +156,7 @@ pub enum FaultEnd {
     Stopped(usize, u64),
 }
 
-/// How fast or slow a faulty clock may run, in a million.
+/// How fast or slow a faulty clock may run, in parts per million.
 pub const CLOCK_DRIFT: u64 = 50_000;
 
 impl World {
@@ -589,7 +589,8 @@ impl World {
         }
         self.break_streams(None);
         if self.plan.settings.quota.take().is_some() {
-            // Restarted without a quota, the members have room again, and the alarms can be cleared.
+            // Restarted without a quota, the members have free space again, and the alarms can be
+            // cleared.
             for site in self.running() {
                 self.kill(site);
             }

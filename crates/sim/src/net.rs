@@ -9,7 +9,7 @@ use crate::rng::Rng;
 
 /// The longest delay of a straggling message, unless the network is slower than that anyway.
 const STRAGGLER_MAX: u64 = 3 * SECOND;
-/// A slow link refuses messages that it can't transmit within this time, just as the transport
+/// A slow link rejects messages that it can't transmit within this time, just as the transport
 /// gives up a connection that blocks this long.
 const WRITE_TIMEOUT: u64 = 5 * SECOND;
 /// How many messages are kept to be sent once more.
@@ -20,20 +20,20 @@ const SLOW_STREAM: u64 = 3 * SECOND;
 /// What happens to a message that is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
-    /// It arrives at the first time, and once more at the second if it is doubled.
+    /// It arrives at the first time, and once more at the second if it is duplicated.
     Arrives(u64, Option<u64>),
     /// It is held back until the link is no longer clogged.
     Waits,
     /// It is lost.
     Lost,
-    /// It is refused, because too many messages are on their way; the sender notices that.
+    /// It is refused, because too many messages are in flight; the sender notices that.
     Full,
 }
 
-/// A message, with the id of its sender's cluster.
+/// A message, with the ID of its sender's cluster.
 #[derive(Clone, Debug)]
 pub struct Parcel {
-    /// The id of the cluster. Members of other clusters refuse the message.
+    /// The ID of the cluster. Members of other clusters reject the message.
     pub cluster_id: u64,
     /// The message.
     pub message: Message,
@@ -58,7 +58,7 @@ struct Way {
     /// When a slow link will have transmitted everything sent so far.
     free_at: u64,
     /// Messages sent that have not arrived.
-    under_way: usize,
+    in_flight: usize,
 }
 
 impl Way {
@@ -92,7 +92,7 @@ pub struct Network {
     pub doubled: u64,
     /// Messages lost to a partition.
     pub swallowed: u64,
-    /// Messages refused because too many were on their way.
+    /// Messages refused because too many were in flight.
     pub refused: u64,
     /// Databases whose transfer was slow.
     pub slow_streams: u64,
@@ -182,7 +182,7 @@ impl Network {
         self.ways.get(&(from, to)).is_some_and(Way::loses_all)
     }
 
-    /// Sends a message at time `now`. With `is_once` it is never doubled.
+    /// Sends a message at time `now`. With `is_once` it is never duplicated.
     pub fn send(
         &mut self,
         (from, to): (usize, usize),
@@ -197,12 +197,12 @@ impl Network {
             self.swallowed += 1;
             return Sent::Lost;
         }
-        if way.under_way >= limit || way.gone_at(now, message) > now + WRITE_TIMEOUT {
+        if way.in_flight >= limit || way.gone_at(now, message) > now + WRITE_TIMEOUT {
             self.refused += 1;
             return Sent::Full;
         }
         if way.is_clogged {
-            way.under_way += 1;
+            way.in_flight += 1;
             way.waiting.push(parcel.clone());
             return Sent::Waits;
         }
@@ -223,7 +223,7 @@ impl Network {
         let delay = self.delay();
         let is_ordered = self.quality.ordered;
         let way = self.way(from, to);
-        way.under_way += 1;
+        way.in_flight += 1;
         let mut at = now + delay;
         if way.slowness != (0, 0) {
             way.free_at = way.gone_at(now, message).min(now + WRITE_TIMEOUT);
@@ -245,10 +245,10 @@ impl Network {
         }
     }
 
-    /// Notes that a message has arrived.
+    /// Records that a message has arrived.
     pub fn handle_arrival(&mut self, from: usize, to: usize) {
         let way = self.way(from, to);
-        way.under_way = way.under_way.saturating_sub(1);
+        way.in_flight = way.in_flight.saturating_sub(1);
     }
 
     /// How long the transfer of a database takes, which has a connection of its own; `None` if it
@@ -262,7 +262,8 @@ impl Network {
         Some(time)
     }
 
-    /// How long a request or an answer takes on a connection of its own; `None` if it does not get through.
+    /// How long a request or a response takes on a connection of its own; `None` if it does not get
+    /// through.
     pub fn call(&mut self, from: usize, to: usize) -> Option<u64> {
         if from == to { Some(0) } else { self.stream(from, to, 0) }
     }
@@ -323,7 +324,7 @@ mod tests {
         assert!(matches!(sent(), Sent::Arrives(at, None) if at > 2 * SECOND));
         assert!(matches!(sent(), Sent::Arrives(at, None) if at > 4 * SECOND));
         assert_eq!([sent(), sent()], [Sent::Full, Sent::Full]);
-        // Messages released from a clogged link are transmitted without the check for room.
+        // Messages released from a clogged link are transmitted without the capacity check.
         net.arrival(0, 1, 0, &parcel(1_000_000).message);
         net.unblock();
         let after = net.send(way, SECOND, &parcel(10), true);

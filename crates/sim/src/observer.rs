@@ -31,7 +31,7 @@ pub type Change = (EventKind, Bytes);
 pub struct Revoked {
     /// When the first member was given the entry to apply.
     pub at: u64,
-    /// The id of the request.
+    /// The ID of the request.
     pub request: u64,
 }
 
@@ -57,27 +57,30 @@ pub struct Observer {
     keys: BTreeMap<Bytes, BTreeMap<i64, Option<Bytes>>>,
     /// The highest index that some member has applied.
     applied: u64,
-    /// The highest index of an entry whose request is noted, which is done when the first member is
-    /// given the entry to apply.
+    /// The highest index of an entry whose request is recorded, which is done when the first member
+    /// is given the entry to apply.
     noted: u64,
     /// Members that were removed, and the first index at which that was seen.
     removed: BTreeMap<u64, u64>,
-    /// The ids in the CORRUPT alarms after the last noted entry. During such an alarm, no lease is revoked.
+    /// The IDs in the CORRUPT alarms after the last recorded entry. During such an alarm, no lease
+    /// is revoked.
     corrupt: BTreeSet<u64>,
-    /// The ids of members that have lost their log.
+    /// The IDs of members that have lost their WAL.
     pub forgetful: BTreeSet<u64>,
-    /// The ids of learners that were given a lower `--max-learners` than the others. As in etcd they then list other members, so
-    /// their states are not compared. Their entries, events and answers are.
+    /// The IDs of learners that were given a lower `--max-learners` than the others. As in etcd
+    /// they then list other members, so their states are not compared. Their entries, events and
+    /// responses are.
     pub short_listed: BTreeSet<u64>,
-    /// Leases that were revoked, by id.
+    /// Leases that were revoked, by ID.
     pub revoked: BTreeMap<i64, Revoked>,
     /// Users and roles after each entry that has changed them; empty in a run without users.
     pub users: BTreeMap<u64, Arc<Users>>,
-    /// How many requests were rightly refused because the user lacks the permission.
+    /// How many requests were rightly rejected because the user lacks the permission.
     pub forbidden: u64,
     /// Whether states are compared at every entry.
     pub checks_all: bool,
-    /// Whether members may disagree, because an operator breaks the assumptions of raft. Then nothing is compared.
+    /// Whether members may disagree, because an operator breaks the assumptions of Raft. Then
+    /// nothing is compared.
     pub is_blind: bool,
     /// How often an alarm was raised.
     pub alarms: u64,
@@ -85,11 +88,11 @@ pub struct Observer {
     pub space_events: BTreeMap<&'static str, u64>,
     /// How many snapshots were installed.
     pub installs: u64,
-    /// How often a leader whose disk had stalled handed leadership over.
+    /// How often a leader whose disk had stalled transferred leadership.
     pub gave_way: u64,
     /// How often a slow leader did.
     pub slow_leaders: u64,
-    /// How often a leader handed over to a member with a higher priority.
+    /// How often a leader transferred leadership to a member with a higher priority.
     pub outranked_leaders: u64,
     /// How many proposals were reported as lost.
     pub lost: u64,
@@ -99,9 +102,9 @@ pub struct Observer {
     pub deferred_scans: u64,
     /// The revisions that a member has deleted in steps, and whether later ones were written meanwhile.
     pub stepped_deletions: BTreeMap<i64, bool>,
-    /// How often a leader has read entries from its files for a follower.
+    /// How often a leader has read entries from its WAL for a follower.
     pub log_reads: u64,
-    /// The ids of the clients' requests among the noted entries.
+    /// The IDs of the clients' requests among the recorded entries.
     requests: BTreeSet<u64>,
     /// How many states were compared.
     pub states_compared: u64,
@@ -121,7 +124,7 @@ impl Observer {
         }
     }
 
-    /// Notes entries that a member is about to write. An index and a term identify one entry
+    /// Records entries that a member is about to write. An index and a term identify one entry
     /// everywhere.
     pub fn on_persist(&mut self, id: u64, persist: &Persist) {
         for entry in &persist.entries {
@@ -135,7 +138,7 @@ impl Observer {
         }
     }
 
-    /// Notes entries that a member takes for committed, and compares them with those of other
+    /// Records entries that a member takes for committed, and compares them with those of other
     /// members.
     pub fn on_commit(&mut self, id: u64, entries: &[Entry]) {
         if let Some(last) = entries.last()
@@ -155,7 +158,8 @@ impl Observer {
         }
     }
 
-    /// Checks that a member without its log gives no vote and no acknowledgement, and does not count itself as a candidate.
+    /// Checks that a member without its WAL gives no vote and no acknowledgement, and does not
+    /// count itself as a candidate.
     pub fn on_send(&mut self, id: u64, message: &raft::Message) {
         use MessageType::{AppResp, HeartbeatResp, Vote, VoteResp};
         let kind = message.msg_type;
@@ -167,7 +171,7 @@ impl Observer {
         }
     }
 
-    /// Notes which leader a member knows. A term has only one leader.
+    /// Records which leader a member knows. A term has only one leader.
     pub fn on_role(&mut self, id: u64, term: u64, leader: u64) {
         if leader == 0 {
             return;
@@ -211,12 +215,12 @@ impl Observer {
         }
     }
 
-    /// Notes that a member is told to install a snapshot.
+    /// Records that a member is told to install a snapshot.
     pub fn on_install(&mut self) {
         self.installs += 1;
     }
 
-    /// Notes that a member has installed a snapshot.
+    /// Records that a member has installed a snapshot.
     pub fn on_installed(&mut self, applier: &Applier) {
         self.applied = self.applied.max(applier.applied_index());
     }
@@ -224,7 +228,7 @@ impl Observer {
     /// How many of `entries` to apply before the next call of [`Observer::on_applied`].
     pub fn until_check(&self, entries: &[Entry]) -> usize {
         if !self.users.is_empty() {
-            // Each entry is judged by the permissions of its user.
+            // Each entry is checked by the permissions of its user.
             return entries.len().min(1);
         }
         let at = entries.iter().position(|entry| self.is_checked(entry.index));
@@ -249,7 +253,8 @@ impl Observer {
         }
     }
 
-    /// The observer of a cluster that takes over from this one with the data at `index` and `revision`, and goes on at `new_revision`.
+    /// The observer of a cluster created by a failover from this one, with the data at `index` and
+    /// `revision`, and goes on at `new_revision`.
     #[must_use]
     pub fn successor(&self, index: u64, revision: i64, new_revision: i64) -> Self {
         let mut keys = self.keys.clone();
@@ -301,7 +306,7 @@ impl Observer {
         self.states.get(&index).map(Vec::as_slice)
     }
 
-    /// Notes the requests in entries that a member is given to apply. Entries that still have to
+    /// Records the requests in entries that a member is given to apply. Entries that still have to
     /// wait count, too, because all other members may skip them by installing snapshots.
     /// `is_permitted` is false for a single entry whose user may not do what it asks.
     pub fn on_entries(&mut self, entries: &[Entry], is_permitted: bool) {
@@ -331,7 +336,7 @@ impl Observer {
         Some(permitted.and_then(|()| Users::clone(users).change(caller, op)))
     }
 
-    /// Like [`Observer::expected`], for the renewal of a lease.
+    /// Like [`Observer::expected`], for the keep-alive of a lease.
     #[must_use]
     pub fn expected_renewal(
         &self,
@@ -388,7 +393,7 @@ impl Observer {
         }
     }
 
-    /// Notes that a member has applied entries, unless they wait for the installation of a
+    /// Records that a member has applied entries, unless they wait for the installation of a
     /// snapshot.
     pub fn on_applied(&mut self, applier: &Applier, entries: &[Entry]) {
         if self.is_blind || entries.last().is_none_or(|last| last.index != applier.applied_index())
@@ -409,7 +414,7 @@ impl Observer {
     /// Compares a member's state with that of the others at the same index.
     pub fn compare(&mut self, applier: &Applier) {
         if has_stray_row(&applier.reader()) {
-            // The world has damaged this state on purpose, and checks that it is replaced.
+            // The world has corrupted this state on purpose, and checks that it is replaced.
             return;
         }
         let index = applier.applied_index();
@@ -444,8 +449,8 @@ impl Observer {
 
     fn note_request(&mut self, entry: &Entry, is_permitted: bool) {
         let Ok(request) = InternalRequestRef::decode(&entry.data) else { return };
-        // A client's id has nothing in the bits of the reactor, and names one call. A change of the members decodes, too, and
-        // its id may be that of a successor.
+        // A client's ID has nothing in the bits of the reactor, and names one call. A membership
+        // change decodes, too, and its ID may be that of a successor.
         let is_of_client = entry.entry_type == EntryType::Normal
             && request.id >> 48 != 0
             && (request.id >> 44) & 0xf == 0;
@@ -484,7 +489,7 @@ impl Observer {
         }
     }
 
-    /// Notes the changes of keys that a member has made, and compares them with those of the
+    /// Records the changes of keys that a member has made, and compares them with those of the
     /// others.
     pub fn on_events(&mut self, id: u64, batches: &[Arc<EventBatch>]) {
         for batch in batches {
@@ -510,8 +515,8 @@ impl Observer {
         }
     }
 
-    /// Notes the changes that clients can see while a deletion holds their events back. Those of the deletion are what reads
-    /// no longer find, so the events must confirm that later.
+    /// Records the changes that clients can see while a deletion holds their events back. Those of
+    /// the deletion are what reads no longer find, so the events must confirm that later.
     pub fn on_deleting(&mut self, id: u64, applier: &Applier) {
         let Some((revision, later)) = applier.withheld_events() else { return };
         *self.stepped_deletions.entry(revision).or_default() |= !later.is_empty();
@@ -637,7 +642,8 @@ pub(crate) fn state_checksums(applier: &Applier) -> Vec<u32> {
 mod tests {
     use super::*;
 
-    /// A member that heals repeats the removal of its predecessor, and the id of that change can look like a client's.
+    /// A member that heals repeats the removal of its predecessor, and the ID of that change can
+    /// look like a client's.
     #[test]
     fn a_removal_may_be_committed_twice_but_a_request_may_not() {
         let change_type = raft::ConfChangeType::RemoveNode;

@@ -27,7 +27,7 @@ pub struct Weights {
     pub interval: u64,
 }
 
-/// Faults that are often drawn together: changes of members, members that lag, data that is not yet
+/// Faults that are often drawn together: membership changes, members that lag, data that is not yet
 /// on disk, changes of the leader, short lives. The empty themes prefer none.
 const THEMES: [&[Fault]; 8] = [
     &[],
@@ -51,37 +51,37 @@ const THEMES: [&[Fault]; 8] = [
 /// How messages travel between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Net {
-    /// Messages lost, in a million.
+    /// Messages lost, in parts per million.
     pub loss: u64,
-    /// Messages that arrive twice, in a million.
+    /// Messages that arrive twice, in parts per million.
     pub duplication: u64,
     /// The shortest and the longest delay, in nanoseconds.
     pub delay: (u64, u64),
-    /// Messages that take a hundred times as long, in a million.
+    /// Messages that take a hundred times as long, in parts per million.
     pub straggle: u64,
     /// Whether messages between two members keep their order.
     pub ordered: bool,
-    /// How many messages may be on their way from one member to another.
+    /// How many messages may be in flight from one member to another.
     pub queue: usize,
     /// Nanoseconds to transfer a byte of a database.
     pub stream_byte: u64,
-    /// Messages that are kept and may arrive once more much later, in a million.
+    /// Messages that are kept and may arrive once more much later, in parts per million.
     pub kept: u64,
 }
 
 /// The links and the disks in the last phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Distance {
-    /// The round trip between any two members, in nanoseconds.
+    /// The RTT between any two members, in nanoseconds.
     pub round_trip: u64,
-    /// The time of a sync on all disks, in nanoseconds.
+    /// The fsync latency of all disks, in nanoseconds.
     pub sync: u64,
-    /// Whether the leader takes many questions about leases in one request. One of etcd does not.
+    /// Whether the leader accepts batched lease requests. An etcd leader does not.
     pub takes_batches: bool,
 }
 
 impl Distance {
-    /// Draws long links, slow disks, or both.
+    /// Draws high-latency links, slow disks, or both.
     fn draw(rng: &mut Rng) -> Self {
         let longest_trip = *rng.pick(&[100 * MS, 400 * MS, 1200 * MS]);
         let longest_sync = *rng.pick(&[50 * MS, 200 * MS, SECOND]);
@@ -103,9 +103,9 @@ const LONG_RANGE_KEYS: u64 = 200;
 /// The plan of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How many founding members.
+    /// The number of initial members.
     pub members: usize,
-    /// How many standbys a second site has.
+    /// The number of members at the standby site.
     pub standbys: usize,
     /// How many clients.
     pub clients: usize,
@@ -113,7 +113,7 @@ pub struct Plan {
     pub watchers: usize,
     /// How many keys.
     pub keys: u64,
-    /// The mean pause of a client between two calls, in nanoseconds.
+    /// The mean pause of a client between two requests, in nanoseconds.
     pub think: u64,
     /// How long faults go on, in nanoseconds.
     pub faults_for: u64,
@@ -121,38 +121,39 @@ pub struct Plan {
     pub weights: Weights,
     /// How long clients go on after all members serve again, in nanoseconds.
     pub work_for: u64,
-    /// How long the members rest in the end, in nanoseconds.
+    /// The length of the final idle period, in nanoseconds.
     pub rest_for: u64,
     /// The network.
     pub net: Net,
     /// Now and then the delay of a stage is multiplied by this.
     pub lag: u64,
-    /// How far clocks run fast or slow at most, in a million.
+    /// How far clocks run fast or slow at most, in parts per million.
     pub drift: u64,
-    /// The most random padding in a value, in bytes.
+    /// The maximum random padding in a value, in bytes.
     pub value_bytes: u64,
-    /// Values that may have a hundred times as much padding, in a million.
+    /// Values that may have a hundred times as much padding, in parts per million.
     pub large_values: u64,
-    /// The size of a member's window of writes.
+    /// The size of a member's admission window for writes.
     pub window: u64,
-    /// The most time that applying an entry takes while faults go on, in nanoseconds.
+    /// The maximum time that applying an entry takes while faults go on, in nanoseconds.
     pub apply_time: u64,
-    /// The weights of the kinds of calls, in the order of `Clients::draw`.
+    /// The weights of the kinds of requests, in the order of `Clients::draw`.
     pub calls: Vec<u64>,
     /// Whether there are users, roles and permissions, which change all the time.
     pub has_users: bool,
     /// The optional features.
     pub features: Features,
-    /// In a run with an operator's mistakes: all faults and calls.
+    /// In a run with an operator's mistakes: all faults and requests.
     pub schedule: Option<Schedule>,
     /// The members' options.
     pub settings: Settings,
-    /// If set, the run ends with bursts at this distance.
+    /// If set, the run ends with request bursts under these latencies.
     pub distance: Option<Distance>,
 }
 
 impl Plan {
-    /// Draws the plan of a seed with these features. Each adds its faults, and leaves out those that it cannot be judged under.
+    /// Draws the plan of a seed with these features. Each adds its faults, and leaves out those
+    /// under which its invariants cannot be checked.
     #[must_use]
     pub fn mixed(rng: &mut Rng, features: Features, is_long: bool) -> Self {
         let mut plan = Self::draw(rng);
@@ -175,7 +176,7 @@ impl Plan {
         plan
     }
 
-    /// Sets the features, and chooses the held version without a draw from `rng`.
+    /// Sets the features, and chooses the pinned cluster version without a draw from `rng`.
     pub(crate) fn set_features(&mut self, features: Features, rng: &Rng) {
         self.features = features;
         if features.has(Feature::HeldVersion) {
@@ -248,7 +249,7 @@ impl Plan {
         let room = [None, None, None, None, None, None, Some(200 << 10), Some(1 << 20)];
         let mut quota = *rng.pick(&room);
         if has_users && own.chance(300_000) {
-            // Without room there are alarms, which must not affect permissions.
+            // Running out of space raises alarms, which must not affect permissions.
             quota = Some(200 << 10);
         }
         for ((fault, _), weight) in KINDS.iter().zip(&mut weights) {
@@ -261,13 +262,13 @@ impl Plan {
             .map(|kind| if kind > 1 && rng.chance(300_000) { 0 } else { rng.between(1, 10) })
             .collect();
         if rng.chance(250_000) {
-            // In some runs, most calls are reads.
+            // In some runs, most requests are reads.
             calls[READ] += 50;
         }
         let longest = *rng.pick(&[MS, 5 * MS, 20 * MS, 80 * MS]);
         let often = |rng: &mut Rng| *rng.pick(&[0, 0, 1_000, 20_000, 100_000]);
         let value_bytes = *rng.pick(&[0, 0, 200, 1_000, 4_000]);
-        // Minutes of faults, with so few calls that the run takes no longer than others.
+        // Minutes of faults, with so few requests that the run takes no longer than others.
         let is_long = rng.chance(50_000);
         Self {
             members,

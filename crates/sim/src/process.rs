@@ -29,7 +29,7 @@ pub use self::boot::{Identity, Settings};
 use self::space::{Guard, GuardedDisk, WaitingWrite};
 use crate::observer::Observer;
 
-/// The reactor number in the ids of the server's own requests, as in `rpc`.
+/// The reactor number in the IDs of the server's own requests, as in `rpc`.
 const SERVER_REACTOR: u64 = 15;
 
 /// A part of the member that has its own thread in production.
@@ -60,19 +60,19 @@ pub enum Output {
     Send(Message),
     /// A message with the database of a snapshot.
     SendSnapshot(Message, Bytes),
-    /// The answer to a proposal.
+    /// The response to a proposal.
     Reply(Reply),
-    /// A proposal that was refused.
+    /// A proposal that was rejected.
     Refused(u64, api::Error),
     /// A proposal that a former leader has lost.
     Lost(u64),
-    /// A proposal that will most likely get no answer.
+    /// A proposal that will most likely get no response.
     InDoubt(u64),
-    /// The id of a read that may now be served.
+    /// The ID of a read that may now be served.
     ReadReady(u64),
-    /// The answer to a command.
+    /// The response to a command.
     Answer(u64, Answer),
-    /// The answer to a question about a lease.
+    /// The response to a lease request.
     LeaseAnswer(u64, LeaseAnswer),
     /// A response for a watcher.
     WatchResponse(Response),
@@ -80,7 +80,7 @@ pub enum Output {
     Removed,
 }
 
-/// Why a process has ended by itself.
+/// Why a process exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Death {
     /// Its disk failed, or what was on it could not be used.
@@ -107,12 +107,12 @@ pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, Death>) -> Result<T, D
     result.unwrap_or_else(|panic| Err(Death::Panic(panic_text(&*panic))))
 }
 
-/// A term of raft, and the member that leads in it; 0 for none.
+/// A term of Raft, and the member that leads in it; 0 for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Leadership {
     /// The term.
     pub term: u64,
-    /// The id of the leader.
+    /// The ID of the leader.
     pub leader: u64,
 }
 
@@ -142,15 +142,15 @@ enum WatchInput {
 /// A running member.
 #[derive(Debug)]
 pub struct Process {
-    /// Its id.
+    /// Its ID.
     pub id: u64,
-    /// The store, from which the front door reads.
+    /// The store, from which the RPC layer reads.
     pub reader: Reader,
-    /// The permissions, which the front door checks.
+    /// The permissions, which the RPC layer checks.
     pub auth: auth::Reader,
     /// What the consensus stage has reported last.
     pub leadership: Leadership,
-    /// What etcd could not have taken in the files at the start. [`Process::begin`] reports it.
+    /// The etcd incompatibilities found in the files at startup. [`Process::begin`] reports them.
     pub(crate) findings: Vec<replica::invariants::Finding>,
     checked_rows: invariants::CheckedRows,
     /// The consensus stage.
@@ -250,7 +250,7 @@ impl Process {
     /// own clock.
     ///
     /// # Errors
-    /// If the process ends.
+    /// If the process exits.
     pub fn run(
         &mut self,
         stage: Stage,
@@ -276,7 +276,7 @@ impl Process {
         }
     }
 
-    /// Whether all entries that raft knows to be committed are applied, and the consensus stage
+    /// Whether all entries that Raft knows to be committed are applied, and the consensus stage
     /// knows it.
     #[must_use]
     pub fn is_settled(&self) -> bool {
@@ -287,7 +287,7 @@ impl Process {
             && self.events.is_empty()
     }
 
-    /// Describes how raft's configuration differs from the list of members. It must not when the
+    /// Describes how Raft's configuration differs from the list of members. It must not when the
     /// member is settled.
     #[must_use]
     pub fn misconfigured(&self) -> Option<String> {
@@ -325,7 +325,7 @@ impl Process {
                 WatchInput::Restored(reader) => self.hub.handle_restore(reader),
             }
         }
-        // The server only logs the error. The watcher that has met the damage gets a response.
+        // The server only logs the error. The watcher that has met the corruption gets a response.
         let _ = self.hub.sync(now, &mut responses);
         out.extend(responses.into_iter().map(Output::WatchResponse));
     }

@@ -1,10 +1,9 @@
-//! A queue of what will happen, by time.
+//! The event queue, ordered by time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Things that will happen. Those due at the same time come out in the order in which they were
-/// added.
+/// Pending events. Those due at the same time come out in FIFO order.
 ///
 /// The heap holds small keys, and the things themselves, which are much larger, are never moved.
 #[derive(Debug)]

@@ -1,4 +1,5 @@
-//! The way of questions about leases from any member to the leader: they pass through the `replica::relay` that the server runs.
+//! Forwards lease requests from any member to the leader, through the same `replica::relay` as in
+//! the server.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,16 +9,16 @@ use replica::{Event, LeaseAnswer, LeaseQuestion, TimeLimits};
 
 use crate::world::{Action, World};
 
-/// The most renewals in one request. It is low, so that a few clients fill a batch.
+/// The maximum number of keep-alives in one request. It is low, so that a few clients fill a batch.
 const BATCH_MAX: usize = 3;
-/// The same at a distance, where bursts have hundreds of questions.
+/// The same limit in the high-latency phase, where bursts have hundreds of requests.
 const DISTANT_BATCH_MAX: usize = 64;
 /// The attempts for which a member has descriptors beyond the reserved ones.
 const EXTRA_ATTEMPTS_MAX: usize = 1024;
 /// One site in this many renews only one lease for each request when it leads, as etcd does.
 const SINGLE_EVERY: usize = 3;
 
-/// A member's part in the relaying of renewals.
+/// A member's part in the relaying of keep-alives.
 #[derive(Debug, Default)]
 pub struct Relaying {
     relay: Option<Relay>,
@@ -29,7 +30,7 @@ pub struct Relaying {
 }
 
 impl Relaying {
-    /// Whether no renewal of the member's clients is open, and no attempt is under way.
+    /// Whether no keep-alive of the member's clients is open, and no attempt is in flight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.relay.as_ref().is_none_or(Relay::is_empty)
@@ -44,27 +45,27 @@ pub struct Origin {
     attempt: u64,
 }
 
-/// What a process learns about renewals.
+/// What a process learns about keep-alives.
 #[derive(Debug)]
 pub enum Step {
     /// The timer of its relay is due.
     Wake,
     /// It is asked about these leases.
     Request(Origin, Vec<Request>),
-    /// The leader answers: attempt, position, answer.
+    /// The leader responds: attempt, position, response.
     Answer(u64, usize, LeaseAnswer),
     /// An attempt ends.
     End(u64, End),
 }
 
 impl World {
-    /// Whether the leader looks only at the last question of a request.
+    /// Whether the leader handles only the last item of a batched lease request.
     fn is_single(&self, leader: usize, origin: Origin) -> bool {
         let by_site = (leader + 1).is_multiple_of(SINGLE_EVERY);
         leader != origin.site && self.distance.map_or(by_site, |it| !it.takes_batches)
     }
 
-    /// Gives a client's question to the relay of a member.
+    /// Submits a client's lease request to a member's relay.
     pub(crate) fn relay_question(&mut self, site: usize, call: u64, request: Request) {
         let deadline = self.clock(site) + self.plan.settings.time_limits().request();
         let question = Question { token: call, client: 0, deadline, request };
@@ -157,8 +158,8 @@ impl World {
         self.schedule(site);
     }
 
-    /// Judges a member that says that a lease lasts. If it has a successor, that has extended the lease by one election timeout, so
-    /// the question must have arrived within this time.
+    /// Checks a member that reports a lease as alive. If there is a newer leader, it has extended
+    /// the lease by one election timeout, so the request must have arrived within that time.
     fn check_former_leader(&mut self, site: usize, asked_at: u64) {
         let Some(process) = &self.sites[site].process else { return };
         let succeeded_at = self.observer.succeeded_at(process.leadership.term);
@@ -171,7 +172,8 @@ impl World {
         }
     }
 
-    /// Sends an answer of consensus back to the member that has asked. The attempt ends with its last answer.
+    /// Returns a response from the consensus stage to the requesting member. The last response
+    /// completes the attempt.
     pub(crate) fn relay_answer(&mut self, site: usize, token: u64, answer: LeaseAnswer) {
         let asked = &mut self.sites[site].relaying.asked;
         let Some((origin, position, asked_at)) = asked.remove(&token) else { return };

@@ -22,7 +22,7 @@ const PROGRESS_WITHIN: u64 = 40 * SECOND;
 /// How long they may take to agree after the clients have stopped, too.
 const QUIET_WITHIN: u64 = 60 * SECOND;
 
-/// How long the leader gets little processor time afterwards, in runs whose clients go on for longer.
+/// How long the leader gets little CPU time afterwards, in runs whose clients go on for longer.
 const STARVED_FOR: u64 = 15 * SECOND;
 /// How long the member with the highest priority may take to lead in the end. It may have to rest first.
 const PLACED_WITHIN: u64 = 2400 * SECOND;
@@ -42,17 +42,17 @@ pub struct Report {
     pub steps: u64,
     /// Simulated nanoseconds.
     pub time: u64,
-    /// Calls of clients that were answered and checked.
+    /// Requests of clients that were answered and checked.
     pub answered: u64,
-    /// Changes without an answer, which may have taken effect.
+    /// Changes without a response, which may have taken effect.
     pub unknown: u64,
-    /// Calls that had no effect.
+    /// Requests that had no effect.
     pub failed: u64,
     /// Events that watchers have received and checked.
     pub events: u64,
     /// States of members that were compared.
     pub states: u64,
-    /// Keys whose history was too hard to judge.
+    /// Keys for which the linearizability check exceeded its step limit.
     pub too_hard: u64,
     /// How often each fault and some other events have happened.
     pub counts: BTreeMap<&'static str, u64>,
@@ -67,13 +67,13 @@ pub struct Report {
 /// How to run a seed.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Whether to keep the story.
+    /// Whether to keep a readable trace.
     pub tell: bool,
-    /// Which faults and calls take place.
+    /// Which faults and requests take place.
     pub mask: Mask,
-    /// Whether the members rest for a long while in the end.
+    /// Whether the run ends with a long idle period.
     pub has_rest: bool,
-    /// Whether the run is long, and has many calls.
+    /// Whether the run is long, and has many requests.
     pub is_long: bool,
     /// The features, unless the seed draws them.
     pub features: Option<Features>,
@@ -223,7 +223,8 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
 }
 
 impl World {
-    /// Plays the run: first the faults, then a time in which all must serve, then a rest, and perhaps bursts at a distance.
+    /// Executes the run: fault injection, the liveness check, an idle period, and optionally bursts
+    /// under high latency.
     fn live(&mut self) {
         if self.plan.has_tenants() {
             self.begin_space();
@@ -247,7 +248,9 @@ impl World {
             world.has_served_since(healed)
         });
         // Among other faults a leader seldom lasts long enough to find itself slow.
-        if let Some(leader) = self.leader().filter(|_| self.plan.work_for > STARVED_FOR) {
+        if let Some(leader) = self.leader()
+            && self.plan.work_for > STARVED_FOR
+        {
             self.sites[leader].starved_until = self.now + STARVED_FOR;
         }
         self.run_until(self.now + self.plan.work_for);
@@ -282,7 +285,9 @@ impl World {
                 self.try_the_incurable();
             }
         }
-        if let Some(distance) = self.plan.distance.filter(|_| self.observer.violations.is_empty()) {
+        if let Some(distance) = self.plan.distance
+            && self.observer.violations.is_empty()
+        {
             self.check_service_at_distance(distance);
         }
     }
@@ -297,7 +302,8 @@ impl World {
             })
     }
 
-    /// Whether the release at which the version is held, if any, could still start on a member's database.
+    /// Whether the release to which the cluster version is pinned, if any, could still start on a
+    /// member's database.
     pub(crate) fn keeps_held_version(&self, process: &Process) -> bool {
         let Some(held) = self.plan.settings.held_version else { return true };
         let storage = cluster::load_storage_version(&process.applier.backend().reader());
@@ -314,7 +320,7 @@ impl World {
         }
     }
 
-    /// Checks that every member's raft agrees with its list of members, and that no key has
+    /// Checks that every member's Raft agrees with its list of members, and that no key has
     /// outlived its lease.
     fn check_members(&mut self) {
         let mut wrong = Vec::new();
@@ -339,7 +345,7 @@ impl World {
         self.observer.violations.append(&mut wrong);
     }
 
-    /// Asks nothing of the members for a long while, in which they must keep their leader and their
+    /// Leaves the members idle for a long while, in which they must keep their leader and their
     /// state.
     fn rest(&mut self) {
         let terms = |world: &Self| -> Vec<Leadership> {

@@ -1,4 +1,4 @@
-//! Shrinks a failing seed: faults and calls are left out as long as it still fails.
+//! Shrinks a failing seed: faults and requests are left out as long as it still fails.
 //!
 //! A run fails in the same way if its first violation begins with the same words, apart from
 //! numbers. Every fault and every turn of a client has its own generator, so leaving one out does
@@ -31,7 +31,7 @@ pub fn shrink(seed: u64, options: &Options) -> Option<Shrunk> {
     }
     let mut search = Search { seed, shrunk: Shrunk { options: options.clone(), report, runs: 1 } };
     search.try_options(Options { has_rest: false, ..search.shrunk.options.clone() });
-    // With fewer calls, more faults can be left out, and the other way round.
+    // With fewer requests, more faults can be left out, and the other way round.
     for _ in 0..2 {
         search.minimize(|report| &report.faults_struck, |mask, kept| mask.faults = Some(kept));
         search.minimize(|report| &report.calls_made, |mask, kept| mask.calls = Some(kept));

@@ -1,8 +1,10 @@
 //! Auto-free and prefix quotas: databases fill up and free themselves, and tenants meet their quotas, among the other faults.
 //!
-//! The operator changes settings on some members and not on others, sets quotas below what is stored, fills disks, and clears
-//! alarms too early. When the faults end, the operator mends the settings and deletes the tenants' keys, and the alarms must end by themselves.
-//! Each fourth seed with auto-free also plays a story on small volumes, with the setting and without it (`twins.rs`).
+//! The operator changes settings on some members and not on others, sets quotas below what is
+//! stored, fills disks, and clears alarms too early. When the faults end, the operator corrects the
+//! settings and deletes the tenants' keys, and the alarms must end by themselves. Each fourth seed
+//! with auto-free also runs a scenario on small volumes, with the setting and without it
+//! (`twins.rs`).
 
 mod reports;
 mod tenants;
@@ -55,7 +57,7 @@ pub(crate) const QUOTA: u64 = 192 << 10;
 /// A failed defragmentation is repeated after a minute.
 pub(crate) const FREED_WITHIN: u64 = 120 * SECOND;
 
-/// Whether a seed plays one of the twins' stories.
+/// Whether a seed runs one of the twins' scenarios.
 pub(crate) fn has_twin(seed: u64) -> bool {
     seed.is_multiple_of(4)
 }
@@ -99,7 +101,7 @@ pub(crate) struct Space {
     usual: Settings,
     /// The newest revision at each turn, by cluster and time.
     revisions: BTreeMap<u64, BTreeMap<u64, i64>>,
-    /// The sites whose settings or disks the operator has to mend.
+    /// The sites whose settings or disks the operator has to repair.
     changed: BTreeSet<usize>,
 }
 
@@ -262,7 +264,7 @@ impl Space {
 }
 
 impl Observer {
-    /// Judges what a member has just decided about its space.
+    /// Checks what a member has just decided about its space.
     pub(crate) fn on_space_event(&mut self, applier: &Applier, event: &SpaceEvent) {
         let room = applier.room();
         let cluster = applier.cluster();

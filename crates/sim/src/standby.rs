@@ -1,4 +1,5 @@
-//! Runs with `--standby`: an operator moves the cluster to a second site or takes over there, and makes mistakes, among the other faults.
+//! Disaster recovery runs with `--standby`: among the other faults, an operator performs a
+//! switchover or a failover to the standby site, and makes mistakes.
 //!
 //! The decisions are those of [`cluster::standby`]. `start.rs`, `member.rs` and `page.rs` carry them out as the server does, and
 //! `commands.rs` as `etcdctl` does. `first_site.rs` and `stories.rs` say what happens, `operator.rs` how it is put right, and `checks.rs` what must hold.
@@ -61,7 +62,7 @@ impl Plan {
         cluster::learner_limit(self.settings.held_version, self.settings.max_learners)
     }
 
-    /// Adds a second site. The run has few calls, and ends when the operator is done.
+    /// Adds a standby site. The run has few requests, and ends when the operator is done.
     pub(crate) fn add_standbys(&mut self, rng: &mut Rng) {
         self.leave_out_operator();
         self.members = *rng.pick(&[1, 3, 3]);
@@ -76,7 +77,8 @@ impl Plan {
         self.large_values = 0;
         self.window = 8 << 10;
         self.lag = self.lag.min(10);
-        // A leader and a learner whose log has gone back exchange appends and refusals as fast as the network allows.
+        // A leader and a learner whose log has gone back exchange appends and rejections as fast as
+        // the network allows.
         self.net.delay = (2 * MS, self.net.delay.1.clamp(2 * MS, 20 * MS));
         self.net.stream_byte = self.net.stream_byte.min(1_000);
         if !self.has_tenants() {
@@ -93,7 +95,7 @@ impl Plan {
         settings.batch_limit = 10_000;
         self.standbys = self.learner_limit().min(*rng.pick(&[1, 2, 3, 3, 3, 3]));
         self.weights.interval = *rng.pick(&[SECOND, 2 * SECOND, 5 * SECOND]);
-        // Members change only as the stories say.
+        // Members change only as the scenarios say.
         self.set_weight(0, |fault| matches!(fault, Fault::Members(_)));
     }
 }
@@ -105,13 +107,13 @@ pub(crate) struct Host {
     pub(crate) bound: Option<Duration>,
     /// Its `--max-learners`, if that is lower than the others'.
     max_learners: Option<usize>,
-    /// A data directory with which it may return, and the id of its member.
+    /// A data directory with which it may return, and the ID of its member.
     earlier: Option<(u64, MemDisk)>,
     /// What has happened to its data since the operator has last added it.
     pub(crate) loss: Option<Loss>,
     /// The plan that its last start has found in the data directory.
     takeover: Option<takeover::Plan>,
-    /// Its answer to the last plan, if it has refused that.
+    /// Its response to the last plan, if it has refused that.
     refusal: Option<Refusal>,
     /// The part that ends with the process.
     pub(crate) role: Option<Role>,
@@ -120,7 +122,7 @@ pub(crate) struct Host {
 /// Why a member may need an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
-    /// Its disk was emptied.
+    /// Its disk was wiped.
     Emptied,
     /// It has got an earlier data directory.
     Earlier,
@@ -131,16 +133,17 @@ pub(crate) enum Loss {
 /// What the simulator knows of the operator's commands.
 #[derive(Debug, Default)]
 pub(crate) struct TwoSites {
-    /// Whether the operator, who is in the second site, cannot reach the first.
+    /// Whether the operator, who is at the standby site, cannot reach the primary site.
     is_cut: bool,
     /// Whether members lose data at random, and have to heal without the operator.
     has_random_losses: bool,
     told: Option<Told>,
     /// The plans whose source has started in the new cluster.
     founded: Vec<takeover::Plan>,
-    /// The sites that have followed a plan or were its source, each after the id of the new cluster.
+    /// The sites that have followed a plan or were its source, each after the ID of the new
+    /// cluster.
     moved: BTreeSet<(u64, usize)>,
-    /// By cluster and site, the ids of the voters that a command has removed for good.
+    /// By cluster and site, the IDs of the voters that a command has removed for good.
     barred: BTreeMap<(u64, usize), u64>,
 }
 
@@ -151,22 +154,22 @@ struct Told {
     endpoints: Vec<usize>,
     /// When a command first named this cluster.
     at: u64,
-    /// After a takeover: the plan for `standby lost`.
+    /// After a failover: the plan for `standby lost`.
     origin: Option<takeover::Plan>,
 }
 
 impl World {
-    /// Whether this run has a second site.
+    /// Whether this run has a standby site.
     pub(crate) fn has_standbys(&self) -> bool {
         self.plan.standbys > 0
     }
 
-    /// Whether members lose data only as the stories say.
+    /// Whether members lose data only as the scenarios say.
     pub(crate) fn has_scripted_losses(&self) -> bool {
         self.has_standbys() && !self.two_sites.has_random_losses
     }
 
-    /// Counts an event, and adds it to the story.
+    /// Counts an event, and adds it to the trace.
     fn record(&mut self, event: &'static str) {
         self.trace.say(self.now, || format!("EVENT {event}"));
         self.count_fault(event);

@@ -1,6 +1,6 @@
 //! A checksum of everything that happens in a run, which must be the same whenever the seed is run.
 
-/// The checksum of a run and, if requested, the story in words.
+/// The checksum of a run and, if requested, a readable trace.
 #[derive(Debug, Default)]
 pub struct Trace {
     hash: u64,
@@ -9,7 +9,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// A trace that also keeps the story.
+    /// A trace that also keeps readable lines.
     #[must_use]
     pub fn telling() -> Self {
         Self { story: Some(Vec::new()), ..Self::default() }
@@ -27,7 +27,7 @@ impl Trace {
         self.hash = (self.hash ^ number).wrapping_mul(0x0100_0000_01b3).rotate_left(23);
     }
 
-    /// Adds a line to the story, if one is kept.
+    /// Adds a line to the readable trace, if one is kept.
     pub fn say(&mut self, at: u64, what: impl FnOnce() -> String) {
         if let Some(story) = &mut self.story {
             let seconds = at / 1_000_000_000;
@@ -48,7 +48,7 @@ impl Trace {
         self.steps
     }
 
-    /// The story.
+    /// The readable trace.
     #[must_use]
     pub fn story(self) -> Vec<String> {
         self.story.unwrap_or_default()

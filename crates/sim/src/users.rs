@@ -1,4 +1,4 @@
-//! Draws the users who make the calls, and the changes of users, roles and permissions.
+//! Draws the users who make the requests, and the changes of users, roles and permissions.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::process::Process;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// The users of calls. Many calls need root; the empty name is a caller who has not logged in.
+/// The users of requests. Many requests need root; the empty name is an unauthenticated caller.
 const CALLERS: [&str; 10] =
     ["root", "root", "root", "ann", "ann", "ben", "ben", "cleo", "cleo", ""];
 const USERS: [&str; 3] = ["ann", "ben", "cleo"];
@@ -24,20 +24,20 @@ const ROLES: [&str; 3] = ["some", "more", "all"];
 const KEYS: [&str; 7] = ["k", "k000", "k001", "k002", "k010", "l", "l0"];
 const ENDS: [&str; 8] = ["", "", "\0", "l", "m", "k001", "k002", "k010"];
 
-/// The most permissions of a role, apart from grants that are still on their way. With more than
-/// 12, Go's sort may reorder permissions for the same key, and a grant changes the first of them.
-/// The tests of `auth` compare that with etcd.
+/// The maximum number of permissions of a role, apart from grants that are still in flight. With
+/// more than 12, Go's sort may reorder permissions for the same key, and a grant changes the first
+/// of them. The tests of `auth` compare that with etcd.
 const PERMISSIONS_MAX: usize = 8;
 
 /// A request about users and roles: its number and its message.
 pub type Change = (u32, Vec<u8>);
 
-/// Draws the user who makes a call.
+/// Draws the user who makes a request.
 pub fn caller(rng: &mut Rng) -> &'static str {
     CALLERS[rng.below(CALLERS.len() as u64) as usize]
 }
 
-/// The identity that a member's front door gives a caller: none while authentication is off there.
+/// The identity that a member's RPC layer gives a caller: none while authentication is off there.
 #[must_use]
 pub fn identity(process: &Process, caller: &str) -> Identity {
     if caller.is_empty() || !process.auth.is_enabled() {
@@ -143,7 +143,7 @@ pub fn request(change: &Change) -> OpRef<'_> {
 }
 
 impl World {
-    /// Whether a caller may read a range at a member. The member's answer must agree with the log
+    /// Whether a caller may read a range at a member. The member's response must agree with the log
     /// up to the entry that it has applied last.
     pub fn may_read(&mut self, site: usize, caller: &str, key: &[u8], range_end: &[u8]) -> bool {
         let Some(process) = &self.sites[site].process else { return false };

@@ -1,5 +1,6 @@
 //! Simulated watchers. Each must receive all changes of its keys, once, in order, and in whole
-//! revisions. Their responses and commands take the way of the front door, through an [`Outbox`] and [`Commands`].
+//! revisions. Their responses and commands follow the same path as in the RPC layer, through an
+//! [`Outbox`] and [`Commands`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -41,7 +42,7 @@ pub fn hub_options(settings: &Settings, seed: u64) -> Options {
     }
 }
 
-/// A watch stream, with its part of the front door.
+/// A watch stream, with its part of the RPC layer.
 #[derive(Debug)]
 struct Stream {
     site: usize,
@@ -50,9 +51,10 @@ struct Stream {
     /// The responses that were sent and not read.
     socket: VecDeque<Response>,
     unsent: Unsent,
-    /// Whether a standby has let it in without a login.
+    /// Whether a standby has accepted it without authentication.
     is_anonymous: bool,
-    /// The revisions of that standby's users and keys at a moment when it has required a login.
+    /// The revisions of that standby's users and keys at a moment when it has required
+    /// authentication.
     login_seen: Option<(u64, i64)>,
 }
 
@@ -257,7 +259,7 @@ impl World {
         let Some(stream) = &mut watcher.stream else { return };
         if hostile && rng.chance(20_000) {
             watcher.paused_until = self.now + rng.between(500 * MS, 5_000 * MS);
-            // The responses here are small, so the connection has room for only a few more.
+            // The responses here are small, so the connection has buffer space for only a few more.
             let filled = Unsent::STREAM_MAX - rng.below(500) as usize;
             stream.unsent.stream = stream.unsent.stream.max(filled);
         }
@@ -271,7 +273,7 @@ impl World {
         self.hand_over(number);
     }
 
-    /// Ends the streams of a site, as a member does when it is superseded.
+    /// Closes the streams of a site, as a member does when it is fenced.
     pub(crate) fn close_streams(&mut self, site: usize) {
         for number in 0..self.watchers.list.len() {
             if self.watchers.list[number].stream.as_ref().is_some_and(|it| it.site == site) {
@@ -307,7 +309,7 @@ impl World {
         self.schedule(site);
     }
 
-    /// Lets a watcher read unless it pauses, sends what has room, and acknowledges it.
+    /// Lets a watcher read unless it pauses, sends what fits, and acknowledges it.
     fn serve_stream(&mut self, number: usize) {
         let is_paused = self.is_hostile && self.now < self.watchers.list[number].paused_until;
         while let Some(stream) = &mut self.watchers.list[number].stream {

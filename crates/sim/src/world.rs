@@ -1,4 +1,4 @@
-//! The simulated world: a clock, and a queue of actions that are carried out one after the other.
+//! The discrete-event simulation: a clock, and a queue of actions that run one at a time.
 
 mod delivery;
 mod focus;
@@ -45,17 +45,17 @@ pub enum Action {
     Deliver(usize, usize, Box<Parcel>),
     /// The transfer of a snapshot ends, unless it was broken off before.
     Streamed(u64),
-    /// A member's front door handles the oldest of the outputs on their way to it: site, life.
+    /// A member's RPC layer handles the oldest of the outputs in flight to it: site, life.
     Front(usize, u64),
-    /// The timer of a member's front door is due: site, life.
+    /// The timer of a member's RPC layer is due: site, life.
     DoorTick(usize, u64),
-    /// A member learns something about renewals: site, life, step.
+    /// A member learns something about keep-alives: site, life, step.
     Relay(usize, u64, Box<relay::Step>),
-    /// A member finds that connections to another one are refused: site, life, the other's id.
+    /// A member finds that connections to another one are refused: site, life, the other's ID.
     Gone(usize, u64, u64),
     /// A client takes its turn.
     Client(usize),
-    /// A call times out.
+    /// A request times out.
     Timeout(u64),
     /// A watcher takes its turn.
     Watcher(usize),
@@ -67,11 +67,11 @@ pub enum Action {
     Boot(usize),
     /// The process of a removed member ends: site, life.
     Leave(usize, u64),
-    /// An operator replaces a member whose disk is damaged.
+    /// An operator replaces a member whose disk is corrupted.
     Replace(usize),
     /// An operator clears the alarms that are left.
     Disarm,
-    /// An operator tries to promote the learner with this id, and has this many retries left.
+    /// An operator tries to promote the learner with this ID, and has this many retries left.
     PromoteLearner(u64, u64),
     /// The tenants and their operator take their turn.
     Space,
@@ -83,9 +83,9 @@ pub enum Action {
     Heal(usize, u64),
     /// An act of the schedule is due: its number, and how often it may still be repeated.
     Scheduled(usize, u64),
-    /// A member of a run with standbys looks out for a takeover, and measures its lag: site, life.
+    /// A member of a run with standbys checks for a failover, and measures its lag: site, life.
     Standby(usize, u64),
-    /// The lookout of a member gets an answer, or gives it up: site, life, question and answer.
+    /// A failover detection query completes or times out: site, life, query and response.
     Sighted(usize, u64, Box<(Question, Option<Sighting>)>),
 }
 
@@ -105,7 +105,7 @@ pub enum Timer {
 /// A run in progress.
 #[derive(Debug)]
 pub struct World {
-    /// Nanoseconds since the begin of the run.
+    /// Nanoseconds since the start of the run.
     pub now: u64,
     /// The plan of the run.
     pub plan: Plan,
@@ -115,11 +115,11 @@ pub struct World {
     pub sites: Vec<Site>,
     /// The network.
     pub net: Network,
-    /// The id of the cluster in focus. Only runs with standbys have more than one.
+    /// The ID of the cluster in focus. Only runs with standbys have more than one.
     pub cluster_id: u64,
-    /// The judge of what the members of that cluster do.
+    /// The invariant checker for the members of that cluster.
     pub observer: Observer,
-    /// The records of the other clusters, by their ids.
+    /// The records of the other clusters, by their IDs.
     shelved: BTreeMap<u64, Records>,
     /// The clients.
     pub clients: Clients,
@@ -129,11 +129,11 @@ pub struct World {
     pub operator: Operator,
     /// What the operator has done and been told, in runs with standbys.
     pub(crate) two_sites: TwoSites,
-    /// The open calls of the client in the twins on small volumes.
+    /// The open requests of the client in the twins on small volumes.
     pub(crate) calls: Calls,
     /// The tenants and their operator, while they are at work.
     pub(crate) space: Option<Space>,
-    /// How many ids [`World::next_request_id`] has made.
+    /// How many IDs [`World::next_request_id`] has made.
     pub(crate) requests: u64,
     /// A checksum of everything that has happened.
     pub trace: Trace,
@@ -145,15 +145,15 @@ pub struct World {
     pub faults_drawn: u64,
     /// The site that the last fault has hit.
     pub last_struck: usize,
-    /// Which faults and calls take place.
+    /// Which faults and requests take place.
     pub mask: Mask,
-    /// Whether the members rest for a long while in the end.
+    /// Whether the run ends with a long idle period.
     pub has_rest: bool,
-    /// Whether they rest now.
+    /// Whether the idle period is in progress.
     pub is_resting: bool,
     /// Whether there still are faults.
     pub is_hostile: bool,
-    /// The distance of the plan, once the members have moved apart.
+    /// The plan's latencies, once the high-latency phase has begun.
     pub distance: Option<Distance>,
     /// The latest time at which a suspended stage goes on. One that has begun to wait does so even after the faults have ended.
     pub stages_resume_at: u64,
@@ -161,7 +161,7 @@ pub struct World {
     pub fault_rng: Rng,
     /// When clocks have jumped forward, and by how much.
     pub leaps: Vec<(u64, u64)>,
-    /// The ids of the members that an operator has tried to remove.
+    /// The IDs of the members that an operator has tried to remove.
     pub removals_asked: BTreeSet<u64>,
     /// Snapshots that are being transferred.
     streams: BTreeMap<u64, SnapshotTransfer>,
@@ -176,7 +176,7 @@ fn initial_cluster(members: usize) -> Cluster {
 }
 
 impl World {
-    /// The cluster that the flags of the founders describe.
+    /// The cluster that the flags of the initial members describe.
     pub(crate) fn initial_cluster(&self) -> Cluster {
         initial_cluster(self.plan.members)
     }
@@ -276,7 +276,8 @@ impl World {
         *self.faults.entry(name).or_default() += 1;
     }
 
-    /// Carries out actions until `end`, or until there is a violation. The same cluster is in focus afterwards.
+    /// Executes actions until `end`, or until there is a violation. The same cluster is in focus
+    /// afterwards.
     pub fn run_until(&mut self, end: u64) {
         let cluster_id = self.cluster_id;
         while self.observer.violations.is_empty()

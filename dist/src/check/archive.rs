@@ -49,7 +49,7 @@ fn separate_symbols(folder: &Path, program: &str) -> Result {
     expect_text(&sections(&format!("{program}.debug"))?, ".symtab")
 }
 
-/// Runs the programs in a root without libraries, `/etc`, `/dev` or `/proc`.
+/// Runs the binaries in a root without libraries, `/etc`, `/dev` or `/proc`.
 pub(super) fn empty_root(release: &Release, binaries: &Binaries) -> Result {
     let root = release.scratch("empty-root")?;
     binaries.copy_to(&root)?;

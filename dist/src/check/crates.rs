@@ -1,6 +1,7 @@
 //! Uses the crates from outside the workspace: a separate package builds and runs the example of each public crate.
 //!
-//! Its builds share the workspace's target folder, which has most external crates compiled already.
+//! Its builds share the workspace's target directory, which has most external crates compiled
+//! already.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -59,8 +60,9 @@ pub(super) fn install(release: &Release) -> Result {
 pub(super) fn publish_dry_run(release: &Release) -> Result {
     let workspace = release.scratch("publish")?;
     stage::write_workspace(release, &workspace)?;
-    // Cargo serves the crates from a registry in the target folder, and caches a registry's crates by their version.
-    // A new path keeps it from verifying against the sources of an earlier run.
+    // Cargo serves the crates from a registry in the target directory, and caches a registry's
+    // crates by their version. A new path keeps it from verifying against the sources of an earlier
+    // run.
     let target =
         workspace.join(format!("target-{}", UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()));
     let mut publish = cargo(&workspace);
@@ -79,7 +81,7 @@ fn consumer_manifest() -> Result<Table> {
     files::read_toml(&harness::root().join("dist/check/consumer.toml"))
 }
 
-/// Builds a program `example-CRATE` for each public crate. `sources` returns a crate's folder.
+/// Builds a program `example-CRATE` for each public crate. `sources` returns a crate's directory.
 fn build_examples(folder: &Path, manifest: &Table, sources: impl Fn(&str) -> PathBuf) -> Result {
     for (name, listing) in stage::public_crates()? {
         let example = sources(&name).join(format!("examples/{}.rs", listing.example));

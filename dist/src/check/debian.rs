@@ -46,7 +46,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Runs Debian's checker of its policy on both packages.
+/// Runs Debian's policy checker on both packages.
 pub(super) fn lintian(release: &Release, binaries: &Binaries) -> Result {
     let mut lintian = tool("lintian", &release.out);
     lintian.args(["--fail-on=error,warning", "--allow-root"]);

@@ -1,4 +1,5 @@
-//! Builds `Containerfile` with buildah, which needs no daemon, and runs the programs in the image's files.
+//! Builds `Containerfile` with buildah, which needs no daemon, and runs the binaries in the image's
+//! files.
 
 use std::path::Path;
 
@@ -35,7 +36,7 @@ pub(super) fn check(release: &Release, binaries: &Binaries) -> Result {
     let root = Path::new(root.trim());
     content(root)?;
     let log = scratch.join("etcd.log");
-    // Charts run the image as a user who owns no folder in it.
+    // Charts run the image as a user who owns no directory in it.
     round_trip(&log, "/tmp", |program| {
         let mut command = tool("chroot", root);
         command.arg(format!("--userspec={NONROOT}:{NONROOT}")).arg(root);

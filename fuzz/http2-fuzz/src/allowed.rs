@@ -16,11 +16,11 @@ use crate::plan::{Half, Plan, Policy};
 /// What has happened to the streams and the connection so far.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    /// Streams that either side has given up.
+    /// Streams that either side has reset.
     pub(crate) gone: Vec<u32>,
     /// Streams whose messages are complete.
     pub(crate) ended: Vec<u32>,
-    /// Streams of a client on which an interim answer has arrived.
+    /// Streams of a client on which an interim response has arrived.
     pub(crate) interim: Vec<u32>,
     /// The highest stream that was opened.
     pub(crate) opened: u32,
@@ -223,7 +223,7 @@ pub static RULES: &[Rule] = &[
         stricter: "http2",
         sentence: "RFC 9110 8.6: Content-Length = 1*DIGIT",
         is_met: |at, ours, theirs| {
-            // h2 does not report interim answers.
+            // h2 does not report interim responses.
             let is_interim = at.plan.half == Half::Client && has_block(at) && theirs.facts.is_empty() && !theirs.is_error();
             let is_empty = has_field(theirs, b"content-length", <[u8]>::is_empty);
             ours.stream_error.is_some() && (is_empty || is_interim && block::may_have_empty_length(at.block))
@@ -384,7 +384,7 @@ fn tells(result: &FrameResult, what: u8) -> bool {
     result.records().any(|record| record.0 == what)
 }
 
-/// The texts of the head in a result: for a request its method, authority and path, then the fields.
+/// The header strings in a result: for a request its method, authority and path, then the fields.
 fn head_texts(result: &FrameResult) -> Vec<&[u8]> {
     let head = result
         .records()
@@ -430,7 +430,7 @@ fn is_no_uri(ours: &FrameResult) -> bool {
     authority.is_empty() || Uri::from_parts(parts).is_err()
 }
 
-/// Whether the two heads differ only in what follows a `#`.
+/// Whether the two header lists differ only in what follows a `#`.
 fn is_cut_path(ours: &FrameResult, theirs: &FrameResult) -> bool {
     let mut ours = head_texts(ours);
     let theirs = head_texts(theirs);

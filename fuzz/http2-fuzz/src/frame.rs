@@ -1,4 +1,4 @@
-//! Frames, as the judge finds them in its input and in the output of both sides.
+//! Frames, as the checker finds them in its input and in the output of both sides.
 
 pub(crate) use http2::codes::flag::{
     ACK, END_HEADERS, END_STREAM, PADDED, PRIORITY as PRIORITIZED,

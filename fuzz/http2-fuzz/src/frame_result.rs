@@ -19,7 +19,7 @@ pub(crate) struct FrameResult {
     pub(crate) facts: Vec<u8>,
     /// `:scheme`, which h2 reports only if there is an `:authority`.
     pub(crate) scheme: Option<Vec<u8>>,
-    /// The stream that was given up for a fault of the peer, and the error code.
+    /// The stream that was reset because of a protocol error by the peer, and the error code.
     pub(crate) stream_error: Option<(u32, u32)>,
     /// The error that ended the connection: its code, and why.
     pub(crate) connection_error: Option<(u32, &'static str)>,
@@ -49,7 +49,7 @@ impl FrameResult {
         self.fix_length();
     }
 
-    /// Appends a piece of a body. All pieces in one frame are one record.
+    /// Appends a chunk of a body. All chunks in one frame are one record.
     pub(crate) fn record_body(&mut self, stream: u32, data: &[u8]) {
         if data.is_empty() {
             return;
@@ -160,13 +160,13 @@ impl FrameResult {
     }
 }
 
-/// Appends a text and a zero byte.
+/// Appends a NUL-terminated string.
 pub(crate) fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(text);
     out.push(0);
 }
 
-/// The texts of a record.
+/// The strings of a record.
 pub(crate) fn texts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     bytes.strip_suffix(&[0]).into_iter().flat_map(|bytes| bytes.split(|byte| *byte == 0))
 }

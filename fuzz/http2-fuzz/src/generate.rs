@@ -11,7 +11,7 @@ use crate::frame::{
 use crate::plan::{Half, Plan, REQUESTS};
 use header::Headers;
 
-/// The most frames of an input.
+/// The maximum number of frames of an input.
 const FRAMES_MAX: usize = 12;
 
 /// Writes the input of a seed to `out`.
@@ -99,7 +99,7 @@ struct Writer<'a> {
     headers: Headers,
     /// The next stream that a client would open.
     next: u32,
-    /// Streams that may continue, and whether their head was written.
+    /// Streams that may continue, and whether their headers were written.
     open: Vec<(u32, bool)>,
     payload: Vec<u8>,
 }

@@ -15,13 +15,13 @@ use crate::theirs::{TheirClient, TheirServer};
 /// Counts what has happened.
 #[derive(Clone, Debug, Default)]
 pub struct FuzzStats {
-    /// Inputs that were judged.
+    /// Inputs that were checked.
     pub executions: u64,
     /// Frames that both sides read.
     pub frames: u64,
-    /// Heads, pieces of bodies, trailers and resets that both sides reported.
+    /// Headers, body chunks, trailers and resets that both sides reported.
     pub facts: u64,
-    /// Streams that both sides gave up for the same fault.
+    /// Streams that both sides reset for the same error.
     pub stream_errors: u64,
     /// Connections that both sides ended with an error at the same frame.
     pub connection_errors: u64,
@@ -231,12 +231,12 @@ impl Judge<'_> {
         if spoke != Some(Side::Ours) {
             self.ours.read(frame.bytes, &self.seen.gone, &mut self.our_result);
             if frame.kind == GOAWAY && self.plan.half == Half::Client {
-                // The streams that GOAWAY refuses are gone.
+                // The streams that GOAWAY rejects are gone.
                 let refused = self.our_result.records().map(|(_, stream, _)| stream);
                 self.seen.gone.extend(refused);
             }
         }
-        // A push that `http2` refuses is not given to h2, whose result depends on much, and which
+        // A push that `http2` rejects is not given to h2, whose result depends on much, and which
         // may fail its own assertions. A push must be an error anyway.
         let is_push = frame.kind == PUSH_PROMISE && self.our_result.connection_error.is_some();
         if spoke != Some(Side::Theirs) && !is_push {
@@ -323,7 +323,7 @@ impl Judge<'_> {
         Ok(Verdict::Over)
     }
 
-    /// Notes what the frame changes for later ones, and lets the application act.
+    /// Records what the frame changes for later ones, and lets the application act.
     fn learn(&mut self, frame: &Frame<'_>) {
         self.seen.went_away |= frame.kind == GOAWAY;
         self.seen.released |= frame.kind == DATA

@@ -1,5 +1,5 @@
-//! A fuzzer that gives the same bytes to `http2` and to the `h2` crate, and demands that both see the same or both
-//! report an error.
+//! A differential fuzzer. It feeds the same bytes to `http2` and to the `h2` crate, and requires
+//! that both decode the same events or both report an error.
 //!
 //! [`judge`] runs one input, [`generate`] makes the input of a seed, and [`shrink`] reduces a failing one. Nothing is
 //! kept from one input to the next, and there are no sockets and no runtime. `cargo xtask fuzz` runs it for long,
@@ -8,9 +8,9 @@
 //! [`trip`] tests bytes that the libraries write themselves: it makes calls between a client of one
 //! and a server of the other.
 //!
-//! Both sides read an input frame by frame. After each frame both must have told their application
-//! the same, given up the same stream, or ended the connection. Where one side may be less strict
-//! than the other, [`allowed`] says why.
+//! Both sides read an input frame by frame. After each frame both must have reported the same
+//! events, reset the same stream, or closed the connection. Where one side may be less strict than
+//! the other, [`allowed`] says why.
 
 pub mod allowed;
 mod block;

@@ -1,4 +1,4 @@
-//! Judges the inputs of many seeds, or one input, and prints the findings.
+//! Checks the inputs of many seeds, or one input, and prints the findings.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
@@ -18,7 +18,7 @@ const USAGE: &str =
 const TURN: u64 = 10_000;
 /// In a run with this many executions, each rule must have been needed.
 const MANY: u64 = 10_000_000;
-/// The most failures that are printed in full.
+/// The maximum number of failures that are printed in full.
 const TOLD_MAX: u64 = 20;
 
 struct Options {

@@ -42,7 +42,7 @@ impl Ours {
         ours
     }
 
-    /// Reads the bytes, cut into pieces as the plan says.
+    /// Reads the bytes, cut into chunks as the plan says.
     pub(crate) fn read(&mut self, bytes: &[u8], gone: &[u32], result: &mut FrameResult) {
         let plan = self.plan;
         for piece in bytes.chunks(plan.cut.min(bytes.len()).max(1)) {
@@ -58,7 +58,7 @@ impl Ours {
         result.settle();
     }
 
-    /// Acts as a server's application: answers a request, or resets its stream.
+    /// Acts as a server's application: responds to a request, or resets its stream.
     pub(crate) fn act(&mut self, stream: u32) {
         let Side::Server(server) = &mut self.side else { return };
         match self.plan.policy {

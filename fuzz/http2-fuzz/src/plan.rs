@@ -14,9 +14,9 @@ pub(crate) enum Half {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Policy {
     Nothing,
-    /// Answers when the request is complete.
+    /// Responds when the request is complete.
     Answer,
-    /// Answers as soon as it has the head.
+    /// Responds as soon as the headers have arrived.
     Early,
     /// Resets each stream at once.
     Reset,
@@ -26,12 +26,12 @@ pub(crate) enum Policy {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) half: Half,
-    /// Whether the judge itself begins with the preface and SETTINGS.
+    /// Whether the checker itself begins with the preface and SETTINGS.
     pub(crate) sends_preface: bool,
-    /// Whether the judge also acknowledges the other side's SETTINGS.
+    /// Whether the checker also acknowledges the other side's SETTINGS.
     pub(crate) sends_ack: bool,
     pub(crate) policy: Policy,
-    /// The size of the pieces into which frames are cut for our side.
+    /// The size of the chunks into which frames are cut for our side.
     pub(crate) cut: usize,
     /// Whether received data is not released, and windows are small.
     pub(crate) holds: bool,
@@ -70,7 +70,7 @@ impl Plan {
         self.ends.checked_shr(number).unwrap_or(0) & 1 == 0
     }
 
-    /// The configuration of our side. Limits against floods do not matter here.
+    /// The configuration of our side. Flood protection limits do not matter here.
     pub(crate) fn config(&self) -> Config {
         let usual = Config::default();
         Config {

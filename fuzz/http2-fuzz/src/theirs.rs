@@ -15,7 +15,7 @@ pub(crate) use server::TheirServer;
 
 use crate::frame_result::{self, FrameResult, put_text};
 
-/// A context that wakes nothing, because the judge polls whenever there is something new.
+/// A context with a no-op waker, because the checker polls whenever there is something new.
 pub(crate) fn context() -> Context<'static> {
     Context::from_waker(Waker::noop())
 }
@@ -32,7 +32,7 @@ struct Body {
 enum Broken {
     /// The peer reset the stream, or went away.
     ByPeer,
-    /// The peer made a fault; with the error code.
+    /// A protocol error by the peer, with its code.
     Failed(u32),
 }
 

@@ -11,13 +11,13 @@ use http2::Config;
 use ours::{OurClient, OurServer};
 use theirs::{TheirClient, TheirServer};
 
-/// The number of turns without progress after which the two sides are stuck.
+/// The number of iterations without progress that counts as a deadlock.
 const IDLE_MAX: usize = 50;
 
 /// A field of a message: name and value.
 type Header = (&'static str, Vec<u8>);
 
-/// A request or an answer.
+/// A request or a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Message {
     fields: Vec<Header>,
@@ -125,7 +125,7 @@ fn any_message(rng: &mut Rng, most: usize) -> Message {
         28..31 => rng.usize(1..20_000),
         _ => rng.usize(1..150_000),
     };
-    // A body in thousands of pieces is no better a test than one in a hundred.
+    // A body in thousands of chunks is no better a test than one in a hundred.
     let length = length.min(most * 100);
     let first = rng.usize(..251);
     let body: Vec<u8> = (first..first + length).map(|place| (place % 251) as u8).collect();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 /// A script with a line that begins like this is not run with etcd. The line gives the reason.
 const NOT_WITH_ETCD: &str = "# Not with etcd: ";
 
-/// A script that acts out one situation.
+/// A script that reproduces one scenario.
 #[derive(Debug)]
 pub(super) struct Case {
     /// `GROUP/NAME`.
@@ -25,7 +25,7 @@ impl Case {
     }
 }
 
-/// Returns the cases below a folder, in the order of their names.
+/// Returns the cases below a directory, in the order of their names.
 pub(super) fn find(folder: &Path) -> io::Result<Vec<Case>> {
     let mut cases = Vec::new();
     for group in paths_in(folder)?.iter().filter(|path| path.is_dir()) {

@@ -1,4 +1,4 @@
-//! `cargo xtask cases`: acts out situations of etcd's users, with our server and with etcd.
+//! `cargo xtask cases`: reproduces scenarios from etcd's users, with our server and with etcd.
 //!
 //! Each case is a script below `conformance/cases` that exits with 0 if the server has done what the user needs.
 //!
@@ -26,7 +26,7 @@ const USAGE: &str =
     "usage: cargo xtask cases [--ours PATH] [--ref DIR] [--workers N] [--except NAME] [NAME...]
 A name is that of a group or of a case, such as startup or long/full-disk.";
 const WORKERS: usize = 4;
-/// The time limit for one run of a script. The slowest one waits for five minutes.
+/// The timeout for one run of a script. The slowest one waits for five minutes.
 const LIMIT: Duration = Duration::from_secs(900);
 /// How many lines of a failed script's output the report shows.
 const LAST_LINES: usize = 6;
@@ -43,10 +43,10 @@ struct Options {
 /// What all cases share.
 struct Runner {
     ours: PathBuf,
-    /// The folder with etcd's programs.
+    /// The directory with etcd's programs.
     reference: PathBuf,
     alone: Alone,
-    /// The folder where outputs are kept.
+    /// The directory where outputs are kept.
     work: PathBuf,
 }
 

@@ -18,7 +18,7 @@ use story::Situation;
 
 type Result<T = ()> = std::result::Result<T, String>;
 
-/// The longest wait for anything.
+/// The timeout for every wait.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {

@@ -1,5 +1,5 @@
-//! Parts `auth` and `tls`: the program `answers` plays the same stories with etcd and with ours,
-//! about users, permissions and tokens, and about certificates. It prints a line for each answer,
+//! Parts `auth` and `tls`: the program `answers` runs the same scenarios with etcd and with ours,
+//! about users, permissions and tokens, and about certificates. It prints a line for each response,
 //! and for what the server has logged about it. Each line must be equal.
 //!
 //! `conformance/answers.txt` lists the exceptions, with reasons.
@@ -18,12 +18,12 @@ use super::exceptions::{self, Exception, is_known};
 const AUTH: [&str; 6] = ["users", "permissions", "tokens", "jwt", "jwt-options", "names"];
 const TLS: [&str; 8] =
     ["clients", "hosts", "versions", "pages", "members", "files", "rotation", "automatic"];
-/// The time limit for one story with one server.
+/// The timeout for one scenario with one server.
 const LIMIT: Duration = Duration::from_secs(300);
-/// The last line of a complete story.
+/// The last line of a complete scenario.
 const END: &str = "the end";
 
-/// The answers of a server, in order, each with its name.
+/// The responses of a server, in order, each with its name.
 type Told = Vec<(String, String)>;
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
@@ -39,8 +39,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         command.arg("-certs").arg(certificates.folder()).arg(story);
         told(&process::run(&mut command, b"", LIMIT)?)
     };
-    // Most of a story is waiting for servers to start, so two stories run at the same time, each
-    // with both servers.
+    // Most of a scenario is waiting for servers to start, so two scenarios run at the same time,
+    // each with both servers.
     let wanted = |story: &&&str| story.starts_with(&tools.only);
     let tell_both = |story: &&'static str| {
         let begun = Instant::now();
@@ -58,7 +58,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     Ok(())
 }
 
-/// The lines of a story, which must have reached its end.
+/// The lines of a scenario, which must have reached its end.
 fn told(output: &process::Output) -> Result<Told, String> {
     let text = output.text();
     let mut lines: Vec<&str> = text.lines().collect();

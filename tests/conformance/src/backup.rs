@@ -198,7 +198,7 @@ fn json(command: &mut Command) -> Result<Value> {
     Ok(serde_json::from_str(&process::succeed(command.args(["-w", "json"]), LIMIT)?)?)
 }
 
-/// The revisions that the refusal of a time names.
+/// The revisions that the rejection of a time names.
 fn refusal_bounds(message: &str) -> Option<(i64, i64)> {
     let range = message.split_once("a revision from ")?.1.split_once(':')?.0;
     let (low, high) = range.split_once(" to ")?;

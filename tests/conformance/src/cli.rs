@@ -26,7 +26,7 @@ pub(super) struct Step {
     /// Environment variables for this command alone.
     environment: Vec<(String, String)>,
     stdin: String,
-    /// The name under which to remember the lease id that the command prints.
+    /// The name under which to remember the lease ID that the command prints.
     capture: Option<String>,
     /// The number of lines after which the command is ended.
     lines: Option<usize>,
@@ -44,7 +44,7 @@ pub(super) struct Answer {
     code: i32,
 }
 
-/// The programs with which a script is played.
+/// The programs with which a script is run.
 #[derive(Clone, Copy)]
 pub(super) struct Cast<'a> {
     pub(super) tools: &'a Tools,
@@ -54,7 +54,7 @@ pub(super) struct Cast<'a> {
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let Setup { tools, ours, work, .. } = *setup;
-    // Both servers have the same identity, so that ids derived from it can be compared.
+    // Both servers have the same identity, so that IDs derived from it can be compared.
     let member = Member::new(work.join("data"));
     let etcd = tools.bin("etcd");
     let etcdctl = tools.bin("etcdctl");
@@ -149,10 +149,11 @@ fn execute(
     process::run_lines(&mut command, stdin.as_bytes(), Duration::from_secs(20), step.lines)
 }
 
-/// Remembers the lease id in the answer, as hexadecimal (etcdctl's notation) and as decimal (JSON).
+/// Remembers the lease ID in the response, as hexadecimal (etcdctl's notation) and as decimal
+/// (JSON).
 fn remember(known: &mut Vec<(String, String)>, name: &str, output: &Output) -> Result<(), String> {
     let text = output.text();
-    // In the keys of locks the id has no leading zeros.
+    // In the keys of locks the ID has no leading zeros.
     let is_id = |word: &&str| {
         (13..=16).contains(&word.len()) && word.chars().all(|c| c.is_ascii_hexdigit())
     };

@@ -39,10 +39,10 @@ const STORIES: [Story; 10] = [
     CERTIFICATES,
     HEALTHY,
 ];
-/// These stories read what differs between releases: statuses, hashes, metrics and TLS.
+/// These scenarios read what differs between releases: statuses, hashes, metrics and TLS.
 const OLD_STORIES: [Story; 4] = [SPACE, DATA, CERTIFICATES, HEALTHY];
 
-/// The stories mostly wait.
+/// The scenarios mostly wait.
 const WORKERS: usize = 4;
 
 pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {

@@ -1,11 +1,12 @@
 //! Part `files`: passes data directories from etcd to ours and back, after clean stops and after
 //! SIGKILL under load.
 //!
-//! Each time, the directory must contain every acknowledged write and have the same hash, leases and
-//! members as before. After a kill, a server that is known to read the directory correctly first opens
-//! a copy of it. Every database that ours leaves must pass bbolt's own check. Damaged directories are
-//! opened by both servers: both must start with the same content, or both must refuse. The exception is
-//! damage at which etcd silently drops acknowledged writes: ours must refuse it.
+//! Each time, the directory must contain every acknowledged write and have the same hash, leases
+//! and members as before. After a kill, a server that is known to read the directory correctly
+//! first opens a copy of it. Every database that ours leaves must pass bbolt's own check. Corrupted
+//! directories are opened by both servers: both must start with the same content, or both must
+//! refuse. The exception is corruption at which etcd silently drops acknowledged writes: ours must
+//! reject it.
 
 mod damage;
 
@@ -39,7 +40,8 @@ struct Scenario {
     name: &'static str,
     origin: PathBuf,
     end: End,
-    /// The number of values of 700 kB written at the beginning. With 100 of them the log gets a second segment.
+    /// The number of values of 700 kB written at the beginning. With 100 of them the WAL gets a
+    /// second segment.
     big: usize,
     /// Whether the origin itself may lose acknowledged writes when it is killed. 3.5.1 does (etcd
     /// 13766), because it may commit the index of an entry before the entry's data.
@@ -237,7 +239,8 @@ impl Exchange<'_> {
             finish(&mut save)?;
             let before = self.hash(&server)?;
             server.stop()?;
-            // The restored member is not a copy of the same member, because its ids come from new URLs.
+            // The restored member is not a copy of the same member, because its IDs come from new
+            // URLs.
             let restored = Member::new(folder.join("restored"));
             let peer = format!("http://127.0.0.1:{}", restored.peer_port);
             let mut restore = Command::new(self.tools.bin("etcdutl"));
@@ -256,7 +259,7 @@ impl Exchange<'_> {
         Ok(())
     }
 
-    /// Damages files. Ours must do what etcd does: start with the same content, or refuse.
+    /// Corrupts files. Ours must do what etcd does: start with the same content, or refuse.
     fn damage(&mut self) -> Result<(), String> {
         let member = Member::new(self.work.join("data"));
         let flags = [FLAGS, &["--backend-batch-interval=1h"]].concat();
@@ -268,7 +271,7 @@ impl Exchange<'_> {
             finish(self.tools.etcdctl(&server.endpoint()).args(["put", "tail", &"v".repeat(100)]))?;
         }
         // The server is killed, because after a clean stop the database would be up to date and the
-        // log would hardly matter.
+        // WAL would hardly matter.
         server.kill();
         let intact = member.with_dir(self.work.join("intact"));
         copy_dir(&member.dir, &intact.dir)?;
@@ -291,7 +294,8 @@ impl Exchange<'_> {
                 });
             }
             eprintln!("files: {name}: etcd {}", abridged(&results[0]));
-            // This is one case, because what etcd does about some damages depends on how long the log is.
+            // This is one case, because what etcd does about some kinds of corruption depends on
+            // how long the WAL is.
             let named = results[1] != "refuses" || self.ours == self.real || {
                 let log = fs::read(self.work.join("copy.log")).unwrap_or_default();
                 let file = harmed.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -399,7 +403,8 @@ fn lines(path: &Path) -> usize {
 }
 
 fn copy_dir(from: &Path, to: &Path) -> Result<(), String> {
-    // cp preserves the holes of the log and the database. A plain copy would write 64 MB per segment.
+    // cp preserves the holes of the WAL and the database. A plain copy would write 64 MB per
+    // segment.
     let mut command = Command::new("cp");
     finish(command.args(["-a", "--sparse=always"]).arg(from).arg(to)).map(drop)
 }

@@ -1,5 +1,5 @@
 //! Part `gateway`: sends a script of HTTP requests to the real server and then to ours. Status,
-//! header fields and body of each answer must be equal.
+//! header fields and body of each response must be equal.
 //!
 //! The script is `conformance/gateway.txt`; its first lines explain its form.
 
@@ -14,9 +14,9 @@ use harness::{Outcome, wait_for};
 
 use super::Setup;
 
-/// How long an answer may take.
+/// How long a response may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// An answer that has not arrived within this time counts as missing.
+/// A response that has not arrived within this time counts as missing.
 const NO_ANSWER: Duration = Duration::from_secs(2);
 
 /// The header fields that are compared.
@@ -56,11 +56,11 @@ struct Case {
     line: usize,
     name: String,
     request: Vec<u8>,
-    /// What is sent after the answer's head has arrived: the frames of a WebSocket.
+    /// What is sent after the response headers have arrived: the frames of a WebSocket.
     frames: Vec<u8>,
     /// The number of lines of the body after which reading stops.
     lines: Option<usize>,
-    /// Whether there must be no answer.
+    /// Whether there must be no response.
     is_silent: bool,
 }
 
@@ -69,7 +69,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let path = tools.source.join("gateway.txt");
     let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
     let sections = parse(&text)?;
-    // Both servers have the same identity, so that ids derived from it can be compared.
+    // Both servers have the same identity, so that IDs derived from it can be compared.
     let member = Member::new(work.join("data"));
     for (flags, cases) in &sections {
         let expected = play(&tools.bin("etcd"), &member, flags, cases)?;
@@ -90,8 +90,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     Ok(())
 }
 
-/// etcd's gateway and its server each have a timer for a request's deadline, and the text tells which was first. This returns the
-/// answer for the gateway's timer, which ours must always give.
+/// etcd's gateway and its server each have a timer for a request's deadline, and the text tells
+/// which was first. This returns the response for the gateway's timer, which ours must always give.
 fn usual_answer(of_etcd: &str) -> String {
     of_etcd.replace(
         r#"{"code":4,"message":"stream terminated by RST_STREAM with error code: CANCEL"}"#,
@@ -137,12 +137,12 @@ fn wait_serving(server: &Server) -> Result<(), String> {
         .ok_or_else(|| format!("server does not serve: {}", server.log_tail()))
 }
 
-/// Sends the request, and returns the answer without what varies.
+/// Sends the request, and returns the response without what varies.
 fn ask(port: u16, case: &Case) -> Result<String, String> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).map_err(|e| e.to_string())?;
     let timeout = if case.is_silent { NO_ANSWER } else { ANSWER_TIMEOUT };
     socket.set_read_timeout(Some(timeout)).map_err(|e| e.to_string())?;
-    // A server that refuses the request early may have closed the connection already.
+    // A server that rejects the request early may have closed the connection already.
     let _ = socket.write_all(&case.request);
     let mut bytes = Vec::new();
     let mut buffer = [0; 16 << 10];
@@ -157,7 +157,8 @@ fn ask(port: u16, case: &Case) -> Result<String, String> {
                 }
             }
             Err(_) if case.is_silent && bytes.is_empty() => return Ok("no answer".to_owned()),
-            // A server that has not read the whole request may reset the connection after its answer.
+            // A server that has not read the whole request may reset the connection after its
+            // response.
             Err(error) if error.kind() == ErrorKind::ConnectionReset && !bytes.is_empty() => break,
             Err(error) => return Err(format!("{error} after {} bytes", bytes.len())),
         }
@@ -237,7 +238,7 @@ fn frame(text: &[u8]) -> Vec<u8> {
 
 fn show(answer: &[u8], lines: Option<usize>) -> String {
     let (status, mut fields, body) = split(answer);
-    // From which length on an answer is sent in chunks is up to each server.
+    // From which length on a response is sent in chunks is up to each server.
     let is_stream = body.starts_with(b"{\"result\"") || body.starts_with(b"{\"error\"");
     fields.retain(|(name, _)| {
         FIELDS.contains(&name.as_str()) && (name != "transfer-encoding" || is_stream)

@@ -1,5 +1,6 @@
-//! Part `http2`: runs three test suites for the protocols of the front door: h2spec with every rule of
-//! HTTP/2, nghttp and h2load with nghttp2's client, and grpc-go with the interoperability cases of gRPC.
+//! Part `http2`: runs three test suites for the protocols of the client-facing server: h2spec with
+//! every rule of HTTP/2, nghttp and h2load with nghttp2's client, and grpc-go with the
+//! interoperability cases of gRPC.
 
 mod h2spec;
 mod interop;

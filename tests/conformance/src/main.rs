@@ -1,20 +1,21 @@
 //! `cargo xtask conformance`: tests our programs with the official clients, tools and files of etcd.
 //!
-//! Every part compares ours with the real server, or uses a program that also passes with the real server.
-//! `cli` runs a script of etcdctl and etcdutl commands against both, `ctl` and `utl` test our etcdctl and etcdutl,
-//! `gateway` sends the same HTTP requests to both, `auth` and `tls` test users, tokens and certificates,
-//! `client` runs a Go program that uses etcd's client library, `rust` one that uses the crate
-//! `etcd-client`, `zoo` others in Python, JavaScript and Java. `patroni` uses the server to choose the
-//! leader among PostgreSQL servers, `files` passes data directories between the servers, `mixed` makes
-//! them members of one cluster, `bad` sends bad input, and `http2` runs test suites for the protocol.
-//! `doctor` plants problems in clusters of both servers, and `migrate` moves a cluster of etcd 3.5 to ours and back.
-//! `mixed-random` sends random requests to clusters of both servers, with several releases of etcd.
-//! `spellings` has the decoders of several releases read our entries.
-//! In `turns`, Go's bbolt and ours write to one file in turn, and in `handover` etcd goes on writing to our members' databases.
-//! `routes` checks that no port answers more than etcd's.
-//! `backup` restores points in time from the backups of both, and `backup-s3` uses a real S3 server.
-//! `alerts` has Prometheus evaluate etcd's alert rules, and `traces` sends spans to OpenTelemetry's receiver.
-//! `ui` tests the page of `etcdctl ui` in a browser.
+//! Every part compares ours with the real server, or uses a program that also passes with the real
+//! server. `cli` runs a script of etcdctl and etcdutl commands against both, `ctl` and `utl` test
+//! our etcdctl and etcdutl, `gateway` sends the same HTTP requests to both, `auth` and `tls` test
+//! users, tokens and certificates, `client` runs a Go program that uses etcd's client library,
+//! `rust` one that uses the crate `etcd-client`, `zoo` others in Python, JavaScript and Java.
+//! `patroni` uses the server to choose the leader among PostgreSQL servers, `files` passes data
+//! directories between the servers, `mixed` makes them members of one cluster, `bad` sends bad
+//! input, and `http2` runs test suites for the protocol. `doctor` plants problems in clusters of
+//! both servers, and `migrate` migrates a cluster of etcd 3.5 to ours and back. `mixed-random`
+//! sends random requests to clusters of both servers, with several releases of etcd. `spellings`
+//! has the decoders of several releases read our entries. In `turns`, Go's bbolt and ours write to
+//! one file in turn, and in `handover` etcd goes on writing to our members' databases. `routes`
+//! checks that no port answers more than etcd's. `backup` restores points in time from the backups
+//! of both, and `backup-s3` uses a real S3 server. `alerts` has Prometheus evaluate etcd's alert
+//! rules, and `traces` sends spans to OpenTelemetry's receiver. `ui` tests the web UI of
+//! `etcdctl ui` in a browser.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -64,9 +65,9 @@ struct Setup<'a> {
     part: &'static str,
     /// The server under test.
     ours: &'a Path,
-    /// Whether the server was given. Then our other programs are in its folder.
+    /// Whether the server was given. Then our other programs are in its directory.
     is_given: bool,
-    /// A folder for this part, which is empty at first.
+    /// A directory for this part, which is empty at first.
     work: &'a Path,
     /// Whether the run includes what takes long.
     all: bool,
@@ -230,7 +231,7 @@ fn run_parts(tools: &Tools, options: Options, outcome: &mut Outcome) -> Result<(
 #[derive(Default)]
 struct Options {
     ours: Option<PathBuf>,
-    /// Only stories whose names begin with this run.
+    /// Only scenarios whose names begin with this run.
     only: String,
     /// Whether to include the long parts.
     all: bool,

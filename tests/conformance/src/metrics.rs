@@ -1,4 +1,5 @@
-//! Part `metrics`: plays the same story with etcd and with ours, and compares how each metric changes.
+//! Part `metrics`: runs the same scenario with etcd and with ours, and compares how each metric
+//! changes.
 //!
 //! Help text and type of each metric must be etcd's, and each series must change in a chapter in
 //! which it changes in etcd. `conformance/metrics.txt` lists the exceptions, with reasons.

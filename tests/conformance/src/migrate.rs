@@ -21,7 +21,7 @@ use crate::story::{Kind, RELEASE_35, folder_of_34};
 
 type Story = fn(&mut Trial<'_>) -> Result<(), String>;
 
-/// The name, the server of the founders, and the story.
+/// The name, the server of the initial members, and the scenario.
 const STORIES: [(&str, Kind, Story); 21] = [
     ("kubernetes 3.5.18", Kind::Pinned("3.5.18"), kubernetes::there_and_back),
     ("kubernetes 3.5.21", Kind::Pinned("3.5.21"), kubernetes::there_and_back),
@@ -45,7 +45,8 @@ const STORIES: [(&str, Kind, Story); 21] = [
     ("users of 3.7", Kind::Etcd37, shadows::tls_and_users),
     ("promotion", Kind::Ours, shadows::promotion),
 ];
-/// These stories have the oldest releases that are accepted. They run only with `--all` or `--only`.
+/// These scenarios have the oldest releases that are accepted. They run only with `--all` or
+/// `--only`.
 const LONG: [&str; 2] = ["kubernetes 3.5.18", "kubernetes 3.6.0"];
 
 pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
@@ -74,7 +75,8 @@ pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     Ok(())
 }
 
-/// Builds or unpacks the servers for a story with such founders. Returns whether this machine has them.
+/// Builds or unpacks the servers for a scenario with such initial members. Returns whether this
+/// machine has them.
 fn prepare(setup: &Setup<'_>, kind: Kind, outcome: &mut Outcome) -> Result<bool, String> {
     match kind {
         Kind::Pinned(release) => setup.tools.release(release).map(|_| true),
@@ -84,7 +86,7 @@ fn prepare(setup: &Setup<'_>, kind: Kind, outcome: &mut Outcome) -> Result<bool,
             outcome.skipped.extend(unpacked.err().map(|why| format!("migrate: etcd 3.4: {why}")));
             Ok(is_unpacked)
         }
-        // The tools report it if 3.5.1 is missing. A story upgrades it.
+        // The tools report it if 3.5.1 is missing. A scenario upgrades it.
         Kind::Etcd351 => setup.tools.release(RELEASE_35).map(|_| setup.tools.has_35()),
         Kind::Etcd35 => setup.tools.release(RELEASE_35).map(|_| true),
         Kind::Etcd36 => setup.tools.last_release().map(|_| true),

@@ -1,11 +1,12 @@
 //! Part `mixed`: etcd 3.7.5, 3.6, 3.5.1 and ours are members of one cluster.
 //!
-//! A cluster is founded by both kinds, and each kind leads. Members are added, moved and removed
-//! through each. A member that lags far behind gets a snapshot from the other kind, and the leader
-//! of each kind is killed; etcd's is also frozen. Another cluster moves from etcd to ours and back, one member at a time on
-//! its directory, while writers run, and one moves from 3.5.1 to ours. After every step all members
-//! must have the same hash. If the data of a member is changed, a leader of the other kind must
-//! detect it. Users that are made through either kind must have the same permissions with both.
+//! A cluster is bootstrapped by both kinds, and each kind leads. Members are added, moved and
+//! removed through each. A member that lags far behind gets a snapshot from the other kind, and the
+//! leader of each kind is killed; etcd's is also frozen. Another cluster migrates from etcd to ours
+//! and back, one member at a time on its directory, while writers run, and one migrates from 3.5.1
+//! to ours. After every step all members must have the same hash. If the data of a member is
+//! changed, a leader of the other kind must detect it. Users that are made through either kind must
+//! have the same permissions with both.
 
 pub(crate) mod altered;
 mod downgrade;
@@ -28,10 +29,10 @@ use super::Setup;
 use super::story::{Cases, Kind, Writers, ensure};
 use altered::Check;
 
-/// The time limit of each command, and of everything that takes a while.
+/// The timeout of each command, and of everything that takes a while.
 const PATIENCE: Duration = Duration::from_secs(40);
 const WAIT: Wait = Wait::new(PATIENCE);
-/// The logs are small, so that snapshots are sent.
+/// The Raft logs are kept short, so that snapshots are sent.
 const FLAGS: [&str; 2] = ["--snapshot-count", "50"];
 /// A flag that 3.5 does not have.
 const CATCH_UP: [&str; 2] = ["--snapshot-catchup-entries", "20"];
@@ -78,7 +79,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     Ok(())
 }
 
-/// Runs the stories that `--only` allows.
+/// Runs the scenarios that `--only` allows.
 fn tell<N: AsRef<str> + Send>(
     setup: &Setup<'_>,
     mut stories: Vec<(N, Story)>,
@@ -124,13 +125,14 @@ fn tell<N: AsRef<str> + Send>(
         }
         cases
     };
-    // Two stories run at the same time, because most of a story is waiting for elections, disks and processes.
+    // Two scenarios run at the same time, because most of a scenario is waiting for elections,
+    // disks and processes.
     for (case, result) in run_parallel(stories, 2, run_one).into_iter().flatten() {
         outcome.case(&case, result);
     }
 }
 
-/// The cluster of one story, and its cases.
+/// The cluster of one scenario, and its cases.
 struct Trial<'a> {
     setup: &'a Setup<'a>,
     cluster: Cluster,
@@ -215,7 +217,8 @@ impl Trial<'_> {
             if kind.version() == "3.5" { Vec::new() } else { CATCH_UP.map(str::to_owned).into() };
     }
 
-    /// A client program that logs in as the user. etcd's programs and the writer read the same variable.
+    /// A client program that authenticates as the user. etcd's programs and the writer read the
+    /// same variable.
     fn program(&self, name: &str) -> Command {
         let mut command = Command::new(self.setup.tools.bin(name));
         command.envs(self.user.map(|user| ("ETCDCTL_USER", user)));
@@ -239,7 +242,7 @@ impl Trial<'_> {
         serde_json::from_str(&json).map_err(|e| format!("{e}: {json}"))
     }
 
-    /// For each running member, its id and that of its leader.
+    /// For each running member, its ID and that of its leader.
     fn ids(&self) -> Result<Vec<(u64, u64)>, String> {
         let statuses = self.etcdctl_json(&["endpoint", "status"])?;
         let number = |value: &serde_json::Value| value.as_u64().unwrap_or(0);
@@ -410,7 +413,8 @@ impl Trial<'_> {
         self.agree(&title)
     }
 
-    /// Moves a cluster to ours and back, one member at a time, while writers run. It compacts after each step.
+    /// Migrates a cluster to ours and back, one member at a time, while writers run. It compacts
+    /// after each step.
     fn move_and_return(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
         self.found(&kinds)?;
         self.go_and_return(kinds)

@@ -1,5 +1,5 @@
-//! Part `mixed-random`: runs `go/cmd/mixedrandom`, which sends random requests to a cluster of ours and etcd's members,
-//! compares them, and lets etcd take our directories back.
+//! Part `mixed-random`: runs `go/cmd/mixedrandom`, which sends random requests to a cluster of ours
+//! and etcd's members, compares them, and rolls our data directories back to etcd.
 
 use std::path::PathBuf;
 use std::process::Command;

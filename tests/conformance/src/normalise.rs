@@ -1,6 +1,6 @@
 //! Removes from an output what may differ between two runs of the same command: times, sizes, pointers.
 //!
-//! Ids and facts about members, the cluster and raft stay. Both servers run on the same ports in
+//! IDs and facts about members, the cluster and Raft stay. Both servers run on the same ports in
 //! turn, so these are equal.
 
 /// A text, and the class of the characters after it that are replaced.
@@ -55,7 +55,7 @@ impl Class {
     }
 }
 
-/// Replaces what varies in `text`. `known` has values of this run (ids, paths) with the names that
+/// Replaces what varies in `text`. `known` has values of this run (IDs, paths) with the names that
 /// replace them.
 pub(super) fn normalise(text: &str, known: &[(String, String)]) -> String {
     let mut text = text.to_owned();

@@ -2,8 +2,8 @@
 //! ours, through the JSON gateway, to choose the leader. While members are killed, the PostgreSQL
 //! leader must stay the same. When it is killed itself, the other node must take over.
 //!
-//! Members use TLS with clients, and Patroni logs in with a password as a user who may write only
-//! under its own prefix. The part `patroni-plain` has neither.
+//! Members use TLS with clients, and Patroni authenticates with a password as a user who may write
+//! only under its own prefix. The part `patroni-plain` has neither.
 //!
 //! `conformance/patroni` lists the libraries. Patroni's lease lasts at least 20 seconds, so a
 //! failover takes that long. PostgreSQL refuses to run as root. In that case it runs as another
@@ -25,12 +25,12 @@ use harness::{Cluster, Outcome, Wait};
 use self::node::{Node, Place};
 use super::{Setup, zoo};
 
-/// The longest wait for anything.
+/// The timeout for every wait.
 const LIMIT: Duration = Duration::from_secs(150);
 const WAIT: Wait = Wait::new(LIMIT);
 /// The least time for which the leader is watched while a member is down.
 const WATCHED_SECONDS: u64 = 5;
-/// The folder in which Debian's packages install each version.
+/// The directory in which Debian's packages install each version.
 const POSTGRESQL: &str = "/usr/lib/postgresql";
 /// The name of the PostgreSQL cluster, and the key that names its leader.
 const SCOPE: &str = "conformance";
@@ -88,7 +88,7 @@ fn prepare(tools: &Tools, work: &Path) -> Result<Place, String> {
     Place::new(postgresql, modules, work)
 }
 
-/// The folder of the newest PostgreSQL's programs.
+/// The directory of the newest PostgreSQL's programs.
 fn find_postgresql() -> Result<PathBuf, String> {
     let versions = std::fs::read_dir(POSTGRESQL).into_iter().flatten().filter_map(Result::ok);
     let bins = versions.map(|version| version.path().join("bin"));
@@ -96,7 +96,7 @@ fn find_postgresql() -> Result<PathBuf, String> {
     newest.ok_or_else(|| format!("no PostgreSQL under {POSTGRESQL}"))
 }
 
-/// A step of the story. Each continues from the state that the previous one has left.
+/// A step of the scenario. Each continues from the state that the previous one has left.
 type Step<'a> = fn(&mut Story<'a>) -> Result<(), String>;
 
 /// Three members, one of which may be down, and two nodes.
@@ -156,11 +156,11 @@ impl<'a> Story<'a> {
             &["user", "grant-role", "root", "root"],
             &["auth", "enable"],
         ];
-        // While authentication is off, a login is ignored, so all steps can use root's.
+        // While authentication is off, credentials are ignored, so all steps can use root's.
         steps.into_iter().try_for_each(|words| self.etcdctl(words).map(drop))
     }
 
-    /// The first node founds the PostgreSQL cluster, and the second copies it.
+    /// The first node bootstraps the PostgreSQL cluster, and the second copies it.
     fn found(&mut self) -> Result<(), String> {
         self.nodes[0].start(&self.place)?;
         self.nodes[0].becomes("/primary")?;
@@ -197,8 +197,9 @@ impl<'a> Story<'a> {
         let begun = Instant::now();
         self.cluster.take(member)?.kill();
         self.killed.insert(member);
-        // Without renewals, the time left and the time passed would have a constant sum. The election
-        // of a new leader among the members extends the lease once, by the duration of the election.
+        // Without keep-alives, the time left and the time passed would have a constant sum. The
+        // election of a new leader among the members extends the lease once, by the duration of the
+        // election.
         WAIT.until("renewals of the lease", || {
             let passed = begun.elapsed().as_secs();
             let left = self.seconds_left(&key.lease).unwrap_or_default();
@@ -330,7 +331,7 @@ impl<'a> Story<'a> {
 #[derive(Debug, PartialEq)]
 struct LeaderKey {
     create_revision: String,
-    /// The lease's id, as etcdctl writes it.
+    /// The lease's ID, as etcdctl writes it.
     lease: String,
     value: String,
 }

@@ -15,7 +15,7 @@ use harness::{Outcome, wait_for};
 use super::Setup;
 
 const LIMIT: Duration = Duration::from_secs(90);
-/// The number of puts that are sent without waiting for answers.
+/// The number of puts that are sent without waiting for responses.
 const AT_A_TIME: usize = 1000;
 
 /// The program that a member runs.
@@ -196,7 +196,7 @@ impl Member {
         })
     }
 
-    /// Puts keys without waiting for answers in between.
+    /// Puts keys without waiting for responses in between.
     fn fill(&self, numbers: std::ops::Range<usize>) -> Result<(), String> {
         let count = numbers.len();
         let put = |n| request("PUT", &format!("/many-{n}"), &format!("value {n}"), false);
@@ -219,7 +219,7 @@ fn request(method: &str, target: &str, body: &str, is_last: bool) -> String {
 }
 
 /// Waits until a write through the first member reaches all. A proposal that is sent to a leader
-/// that has ended is lost without an error, so the write is repeated with another key.
+/// that has exited is lost without an error, so the write is retried with another key.
 fn settle(members: &[&Member], name: &str) -> Result<(), String> {
     let mut tries = 0..;
     members[0].until(&format!("{name}: all work together"), || {

@@ -65,7 +65,7 @@ fn own_tests(setup: &Setup<'_>, protoc: &Path, outcome: &mut Outcome) -> Result<
 /// The tests in a report of Rust's test harness, and whether they passed.
 fn verdicts(report: &str) -> BTreeMap<&str, bool> {
     let mut found = BTreeMap::new();
-    // The output of a test may come between its name and its verdict.
+    // The output of a test may come between its name and its result.
     let mut test = None;
     for line in report.lines() {
         if let Some((name, _)) = line.strip_prefix("test ").and_then(|rest| rest.split_once(" ..."))
@@ -109,7 +109,7 @@ fn build_tests(tools: &Tools, protoc: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(tests.collect())
 }
 
-/// Builds the package in this folder, and returns the path of its program.
+/// Builds the package in this directory, and returns the path of its program.
 fn build(
     tools: &Tools,
     folder: &str,
@@ -117,7 +117,7 @@ fn build(
     protoc: Option<&Path>,
 ) -> Result<PathBuf, String> {
     let target = harness::root().join("target/conformance/rust");
-    // Several checkouts may share the target folder, and cargo cannot tell their sources apart.
+    // Several checkouts may share the target directory, and cargo cannot tell their sources apart.
     for task in ["clean", "build"] {
         let mut cargo = harness::cargo();
         cargo.current_dir(tools.source.join(folder)).env("CARGO_TARGET_DIR", &target);

@@ -1,5 +1,6 @@
-//! Part `spellings`: sends every request that can enter the log to a member, in valid and invalid spellings of protobuf. The
-//! decoders of etcd 3.5, 3.6 and 3.7 must read from each entry what we apply, and that must be what the client has asked for.
+//! Part `spellings`: sends every request that can enter the Raft log to a member, in valid and
+//! invalid protobuf encodings. The decoders of etcd 3.5, 3.6 and 3.7 must read from each entry what
+//! we apply, and that must be what the client has asked for.
 
 mod readings;
 mod session;
@@ -38,14 +39,15 @@ const NOT_FROM_CLIENTS: [OpRef<'_>; 5] = [
     OpRef::DowngradeVersionTest(&[]),
 ];
 
-/// What a method brings into the log.
+/// What an RPC appends to the Raft log.
 #[derive(Clone, Copy)]
 enum Proposal {
     /// The request itself, as this operation.
     Same(fn(&'static [u8]) -> OpRef<'static>),
     /// Operations that the member builds.
     Built,
-    /// A change of members, with JSON that the member writes. No generated request names a member or a valid URL.
+    /// A membership change, with JSON that the member writes. No generated request names a member
+    /// or a valid URL.
     Members,
 }
 
@@ -95,7 +97,7 @@ struct Trial {
     error: Option<String>,
     /// What each release reads from the request.
     readings: Vec<Value>,
-    /// What entered the log during the call. This includes what the member proposes by itself.
+    /// What entered the Raft log during the call. This includes what the member proposes by itself.
     entries: Vec<Entry>,
 }
 
@@ -213,12 +215,13 @@ impl Trial {
         self.error.as_ref().is_some_and(|text| text.starts_with(UNDECODABLE))
     }
 
-    /// What the reference reads from the request; `None` if it refuses the bytes.
+    /// What the reference reads from the request; `None` if it rejects the bytes.
     fn meaning(&self) -> Option<&Value> {
         self.readings.last().filter(|reading| !reading.is_string())
     }
 
-    /// The reference skips a known field with another wire type, and the older releases refuse it. We may do either.
+    /// The reference skips a known field with another wire type, and the older releases reject it.
+    /// We may do either.
     fn may_have_other_wire_type(&self) -> bool {
         let mut uses = self.spelling.uses.iter();
         uses.any(|(way, _)| matches!(way, Way::OtherWireType | Way::ChangedByte))
@@ -269,7 +272,7 @@ fn only_reads(txn: &Value) -> bool {
 fn compare(rpc: Rpc, mut asked: Value, mut applied: Value) -> Result<(), String> {
     readings::drop_unknown(&mut asked);
     let filled_in: &[&str] = match rpc {
-        // The id.
+        // The ID.
         Rpc::LeaseGrant if asked.get("2").is_none() => &["2"],
         // The password, and the hash or token that replaces it.
         Rpc::AuthUserAdd => &["2", "4"],
@@ -303,8 +306,8 @@ fn check_method(trials: &[&Trial], proposal: Proposal) -> Result<(), String> {
     Ok(())
 }
 
-/// Each valid way must have reached the log, and each invalid one must have been refused. Each must also have been in a
-/// nested transaction, where there are no strings.
+/// Each valid encoding variant must have reached the Raft log, and each invalid one must have been
+/// refused. Each must also have been in a nested transaction, where there are no strings.
 fn check_ways(trials: &[Trial]) -> Result<(), String> {
     const IN_NESTED_TXN: usize = 3;
     let mut deepest = BTreeMap::new();
@@ -339,7 +342,7 @@ fn check_operations(trials: &[Trial]) -> Result<(), String> {
     if missing.is_empty() { Ok(()) } else { Err(format!("missing: {missing:?}")) }
 }
 
-/// Prints the totals, with the requests that the releases judge differently among themselves.
+/// Prints the totals, with the requests that the releases treat differently among themselves.
 fn report(trials: &[Trial]) {
     let count = |is_counted: fn(&Trial) -> bool| trials.iter().filter(|it| is_counted(it)).count();
     println!(

@@ -1,4 +1,5 @@
-//! What the stories of `mixed` and `migrate` share: the kinds of servers, the cases of a story, and writers.
+//! What the scenarios of `mixed` and `migrate` share: the kinds of servers, the cases of a
+//! scenario, and writers.
 
 use std::fs;
 use std::ops::RangeInclusive;
@@ -73,7 +74,7 @@ pub(crate) fn folder_of_34(setup: &Setup<'_>) -> PathBuf {
     setup.tools.work.with_file_name("etcd-server")
 }
 
-/// The cases of one story, which runs beside others.
+/// The cases of one scenario, which runs beside others.
 pub(crate) struct Cases {
     part: &'static str,
     story: String,

@@ -55,7 +55,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
     Ok(())
 }
 
-/// The programs of a case, and its folder.
+/// The programs of a case, and its directory.
 struct Stage<'a> {
     collector: &'a Path,
     etcd: &'a Path,
@@ -136,7 +136,7 @@ fn like_etcd(stage: &Stage<'_>) -> Result {
     if differences.is_empty() { Ok(()) } else { Err(differences.concat()) }
 }
 
-/// A span without its random id, and with the name of its parent.
+/// A span without its random ID, and with the name of its parent.
 fn describe(span: &Value, trace: &[&Value]) -> String {
     let mut span = span.clone();
     if let Some(parent) = trace.iter().find(|parent| parent["id"] == span["parent"]) {
@@ -150,7 +150,7 @@ fn describe(span: &Value, trace: &[&Value]) -> String {
     span.to_string()
 }
 
-/// The same batch must come again after each refusal, and no sooner than the given seconds.
+/// The same batch must come again after each rejection, and no sooner than the given seconds.
 fn retried(stage: &Stage<'_>, refusals: [(&str, u64); 2]) -> Result {
     let (collector, server) = stage.pair(&free_address(), &refusals.map(|(refusal, _)| refusal))?;
     status(&server, &trace(1))?;
@@ -201,7 +201,7 @@ fn restarted(stage: &Stage<'_>) -> Result {
 }
 
 fn unix_socket(stage: &Stage<'_>) -> Result {
-    // A path below the folder of the case could be too long for a socket.
+    // A path below the directory of the case could be too long for a socket.
     let path = std::env::temp_dir().join(format!("collector-{}.sock", std::process::id()));
     let arrives = || {
         let (collector, server) = stage.pair(&format!("unix://{}", path.display()), &[])?;
@@ -216,7 +216,7 @@ fn unix_socket(stage: &Stage<'_>) -> Result {
 /// Keys that are not UTF-8 grow in a span. The batches must pass the receiver's flow control and its limit for messages.
 fn largest(stage: &Stage<'_>) -> Result {
     const CALLS: usize = 600;
-    // The refusal lets the spans accumulate into full batches.
+    // The rejection lets the spans accumulate into full batches.
     let (collector, server) = stage.pair(&free_address(), &["14:2s"])?;
     let key = "////".repeat(400);
     let body = json!({ "key": key, "range_end": key, "serializable": true }).to_string();

@@ -1,8 +1,9 @@
 //! Part `turns`: Go's bbolt and our `bolt` take turns in writing to one file.
 //!
-//! bbolt reads many trees on which it cannot go on writing, so only its own writes show that a file suits it. [`model`] draws
-//! the changes from a seed, and knows the rows that they leave. [`bbolt`] and [`ours`] make the changes. After each commit the
-//! file must be sound and well shaped. At each hand-over both sides must read the model's rows, and bbolt's check must pass.
+//! bbolt reads many trees on which it cannot go on writing, so only its own writes show that a file
+//! suits it. [`model`] draws the changes from a seed, and knows the rows that they leave. [`bbolt`]
+//! and [`ours`] make the changes. After each commit the file must be intact and well formed. At
+//! each hand-over both sides must read the model's rows, and bbolt's check must pass.
 
 mod bbolt;
 mod model;
@@ -37,7 +38,7 @@ struct Reach {
     /// The commits that have left a tree of at least [`DEEP`] levels.
     deep: u64,
     depth_max: u64,
-    /// The commits to a file that was sealed before them.
+    /// The commits to a file that already had page checksums.
     sealed: u64,
 }
 
@@ -96,7 +97,7 @@ struct Table<'a> {
     by_ours: Reach,
     by_bbolt: Reach,
     turns: u64,
-    /// Our turns on a file in which bbolt has left a list of free pages.
+    /// Our turns on a file in which bbolt has left a freelist.
     listed: u64,
 }
 
@@ -110,7 +111,8 @@ impl Table<'_> {
         let _ = fs::remove_file(self.path);
         let mut random = Rng::with_seed(seed);
         let mut model = Model::new(random.fork());
-        // A member seals the file whenever it takes it over, and the offline tools do not.
+        // A member adds page checksums whenever it takes over the file, and the offline tools do
+        // not.
         let sealing_chance = [0.0, 0.5, 1.0][random.usize(..3)];
         let mut is_ours = random.bool();
         while self.commits() < end {

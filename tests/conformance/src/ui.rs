@@ -1,5 +1,5 @@
-//! Part `ui`: tests the page of our `etcdctl ui` in Chromium, once with the real server behind it and once with
-//! ours. Part `ui-million` measures the page with a million keys in each.
+//! Part `ui`: tests the web UI of our `etcdctl ui` in Chromium, once with the real server behind it
+//! and once with ours. Part `ui-million` measures it with a million keys in each.
 //!
 //! The scripts are in `conformance/ui`. Their libraries are installed like those of the part `zoo`.
 
@@ -51,7 +51,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     Ok(())
 }
 
-/// Checks that Chromium is there, installs the libraries, and returns their folder.
+/// Checks that Chromium is there, installs the libraries, and returns their directory.
 ///
 /// # Errors
 /// What is missing on this machine.

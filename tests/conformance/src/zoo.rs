@@ -23,7 +23,7 @@ const INSTALL_LIMIT: Duration = Duration::from_secs(600);
 const INSTALL_ATTEMPTS: usize = 3;
 const CHECK_LIMIT: Duration = Duration::from_secs(300);
 
-/// The folders of one check.
+/// The directories of one check.
 struct Place {
     /// The check's sources.
     source: PathBuf,
@@ -36,13 +36,13 @@ struct Place {
 /// How to install, compile and run the check of a language.
 struct Language {
     name: &'static str,
-    /// The folder of the sources, and of what is installed. Checks may share it.
+    /// The directory of the sources, and of what is installed. Checks may share it.
     folder: &'static str,
     /// Commands that print a version, which must work on this machine.
     needs: &'static [&'static [&'static str]],
     /// The file in `source` that names the libraries.
     list: &'static str,
-    /// Installs the libraries into the cache folder, which is empty.
+    /// Installs the libraries into the cache directory, which is empty.
     install: fn(&Place) -> Result<(), String>,
     /// Compiles the check, in each run.
     compile: fn(&Place) -> Result<(), String>,
@@ -156,7 +156,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     Ok(())
 }
 
-/// Installs the libraries listed in `requirements.txt` in `source` into `cache`, and returns their folder.
+/// Installs the libraries listed in `requirements.txt` in `source` into `cache`, and returns their
+/// directory.
 ///
 /// # Errors
 /// What is missing on this machine.
@@ -167,7 +168,8 @@ pub(super) fn python_modules(source: PathBuf, cache: PathBuf) -> Result<PathBuf,
     Ok(modules)
 }
 
-/// Installs the libraries listed in `package-lock.json` in `source` into `cache`, and returns their folder.
+/// Installs the libraries listed in `package-lock.json` in `source` into `cache`, and returns their
+/// directory.
 ///
 /// # Errors
 /// What is missing on this machine.
@@ -203,7 +205,8 @@ fn prepare(language: &Language, place: &Place) -> Result<(), String> {
     fs::write(&stamp_path, stamp).map_err(|e| format!("{}: {e}", stamp_path.display()))
 }
 
-/// Installs the libraries into an empty folder. Tries again if that fails, since a registry may not answer.
+/// Installs the libraries into an empty directory. Tries again if that fails, since a registry may
+/// not answer.
 fn install(language: &Language, place: &Place) -> Result<(), String> {
     let mut attempts = 1..=INSTALL_ATTEMPTS;
     loop {

@@ -30,7 +30,7 @@ pub(super) enum Absence {
     Paused,
     /// It is killed, and gets a snapshot.
     Snapshot,
-    /// It is killed. The others raise NOSPACE, and an operator makes room on them.
+    /// It is killed. The others raise NOSPACE, and an operator frees space on them.
     Alarm,
 }
 
@@ -96,7 +96,7 @@ pub(super) fn run(ours: &Path, folder: &Path, absence: Absence) -> Result<String
     }))
 }
 
-/// Returns the most anonymous memory of each running member during `work`, in MiB.
+/// Returns the peak anonymous memory of each running member during `work`, in MiB.
 async fn with_memory(
     cluster: &Cluster,
     work: impl Future<Output = Result<(), String>>,

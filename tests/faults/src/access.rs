@@ -1,4 +1,4 @@
-//! How members and clients of a story connect: in plain text, over TLS, or over TLS with users.
+//! How members and clients of a scenario connect: in plain text, over TLS, or over TLS with RBAC.
 
 use std::fmt;
 use std::path::Path;
@@ -63,7 +63,7 @@ impl Access {
         self.has_users
     }
 
-    /// The same member, which uses TLS if the story does.
+    /// The same member, which uses TLS if the scenario does.
     pub(super) fn of(&self, member: Member) -> Member {
         match self.secure {
             Some(_) => Member { peer_scheme: "https", ..member.secured() },
@@ -76,7 +76,8 @@ impl Access {
         let Some((certificates, _)) = &self.secure else { return Vec::new() };
         let mut flags = certificates.server_flags();
         flags.extend(certificates.peer_flags());
-        // Makes hashing cheap, because each connection logs in again, and hashing is not what the stories test.
+        // Makes hashing cheap, because each connection authenticates again, and hashing is not what
+        // the scenarios test.
         flags.push("--bcrypt-cost=4".to_owned());
         flags
     }

@@ -1,5 +1,5 @@
-//! Turns operations into requests of etcd's API, and reads the answers strictly: whatever is not as
-//! it must be is an error.
+//! Turns operations into requests of etcd's API, and reads the responses strictly: whatever is not
+//! as it must be is an error.
 
 use api::etcdserverpb as pb;
 use api::mvccpb;
@@ -14,11 +14,11 @@ use super::history::{Answer, Change, Keys, Operation};
 
 /// How a call ended.
 pub(super) enum Outcome {
-    /// It was answered. The number is the revision in the answer's header.
+    /// It was answered. The number is the revision in the response's header.
     Answered(i64, Answer),
     /// It is not known whether the call took effect.
     Unknown(String),
-    /// The answer is one that no server may give.
+    /// The response is one that no server may give.
     Wrong(String),
 }
 

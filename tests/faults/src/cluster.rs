@@ -1,4 +1,4 @@
-//! The members of a story as processes, and the network between them.
+//! The members of a scenario as processes, and the network between them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,12 +14,12 @@ use tokio::time::timeout;
 
 use super::access::{self, Access};
 
-/// The longest wait for anything that takes a while.
+/// The timeout for slow operations.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
-/// The pause between two checks.
+/// The interval between two checks.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
 pub(super) const WAIT: Wait = Wait::new(PATIENCE).every(PAUSE);
-/// The time limit for one request to a member.
+/// The timeout for one request to a member.
 const CALL_LIMIT: Duration = Duration::from_secs(2);
 
 /// A cluster, and what can be done to it.
@@ -150,7 +150,7 @@ impl FaultyCluster {
         }
     }
 
-    /// Waits until a member's process has ended by itself, and returns its exit code.
+    /// Waits until a member's process has exited by itself, and returns its exit code.
     pub(super) async fn wait_end(&mut self, member: usize) -> Result<i32, String> {
         let mut server = self.processes.take(member)?;
         let waiting = tokio::task::spawn_blocking(move || server.wait(PATIENCE));
@@ -171,7 +171,7 @@ impl FaultyCluster {
 
     fn signal(&self, member: usize, signal: Signal) {
         if let Some(pid) = self.pid(member) {
-            // The process may have just ended.
+            // The process may have just exited.
             let _ = signal_id(pid, signal);
         }
     }
@@ -186,7 +186,7 @@ impl FaultyCluster {
         self.ask(member, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default()).await
     }
 
-    /// Makes the users, if the story has any.
+    /// Makes the users, if the scenario has any.
     pub(super) async fn make_users(&self) -> Result<(), String> {
         if !self.access.has_users() {
             return Ok(());

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use harness::process::KillOnDrop;
 
-/// The size of the small file system: enough for two segments of the log, and little else.
+/// The size of the small file system: enough for two WAL segments, and little else.
 const MEGABYTES: u32 = 160;
 /// The file that takes the remaining space.
 const BALLAST: &str = "ballast";

@@ -1,7 +1,8 @@
-//! A client sends without end and never reads, while disks stall for a minute.
+//! A client floods the members with requests and never reads, while their disks stall for a minute.
 //!
-//! The members must stay within their memory, keep the leases of other clients, name the cause of their refusals, and take writes
-//! again afterwards. The clients of the other stories are left out, because their leases must end and their calls give up early.
+//! The members must stay within their memory, keep the leases of other clients, name the cause of
+//! their rejections, and take writes again afterwards. The clients of the other scenarios are left
+//! out, because their leases must end and their calls give up early.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -28,17 +29,19 @@ const MEMBERS: usize = 3;
 const STALL: Duration = Duration::from_secs(60);
 /// The memory limit of each member, which is the least that `docs/reference/hosts.md` recommends. It is also the bound.
 ///
-/// The flood can fill these shares of it: 1/8 each for arriving requests and unread responses, 1/16 each for waiting reads
-/// and for waiting and unwritten writes, 3/16 for writes that are held back, and 3/32 for raft's log. That is 184 MiB. The other 72 MiB must do for
-/// the program, 65,536 calls, and as many renewals.
+/// The flood can fill these shares of it: 1/8 each for arriving requests and unread responses, 1/16
+/// each for waiting reads and for waiting and unwritten writes, 3/16 for writes that are throttled,
+/// and 3/32 for Raft's log. That is 184 MiB. The other 72 MiB must do for the binary, 65,536 calls,
+/// and as many keep-alives.
 pub(super) const MEMORY_MIB: u64 = 256;
-/// The time to live of the leases that must last.
+/// The TTL of the leases that must last.
 const TTL: Duration = Duration::from_secs(10);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause between two writes of a modest client, and between two looks at the memory.
+/// The interval between two writes of a modest client, and between two looks at the memory.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The pause between two rounds of the flood. A round has 1 MiB, so a connection carries up to 40 MiB a second.
+/// The interval between two rounds of the flood. A round has 1 MiB, so a connection carries up to
+/// 40 MiB a second.
 const ROUND_PAUSE: Duration = Duration::from_millis(25);
 /// After a round has waited so long for a member that does not read, the flood goes on with a new connection.
 const BLOCKED_MAX: Duration = Duration::from_secs(15);
@@ -61,7 +64,7 @@ pub(super) enum Disks {
     Leader,
 }
 
-/// Runs the test, and returns the most anonymous memory of each member in MiB.
+/// Runs the test, and returns the peak anonymous memory of each member in MiB.
 pub(super) fn run(
     ours: &Path,
     flags: &[String],
@@ -90,7 +93,7 @@ pub(super) fn run(
     if breaches.is_empty() { Ok(peaks) } else { Err(breaches.join("\n  ")) }
 }
 
-/// Runs the clients and the stall, and returns the breaches.
+/// Runs the clients and the stall, and returns the violations.
 async fn play(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, String> {
     let mut holders = JoinSet::new();
     for (member, id) in (0..MEMBERS).zip(1..) {
@@ -105,7 +108,8 @@ async fn play(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, String> {
 
     let leader = cluster.leader()?;
     let [first, second] = [1, 2].map(|step| (leader + step) % MEMBERS);
-    // If the followers stalled last, the leader could hand over to one of them, and no election ends without syncs.
+    // If the followers stalled last, the leader could transfer leadership to one of them, and no
+    // election completes without fsyncs.
     let (stalled, flooded) = match disks {
         Disks::All => (vec![first, second, leader], vec![first, leader]),
         Disks::Leader => (vec![leader], vec![leader]),
@@ -189,7 +193,8 @@ fn anonymous_kib(pid: u32) -> Option<u64> {
     size.trim().trim_end_matches(" kB").parse().ok()
 }
 
-/// Renews a lease until it is lost, and returns why. Like clientv3, it gives up after a time to live without an answer.
+/// Renews a lease until it is lost, and returns why. Like clientv3, it gives up after a TTL without
+/// a response.
 async fn keep_lease(channel: Channel, id: i64) -> String {
     let request = pb::LeaseKeepAliveRequest { id };
     let mut deadline = Instant::now() + TTL;
@@ -275,7 +280,8 @@ async fn flood_connection(address: &str, calls: &[RawCall]) -> io::Result<()> {
     }
 }
 
-/// The calls that the flood repeats: small and large ones that write, the same that read, and renewals.
+/// The calls that the flood repeats: small and large ones that write, the same that read, and
+/// keep-alives.
 fn round() -> Vec<RawCall> {
     let get = pb::RangeRequest { key: READ_KEY.into(), ..Default::default() };
     let mut calls = Vec::new();

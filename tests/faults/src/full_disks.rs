@@ -135,14 +135,14 @@ fn call(cluster: &Cluster, member: usize, path: &str, request: &Value) -> Result
     }
 }
 
-/// `etcdutl`, and the folder on its small disk.
+/// `etcdutl`, and the directory on its small disk.
 struct Backup<'a> {
     program: &'a Path,
     folder: &'a Path,
 }
 
 impl Backup<'_> {
-    /// Starts the backup process, and waits for its first base.
+    /// Starts the backup process, and waits for its first base snapshot.
     fn follow(&self, cluster: &Cluster) -> Result<KillOnDrop, String> {
         let log = fs::File::create(self.folder.with_extension("log")).map_err(|e| e.to_string())?;
         let follower = KillOnDrop::spawn(

@@ -1,4 +1,5 @@
-//! Measures for how long no writes are possible after the leader was killed, with etcd and with ours, in turn.
+//! Measures write unavailability after the leader is killed, alternating between etcd and our
+//! server.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -14,7 +15,7 @@ use super::cluster::{FaultyCluster, WAIT};
 
 /// The interval at which puts begin through each survivor, whether or not earlier ones have ended.
 const PACE: Duration = Duration::from_millis(10);
-/// The time limit for a put.
+/// The timeout for a put.
 const PUT_LIMIT: Duration = Duration::from_secs(10);
 /// How long the survivors must serve before the leader is killed, and again afterwards.
 const STEADY: Duration = Duration::from_millis(500);

@@ -1,4 +1,5 @@
-//! The stories of `--self-heal`: a member loses data under load, and returns without a manual step.
+//! The scenarios of `--self-heal`: a member loses data under load, and returns without a manual
+//! step.
 
 use std::fs;
 use std::io;
@@ -32,8 +33,8 @@ pub(super) enum Loss {
 }
 
 impl Story {
-    /// Makes a member lose data, and waits until it is mended, or has its vote back under a new id. `has_donors` is
-    /// false if the others run etcd, which gives no rows.
+    /// Makes a member lose data, and waits until it is repaired, or has its vote back under a new
+    /// ID. `has_donors` is false if the others run etcd, which gives no rows.
     pub(super) async fn lose(
         &mut self,
         member: usize,
@@ -79,7 +80,7 @@ impl Story {
         if !is_repaired {
             return self.wait_for_voter(member, old).await.map(drop);
         }
-        // The file is read, since a request would be another way to meet the damage.
+        // The file is read, since a request would be another way to meet the corruption.
         let path = self.cluster.folder(member).join("member/snap/db");
         let size = rustix::param::page_size();
         WAIT.until_async("a mended page", async || {
@@ -93,7 +94,7 @@ impl Story {
     }
 
     async fn overwrite_page(&mut self, member: usize) -> Result<(), String> {
-        // This call returns when the file has all rows up to the revision in its answer.
+        // This call returns when the file has all rows up to the revision in its response.
         WAIT.until_async("a file with a full page", async || {
             let path = "/etcdserverpb.Maintenance/Hash";
             let request = pb::HashRequest {};
@@ -121,7 +122,8 @@ impl Story {
         }
     }
 
-    /// Waits until a member votes under another id than `not`, in a cluster of the original size. Returns its id.
+    /// Waits until a member votes under another ID than `not`, in a cluster of the original size.
+    /// Returns its ID.
     async fn wait_for_voter(&self, member: usize, not: u64) -> Result<u64, String> {
         WAIT.until_async(&format!("m{member} as a voter"), async || {
             let path = "/etcdserverpb.Cluster/MemberList";

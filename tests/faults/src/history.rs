@@ -1,7 +1,8 @@
-//! The history of a story: the changes in the store, each call with its answer, and what each watcher received.
+//! The history of a scenario: the changes in the store, each call with its response, and what each
+//! watcher received.
 //!
-//! If a story fails, its history is written as text, with one record per line. The judge's tests
-//! read such files:
+//! If a scenario fails, its history is written as text, with one record per line. The checker's
+//! tests read such files:
 //!
 //! ```text
 //! change REVISION KEY VALUE|- CREATED VERSION
@@ -89,14 +90,14 @@ pub(crate) enum Answer {
     Found(Vec<Change>),
 }
 
-/// A call. Times are in nanoseconds since the story began.
+/// A call. Times are in nanoseconds since the scenario began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) begin: u64,
     /// The end; `u64::MAX` if it is not known whether the call took effect.
     pub(crate) end: u64,
     pub(crate) operation: Operation,
-    /// The answer, with the revision in its header.
+    /// The response, with the revision in its header.
     pub(crate) answer: Option<(i64, Answer)>,
 }
 
@@ -122,7 +123,8 @@ pub(crate) struct CallHistory {
     pub(crate) calls: Vec<Call>,
     pub(crate) watchers: Vec<Watched>,
     pub(crate) lease_calls: Vec<LeaseCall>,
-    /// Whether all members could reach each other all the time. Then a lease must last as long as renewals are sent.
+    /// Whether all members could reach each other all the time. Then a lease must last as long as
+    /// keep-alives are sent.
     pub(crate) is_steady: bool,
 }
 

@@ -18,11 +18,12 @@ use tokio::time::{sleep, timeout};
 use super::history::leases::{LEASE_KEYS, LOCK_KEYS, LeaseCall, LeaseOperation};
 use super::load::Record;
 
-/// The time to live of all leases.
+/// The TTL of all leases.
 pub(super) const TTL: Duration = Duration::from_secs(3);
-/// The time between two renewals of a lease. A renewal does not wait for the answer to the one before.
+/// The time between two keep-alives of a lease. A keep-alive does not wait for the response to the
+/// one before.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a client waits for an answer, also for a lock.
+/// How long a client waits for a response, also for a lock.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 /// The pause before a client tries again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -100,7 +101,8 @@ impl Client {
         }
     }
 
-    /// Takes a lock again and again. Each attempt has a new lease, because the server deletes the key of a failed one later.
+    /// Takes a lock repeatedly. Each attempt has a new lease, because the server deletes the key of
+    /// a failed one later.
     async fn contend(self: Arc<Self>, name: &str, mut rng: Rng) {
         loop {
             let Some(lease) = self.grant().await else { continue };
@@ -155,7 +157,7 @@ impl Client {
         self.call(&self.connect().await?, "/etcdserverpb.KV/Put", &request).await
     }
 
-    /// Returns the new time to live, which is 0 if the lease is gone.
+    /// Returns the new TTL, which is 0 if the lease is gone.
     async fn renew(self: Arc<Self>, id: i64) -> Option<i64> {
         let request = pb::LeaseKeepAliveRequest { id };
         let ttl_of = |answer: &pb::LeaseKeepAliveResponse| answer.ttl;
@@ -223,7 +225,8 @@ impl Client {
     ) -> Option<A> {
         let answer = timeout(CALL_LIMIT, channel.unary(path, request)).await.ok()?;
         if answer.is_err() {
-            // The connection may be broken, or its token invalid. Calls that are under way keep it open.
+            // The connection may be broken, or its token invalid. Calls that are in flight keep it
+            // open.
             self.channel.lock().await.take_if(|current| Arc::ptr_eq(current, channel));
             sleep(RETRY_PAUSE).await;
         }

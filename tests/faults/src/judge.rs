@@ -1,9 +1,9 @@
-//! Checks whether a history is consistent with etcd's guarantees, and describes each breach.
+//! Checks whether a history is consistent with etcd's guarantees, and describes each violation.
 //!
-//! The changes in the store at the end are the order of all writes. Every answer must fit this
+//! The changes in the store at the end are the order of all writes. Every response must fit this
 //! order at the revision in its header, and revisions must grow with time. In addition, the calls
-//! on each key must be linearizable, which is checked without the help of revisions. Leases and locks have checks
-//! of their own.
+//! on each key must be linearizable, which is checked without the help of revisions. Leases and
+//! locks have checks of their own.
 
 mod leases;
 
@@ -14,21 +14,21 @@ use sim::check::linear::{self, Did};
 use super::history::leases::{LeaseOperation, OTHER_KEYS};
 use super::history::{Answer, Call, CallHistory, Change, Operation, Watched};
 
-/// The result of judging a history.
+/// The result of checking a history.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) breaches: Vec<String>,
-    /// The number of calls with an answer, and without one.
+    /// The number of calls with a response, and without one.
     pub(crate) answered: usize,
     pub(crate) unknown: usize,
     /// The number of events that watchers have received.
     pub(crate) events: usize,
-    /// The number of renewals that were answered, and of locks that were granted.
+    /// The number of keep-alives that were answered, and of locks that were granted.
     pub(crate) renewals: usize,
     pub(crate) locks: usize,
 }
 
-/// Judges a whole history, which begins with an empty store at revision 1.
+/// Checks a whole history, which begins with an empty store at revision 1.
 pub(crate) fn judge(history: &CallHistory) -> Verdict {
     let is_known = |call: &&Call| call.answer.is_some();
     let mut judge = Judge { history, rows: BTreeMap::new(), breaches: Vec::new() };
@@ -162,7 +162,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Checks that every answer fits the changes up to the revision in its header.
+    /// Checks that every response fits the changes up to the revision in its header.
     fn check_answers(&mut self) {
         for call in &self.history.calls {
             let Some((revision, answer)) = &call.answer else { continue };
@@ -243,7 +243,7 @@ impl<'a> Judge<'a> {
         Err(format!("at {revision} there is {expected:?}"))
     }
 
-    /// Checks that revisions grow with time. A call that begins after an answer must not have a
+    /// Checks that revisions grow with time. A call that begins after a response must not have a
     /// lower revision, and if it writes, it must have a higher one.
     fn check_time(&mut self) {
         let calls = &self.history.calls;
@@ -368,7 +368,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Whether a deletion of the key is not explained by any answer.
+    /// Whether a deletion of the key is not explained by any response.
     fn is_deleted_by_unknown(&self, key: &str) -> bool {
         let Some(rows) = self.rows.get(key) else { return false };
         let deletions = rows.iter().filter(|row| row.value.is_none()).count();

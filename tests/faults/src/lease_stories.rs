@@ -1,4 +1,4 @@
-//! The stories about leases: a leader that is slow for longer than a time to live, and leaders of etcd.
+//! The scenarios about leases: a leader that is slow for longer than a TTL, and leaders of etcd.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::story::Story;
 
 /// The flag that allows the transactions of [`Story::long_apply`].
 pub(super) const MANY_OPERATIONS: &str = "--max-txn-ops=40000";
-/// The most comparisons in a transaction. More would exceed the size of a request.
+/// The maximum number of comparisons in a transaction. More would exceed the size of a request.
 const COMPARISONS_MAX: usize = 40_000;
 /// The keys that each comparison reads.
 const COMPARED_KEYS: usize = 4096;
@@ -25,7 +25,7 @@ const LONG_APPLY: Duration = TTL.saturating_add(Duration::from_secs(2));
 const AFTER_QUORUM_CHECK: Duration = Duration::from_millis(1100);
 
 impl Story {
-    /// Sends ever longer transactions to the leader, until one takes longer to apply than a time to live.
+    /// Sends ever longer transactions to the leader, until one takes longer to apply than a TTL.
     pub(super) async fn long_apply(&mut self) -> Result<(), String> {
         let address = self.cluster.address(self.leader().await?);
         let channel = Channel::connect_to(&address).await.map_err(|e| e.to_string())?;

@@ -19,7 +19,7 @@ const CLIENTS: usize = 3;
 /// of each key stays short.
 const KEYS: u64 = 8;
 const CALLS_PER_GENERATION: u64 = 1500;
-/// How long a client waits for an answer.
+/// How long a client waits for a response.
 const CALL_LIMIT: Duration = Duration::from_millis(1500);
 /// The pause before a client connects again to a member that could not be reached.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(30);
@@ -34,7 +34,7 @@ pub(super) struct Record {
     wrong: Mutex<Vec<String>>,
     /// The number of writes that each member has acknowledged.
     written: Vec<AtomicU64>,
-    /// The highest revision in any answer.
+    /// The highest revision in any response.
     revision: AtomicI64,
     begun: AtomicU64,
     next_value: AtomicU64,
@@ -90,7 +90,8 @@ impl Load {
         Self { record, clients }
     }
 
-    /// Lets each client end its call. Returns all recorded calls, and the answers that no server may give.
+    /// Lets each client end its call. Returns all recorded calls, and the responses that no server
+    /// may give.
     pub(super) async fn stop(mut self) -> (Vec<Call>, Vec<String>) {
         self.record.is_over.store(true, Ordering::Relaxed);
         while self.clients.join_next().await.is_some() {}

@@ -1,9 +1,10 @@
-//! `cargo xtask faults`: tests clusters of real processes against kills, pauses, cut, slow and
-//! lossy links, and failing disks.
+//! `cargo xtask faults`: fault injection on clusters of real processes, with kills, pauses,
+//! partitions, slow and lossy links, and failing disks.
 //!
-//! Members talk to each other through proxies (`harness::network`). During the faults, clients of every member write
-//! and read, hold leases and locks, and watch. Every call is recorded with its begin, its end and its answer, if there was
-//! one. At the end all members must serve and agree, and the recorded history must be consistent (`judge.rs`).
+//! Members talk to each other through proxies (`harness::network`). During the faults, clients of
+//! every member write and read, hold leases and locks, and watch. Every call is recorded with its
+//! start, its end and its response, if there was one. At the end all members must serve and agree,
+//! and the recorded history must be consistent (`judge.rs`).
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -43,18 +44,19 @@ use story::{FLAGS, Report, Story};
 const USAGE: &str =
     "usage: cargo xtask faults [--ours PATH] [--story NAME]... [--access plain|tls|users] [--chart] [--times N] [--seconds N] [--seed N] [--keep]
        cargo xtask faults --judge FILE";
-/// Five further tests: the checker must judge recorded histories correctly, the time without a
-/// leader is measured, a client floods members whose disks stall, all disks are full, and a member returns after a long absence.
+/// Five further tests: the checker must classify recorded histories correctly, the time without a
+/// leader is measured, a client floods members whose disks stall, all disks are full, and a member
+/// returns after a long absence.
 const RECORDED: &str = "recorded";
 const ABSENCE: &str = "absence";
 const GAP: &str = "gap";
 const FLOOD: &str = "flood";
 const FULL_DISKS: &str = "all-disks-full";
-/// The number of stories that run at the same time, because most of each is waiting.
+/// The number of scenarios that run at the same time, because most of each is waiting.
 const AT_A_TIME: usize = 2;
-/// The time after which a story has failed.
+/// The time after which a scenario has failed.
 const STORY_LIMIT: Duration = Duration::from_secs(240);
-/// With fewer answers, events, renewals or locks, a story proves nothing.
+/// With fewer responses, events, keep-alives or locks, a scenario proves nothing.
 const ANSWERS_MIN: usize = 300;
 const EVENTS_MIN: usize = 800;
 const RENEWALS_MIN: usize = 10;
@@ -64,7 +66,7 @@ const LOCKS_MIN: usize = 1;
 struct Options {
     ours: Option<PathBuf>,
     kinds: Vec<Kind>,
-    /// How clients and members connect, if it is not as the story says.
+    /// How clients and members connect, if it is not as the scenario says.
     manner: Option<Manner>,
     recorded: bool,
     gap: bool,
@@ -79,7 +81,7 @@ struct Options {
     times: usize,
     seed: u64,
     keep: bool,
-    /// The file of a history to judge, instead of running stories.
+    /// The file of a history to check, instead of running scenarios.
     judge: Option<PathBuf>,
 }
 
@@ -93,7 +95,7 @@ fn main() -> ExitCode {
     harness::main(USAGE, parse, run)
 }
 
-/// Runs the stories, and prints their results.
+/// Runs the scenarios, and prints their results.
 ///
 /// # Errors
 /// If the server cannot be built.
@@ -303,7 +305,7 @@ fn find(name: &str) -> Result<Kind, String> {
     })
 }
 
-/// The stories that can run on this machine, and the reasons why others can't.
+/// The scenarios that can run on this machine, and the reasons why others can't.
 fn possible(kinds: &[Kind]) -> (Vec<Kind>, Vec<String>) {
     let missing =
         if kinds.iter().any(|kind| kind.needs_disk) { injection::missing() } else { None };

@@ -1,5 +1,5 @@
-//! Tests the checker of histories with 102 recorded histories of etcd, whose verdicts are known.
-//! They are part of the checker Porcupine, and its tests contain the verdicts.
+//! Tests the checker of histories with 102 recorded histories of etcd, whose results are known.
+//! They are part of the checker Porcupine, and its tests contain the results.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use sim::check::linear::{self, Call, Did, Value};
 
 const MODULE: &str = "github.com/anishathalye/porcupine@v1.1.0";
 
-/// The name of a history, and whether the checker judges it correctly.
+/// The name of a history, and whether the checker classifies it correctly.
 pub(super) type Judged = (String, Result<(), String>);
 
-/// Downloads the histories, and judges each.
+/// Downloads the histories, and checks each.
 ///
 /// # Errors
 /// If the histories are not available on this machine.
@@ -39,7 +39,7 @@ fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))
 }
 
-/// Downloads the Go module with the histories, and returns its folder.
+/// Downloads the Go module with the histories, and returns its directory.
 fn download() -> Result<PathBuf, String> {
     let mut go = Command::new("go");
     go.args(["mod", "download", "-json", MODULE]);

@@ -1,4 +1,4 @@
-//! The stories: which faults strike which members, and when they end.
+//! The scenarios: which faults strike which members, and when they end.
 
 use std::time::Duration;
 
@@ -17,22 +17,22 @@ use super::story::{FAR, Story};
 
 /// How long a fault lasts if nothing else ends it. This is longer than an election takes.
 const WHILE: Duration = Duration::from_millis(2500);
-/// The number of strikes in a storm.
+/// The number of faults in a storm.
 const STRIKES_COUNT: u64 = 16;
-/// How long each sync of a stalled disk takes, in microseconds.
+/// How long each fsync of a stalled disk takes, in microseconds.
 const STALL_US: u64 = 8_000_000;
 /// The size of values if a disk is to be filled, in bytes.
 const HEAVY: usize = 8 << 10;
 /// How long a line may take to appear in a log.
 const LOG_WAIT: Wait = Wait::new(Duration::from_secs(40));
 
-/// A kind of story.
+/// A kind of scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Kind {
     pub(super) name: &'static str,
     /// The number of members.
     pub(super) members: usize,
-    /// Whether the story makes disks fail.
+    /// Whether the scenario makes disks fail.
     pub(super) needs_disk: bool,
     /// The number of additional bytes in each value.
     pub(super) padding: usize,
@@ -266,7 +266,7 @@ impl Story {
         self.serve(&[member]).await
     }
 
-    /// Cuts off two groups of members from each other.
+    /// Partitions two groups of members from each other.
     fn separate(&self, some: &[usize], others: &[usize]) -> Result<(), String> {
         self.network()?.cut(some, others);
         self.network()?.cut(others, some);
@@ -396,7 +396,7 @@ impl Story {
         Ok(())
     }
 
-    /// Waits until a member's process has ended by itself, checks that its log names the reason,
+    /// Waits until a member's process has exited by itself, checks that its log names the reason,
     /// and that the others serve.
     async fn come_back(&mut self, member: usize, why: &str) -> Result<(), String> {
         let code = self.cluster.wait_end(member).await?;
@@ -417,7 +417,7 @@ impl Story {
         self.fail_calls(member, "fsync,fdatasync", "EIO", "input/output error").await
     }
 
-    /// Makes system calls of a member fail. Then the member must end, name the reason, and come back.
+    /// Makes system calls of a member fail. Then the member must exit, log the reason, and recover.
     async fn fail_calls(
         &mut self,
         member: usize,
@@ -474,7 +474,8 @@ impl Story {
         Ok(())
     }
 
-    /// Makes a member's writes to its files fail for lack of space. Then the member must end and come back.
+    /// Makes a member's writes to its files fail for lack of space. Then the member must exit and
+    /// recover.
     async fn no_room(&mut self, member: usize) -> Result<(), String> {
         self.say(&format!("m{member} finds no room"));
         self.fail_calls(member, "pwrite64,pwritev", "ENOSPC", "no space left on device").await
@@ -514,8 +515,8 @@ impl Story {
         Ok(())
     }
 
-    /// Injects random faults. Meanwhile all answers must be right. Afterwards everything is undone,
-    /// and all members must serve.
+    /// Injects random faults. Meanwhile all responses must be right. Afterwards everything is
+    /// undone, and all members must serve.
     async fn storm(&mut self) -> Result<(), String> {
         let members = self.cluster.members();
         let mut rng = self.rng.fork();

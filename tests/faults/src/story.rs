@@ -1,4 +1,4 @@
-//! A story: a cluster under load with one kind of fault, and the checks afterwards.
+//! A scenario: a cluster under load with one kind of fault, and the checks afterwards.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,8 +20,8 @@ use super::load::Load;
 use super::stories::Kind;
 use super::watchers::{self, Habit, Watcher};
 
-/// The flags of all members. The logs are small, so that members that lag get a snapshot. There are many progress
-/// notifications.
+/// The flags of all members. The Raft logs are small, so that members that lag get a snapshot.
+/// There are many progress notifications.
 pub(super) const FLAGS: [&str; 6] = [
     "--snapshot-count",
     "100",
@@ -37,7 +37,7 @@ const SERVES: u64 = 30;
 /// How long a moving watcher stays with a member.
 const WATCHER_PACE: Duration = Duration::from_millis(700);
 
-/// A story that is running.
+/// A scenario that is running.
 #[derive(Debug)]
 pub(super) struct Story {
     pub(super) cluster: FaultyCluster,
@@ -46,7 +46,7 @@ pub(super) struct Story {
     pub(super) folder: PathBuf,
     /// The small file system of a member, if it has one.
     pub(super) disk: Option<SmallDisk>,
-    /// The generator for random choices of the story.
+    /// The generator for random choices of the scenario.
     pub(super) rng: Rng,
     holders: Holders,
     name: &'static str,
@@ -54,7 +54,7 @@ pub(super) struct Story {
     begun: Instant,
 }
 
-/// The result of a story.
+/// The result of a scenario.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     pub(super) verdict: Verdict,
@@ -137,8 +137,8 @@ impl Story {
         WAIT.until_async(&format!("revision {wanted}"), is_there).await
     }
 
-    /// Ends the story after all faults: all members must serve and agree, all leases must end, all watchers
-    /// must be up to date, and the recorded history is judged.
+    /// Ends the scenario after all faults: all members must serve and agree, all leases must end,
+    /// all watchers must be up to date, and the recorded history is checked.
     pub(super) async fn end(mut self, keep: bool) -> Result<Report, String> {
         self.serve(&self.cluster.members()).await?;
         let lease_calls = self.holders.stop().await;
@@ -203,7 +203,8 @@ fn changes(teller: Option<&Watched>, revision: i64) -> Vec<Change> {
     changes.filter(|change| change.revision <= revision).collect()
 }
 
-/// Waits until no member has a lease, for as long as [`PATIENCE`]. The judge finds those that remain.
+/// Waits until no member has a lease, for as long as [`PATIENCE`]. The checker finds those that
+/// remain.
 async fn wait_for_expiry(cluster: &FaultyCluster) {
     let deadline = Instant::now() + PATIENCE;
     let request = pb::LeaseLeasesRequest::default();

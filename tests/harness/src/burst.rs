@@ -54,7 +54,7 @@ impl<S: Read + Write> Client<S> {
         Ok(())
     }
 
-    /// Writes the queued requests, and what HTTP/2 has to tell the server.
+    /// Writes the queued requests and pending HTTP/2 control frames.
     pub fn flush(&mut self) -> io::Result<()> {
         let output = self.connection.output();
         self.socket.write_all(&output.copy_to_bytes(output.remaining()))

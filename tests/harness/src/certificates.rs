@@ -1,5 +1,5 @@
-//! Makes certificates for clients and servers: an authority, what it signs, and certificates that
-//! must be refused.
+//! Generates client and server certificates: a CA, certificates signed by it, and certificates that
+//! must be rejected.
 
 use std::error::Error;
 use std::io;
@@ -20,7 +20,8 @@ use tokio_rustls::TlsConnector;
 /// The serial number of the certificate in the revocation list.
 const REVOKED: u64 = 666;
 
-/// A folder of PEM files: `NAME.crt` and `NAME.key` for each of these certificates, and `revoked.crl`.
+/// A directory of PEM files: `NAME.crt` and `NAME.key` for each of these certificates, and
+/// `revoked.crl`.
 ///
 /// | name | what it is |
 /// |---|---|
@@ -84,7 +85,7 @@ const SIGNED: [Text<'_>; 13] = [
 ];
 
 impl Certificates {
-    /// Makes all certificates in a folder.
+    /// Makes all certificates in a directory.
     pub fn make(folder: &Path) -> Result<Self, String> {
         let created = PemFolder::create(folder).map_err(|e| format!("{}: {e}", folder.display()));
         let made = Self { folder: created? };
@@ -127,7 +128,7 @@ impl Certificates {
         self.folder.key(name)
     }
 
-    /// Server flags that require a certificate from each client.
+    /// Server flags for mTLS, which require a certificate from each client.
     pub fn server_flags(&self) -> Vec<String> {
         self.folder.flags("")
     }
@@ -138,7 +139,7 @@ impl Certificates {
         self.folder.open_flags("")
     }
 
-    /// Server flags for TLS between members.
+    /// Server flags for peer TLS.
     pub fn peer_flags(&self) -> Vec<String> {
         self.folder.flags("peer-")
     }

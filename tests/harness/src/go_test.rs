@@ -1,6 +1,6 @@
-//! Reads the results that Go's test programs print.
+//! Parses the output of Go test binaries.
 
-/// How a test has ended.
+/// The result of a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Pass,
@@ -8,7 +8,8 @@ pub enum Verdict {
     Fail,
 }
 
-/// Splits a line such as `--- PASS: TestName (4.84s)` into the verdict, the test's name and its duration.
+/// Splits a line such as `--- PASS: TestName (4.84s)` into the result, the test's name and its
+/// duration.
 #[must_use]
 pub fn parse_result(line: &str) -> Option<(Verdict, &str, &str)> {
     let (verdict, rest) = line.strip_prefix("--- ")?.split_once(": ")?;

@@ -1,6 +1,6 @@
-//! Connects the gRPC client of `testkit` to a server, with TLS and a login if it needs them.
+//! Connects the gRPC client of `testkit` to a server, with TLS and authentication if it needs them.
 //!
-//! The client never repeats a call, and reports an outcome only if it is certain.
+//! The client never retries an RPC, and reports an outcome only if it is certain.
 
 use std::marker::PhantomData;
 
@@ -18,7 +18,8 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 
-/// The window of a stream and of a connection. It suffices, because all users of this client read quickly.
+/// The flow-control window of a stream and of a connection. It suffices, because all users of this
+/// client read quickly.
 const WINDOW_BYTES: u32 = 4 << 20;
 
 /// The address of a server, and how to connect to it.
@@ -59,7 +60,7 @@ impl Drop for Channel {
 }
 
 impl Channel {
-    /// Connects in plain text, without a login.
+    /// Connects in plain text, without authentication.
     pub async fn connect(address: &str) -> Result<Self, Failure> {
         Self::connect_to(&address.to_owned().into()).await
     }
@@ -94,7 +95,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Makes a call with one request and one answer.
+    /// Makes a unary RPC.
     pub async fn unary<Q: Message, A: Message + Default>(
         &self,
         path: &str,
@@ -105,7 +106,7 @@ impl Channel {
         stream.call.answer().await
     }
 
-    /// Opens a call with any number of messages in both directions.
+    /// Opens a bidirectional streaming RPC.
     pub async fn stream<Q: Message, A: Message + Default>(
         &self,
         path: &str,
@@ -128,7 +129,8 @@ impl<Q: Message, A: Message + Default> Stream<Q, A> {
         self.call.send(message, is_last)
     }
 
-    /// The next message. The end of the call is an error, whose text is empty if the call has succeeded.
+    /// The next message. The end of the stream is an error, whose message is empty if the RPC has
+    /// succeeded.
     pub async fn next(&mut self) -> Result<A, Failure> {
         self.call.next().await
     }

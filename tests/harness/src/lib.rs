@@ -1,4 +1,5 @@
-//! What the programs in `tests` and `bench` share: they start servers and official tools as processes, and report cases.
+//! The shared harness of the binaries in `tests` and `bench`. It runs servers and etcd's tools as
+//! processes, and reports test results.
 //!
 //! A program calls [`main`] with functions that parse its arguments and run it. [`tools::prepare`] builds or installs etcd's
 //! programs, and [`our_binary`] builds the server under test. [`server::Server`] runs one of them as a member, and [`Cluster`] several.

@@ -2,7 +2,8 @@
 //! which member has connected from the owner of the socket, so that each direction between two
 //! members can have its own faults.
 //!
-//! A cut behaves like that of a cable: data on its way is held back, and arrives when the cut has healed.
+//! A partition behaves like an unplugged cable: in-flight data is buffered, and arrives when the
+//! partition heals.
 //!
 //! In a [`UniformNetwork`] all links are alike. Its proxies need not find out which member has connected, so they are cheap enough
 //! for thousands of connections and for benchmarks.
@@ -27,12 +28,14 @@ use tokio::time::Instant;
 use crate::server::free_port;
 use crate::{Cluster, Node};
 
-/// The most chunks on their way in one direction of a connection, like the buffers of a kernel.
+/// The maximum number of chunks in flight in one direction of a connection, like the buffers of a
+/// kernel.
 const CHUNKS_MAX: usize = 64;
-/// The same in a [`UniformNetwork`], where a long link must hold all that is sent during its delay.
+/// The same in a [`UniformNetwork`], where a high-latency link must buffer its bandwidth-delay
+/// product.
 const UNIFORM_CHUNKS_MAX: usize = 4096;
 const CHUNK_BYTES: usize = 16 << 10;
-/// The most connections that wait to be accepted. The kernel would delay further ones by a second.
+/// The listen backlog. The kernel would delay further connections by a second.
 const BACKLOG: u32 = 4096;
 
 /// The faults of the link from one member to another.
@@ -40,8 +43,8 @@ const BACKLOG: u32 = 4096;
 pub struct Link {
     /// Whether nothing passes.
     pub is_cut: bool,
-    /// The least and the most delay of each chunk. A new connection first waits for the least delays of both directions, as for
-    /// the handshake of TCP.
+    /// The minimum and maximum delay of each chunk. A new connection first waits for the minimum
+    /// RTT, to model the TCP handshake.
     pub delay_ms: (u64, u64),
     /// Of 1,000 chunks, how many are lost and sent again: they and all chunks after them are
     /// delayed by 200 ms to 1 s.
@@ -126,14 +129,15 @@ impl Network {
         Ok(())
     }
 
-    /// Closes the port of a member whose process has ended, so that connections are refused as without a proxy.
+    /// Closes the port of a member whose process has exited, so that connections are refused as
+    /// without a proxy.
     pub fn close(&mut self, member: usize) {
         if let Some(proxy) = self.proxies[member].take() {
             proxy.abort();
         }
     }
 
-    /// Notes the process of a member, so that its connections can be recognised.
+    /// Records the process of a member, so that its connections can be recognised.
     pub fn is_process(&self, member: usize, pid: u32) {
         if let Ok(mut callers) = self.callers.lock() {
             callers[member] = pid;
@@ -176,7 +180,7 @@ impl Drop for Network {
     }
 }
 
-/// A network with the same round trip between any two members. Its proxies have a thread of their own.
+/// A network with the same RTT between any two members. Its proxies have a thread of their own.
 #[derive(Debug)]
 pub struct UniformNetwork {
     network: Network,
@@ -186,7 +190,8 @@ pub struct UniformNetwork {
 impl UniformNetwork {
     /// Opens the proxies, without a delay yet, for a cluster that has not started.
     pub fn before(cluster: &mut Cluster) -> Result<Self, String> {
-        // A follower that runs etcd opens a connection for each renewal that it forwards at the same time.
+        // A follower that runs etcd opens a connection for each keep-alive that it forwards at the
+        // same time.
         platform::raise_descriptor_limit();
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|e| e.to_string())?;
@@ -256,7 +261,7 @@ impl Connection {
         } else {
             // Reading the kernel's tables takes time, which must not delay other connections.
             let found = tokio::task::spawn_blocking(move || caller(from, to, &pids));
-            // If the caller has ended, the connection needs no answer.
+            // If the caller has ended, the connection needs no response.
             let Ok(Some(caller)) = found.await else { return };
             caller
         };
@@ -393,7 +398,7 @@ fn ask_for_inode(from: u16, to: u16) -> Option<String> {
     const NLM_F_REQUEST: u16 = 1;
     const REQUEST_BYTES: u32 = 72;
     const LOOPBACK: [u8; 16] = [127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    /// Where the answer has its type, and the inode.
+    /// Where the response has its type, and the inode.
     const TYPE_AT: usize = 4;
     const INODE_AT: usize = 84;
     let request: [&[u8]; 12] = [

@@ -1,4 +1,4 @@
-//! Runs the code blocks of a page of the manual, and remembers which have run.
+//! Runs the code blocks of a document in the manual, and tracks which have run.
 //!
 //! | in the page | meaning |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Several jobs at the same time, since most of a test is waiting for processes.
+//! Runs jobs in parallel, since a test spends most of its time waiting for processes.
 
 use std::sync::Mutex;
 use std::thread;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::process;
 
-/// The paths of Prometheus' programs.
+/// The paths of Prometheus' binaries.
 #[derive(Debug)]
 pub struct Programs {
     pub prometheus: PathBuf,
@@ -15,7 +15,8 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Finds the programs on the path, or unpacks Debian's packages below `target`. An installation would start a service.
+    /// Finds the binaries on the path, or unpacks Debian's packages below `target`. An installation
+    /// would start a service.
     pub fn find() -> Result<Self, String> {
         let folder = crate::root().join("target/conformance/prometheus");
         let _lock = crate::lock(&folder)?;
@@ -24,7 +25,7 @@ impl Programs {
             let folders = std::env::split_paths(&path).chain([folder.join("usr/bin")]);
             folders.map(|folder| folder.join(name)).find(|file| file.is_file())
         };
-        // Until Debian 12, the package `prometheus` has both programs.
+        // Until Debian 12, the package `prometheus` has both binaries.
         let get = |name: &str| {
             if find(name).is_none() {
                 unpack(name, &folder)?;

@@ -1,4 +1,4 @@
-//! This repository: its folders, and the programs that it builds.
+//! This repository: its directories, and the binaries that it builds.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ pub fn root() -> PathBuf {
     manifest.ancestors().nth(2).unwrap_or(manifest).to_path_buf()
 }
 
-/// The folder in which cargo builds the workspace.
+/// The directory in which cargo builds the workspace.
 #[must_use]
 pub fn target_dir() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
@@ -37,7 +37,7 @@ pub fn our_binary(given: Option<PathBuf>) -> Result<PathBuf, String> {
     build("etcd")
 }
 
-/// Another program of ours: the one in the folder of a given server, or a release build.
+/// Another binary of ours: the one in the directory of a given server, or a release build.
 ///
 /// # Errors
 /// If the build fails.
@@ -45,12 +45,13 @@ pub fn our_tool(name: &str, server: &Path, given: bool) -> Result<PathBuf, Strin
     if given { Ok(server.with_file_name(name)) } else { build(name) }
 }
 
-/// Makes a release build of a program, and returns its path.
+/// Makes a release build of a binary, and returns its path.
 fn build(name: &str) -> Result<PathBuf, String> {
     cargo_build(&["--release"], "release", name)
 }
 
-/// Builds a program, and returns its path. `folder` is the part of the target folder where cargo puts it.
+/// Builds a binary, and returns its path. `folder` is the part of the target directory where cargo
+/// puts it.
 ///
 /// # Errors
 /// If the build fails.
@@ -58,8 +59,8 @@ pub fn cargo_build(options: &[&str], folder: &str, name: &str) -> Result<PathBuf
     build_into(&target_dir(), options, folder, name)
 }
 
-/// Like [`cargo_build`], for the server with a feature. It shares the compiled crates of the other builds, but gets a folder of
-/// its own, because other tests may be running the ordinary server.
+/// Like [`cargo_build`], for the server with a feature. It shares the compiled crates of the other
+/// builds, but gets a directory of its own, because other tests may be running the ordinary server.
 ///
 /// # Errors
 /// If the build fails.
@@ -85,7 +86,8 @@ fn build_into(
     Ok(target.join(folder).join(name))
 }
 
-/// Waits until no other test program uses a file or folder. The caller has it until the result is dropped.
+/// Waits until no other test binary uses a file or directory. The caller has it until the result is
+/// dropped.
 ///
 /// # Errors
 /// If the lock beside it cannot be made.
@@ -94,7 +96,8 @@ pub fn lock(path: &Path) -> Result<File, String> {
     name.push(".lock");
     let take = || {
         path.parent().map(fs::create_dir_all).transpose()?;
-        // The Kubernetes node of the chart's stories can only read the checkout, which is enough for a lock that exists.
+        // The Kubernetes node of the chart's scenarios can only read the checkout, which is enough
+        // for a lock that exists.
         let file = File::create(&name).or_else(|_| File::open(&name))?;
         file.lock().map(|()| file)
     };

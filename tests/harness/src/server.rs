@@ -13,15 +13,15 @@ use std::time::{Duration, Instant};
 use crate::process::{KillOnDrop, Signal, last_lines, signal, wait_within};
 use crate::wait_for;
 
-/// How long a server may take to become healthy, unless its caller sets another limit.
+/// How long a server may take to become healthy, unless its caller sets another timeout.
 pub(crate) const START_LIMIT: Duration = Duration::from_secs(40);
 /// How long a line may take to appear in a log.
 const LOG_LIMIT: Duration = Duration::from_secs(40);
 /// The number of ports in the block of a process.
 const BLOCK_PORTS: u16 = 300;
 
-/// The first port of a block that no other process of this harness uses, and a socket that holds the block until this
-/// process ends. That socket is one of UDP, so it is in no server's way.
+/// The first port of a block that no other process of this harness uses, and a socket that holds
+/// the block until this process exits. It is a UDP socket, so it conflicts with no server.
 static BLOCK: LazyLock<(u16, UdpSocket)> = LazyLock::new(|| {
     const FIRST: u16 = 20_000;
     const BLOCKS: u16 = 40;
@@ -32,9 +32,10 @@ static BLOCK: LazyLock<(u16, UdpSocket)> = LazyLock::new(|| {
     firsts.find_map(take).expect("fewer than 40 test programs run at the same time")
 });
 
-/// A free port of the loopback address. Nothing else takes it before the server binds it: it is below the ports that
-/// the system chooses, and in this process's own block. Unlike a `testkit::Port` it is not kept bound, so it also
-/// suits other projects' programs, and the next port can be free as well.
+/// A free port of the loopback address. Nothing else takes it before the server binds it: it is
+/// below the ephemeral port range, and in this process's own block. Unlike a `testkit::Port` it is
+/// not kept bound, so it also suits other projects' programs, and the next port can be free as
+/// well.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
@@ -55,8 +56,9 @@ pub fn two_free_ports() -> u16 {
     }
 }
 
-/// The identity of a member: its name, its directory and its ports. These stay the same over restarts
-/// and with any server, as do the ids of the member and the cluster, which depend on the peer URL.
+/// The identity of a member: its name, its directory and its ports. These stay the same over
+/// restarts and with any server, as do the IDs of the member and the cluster, which depend on the
+/// peer URL.
 #[derive(Debug, Clone)]
 pub struct Member {
     pub name: String,
@@ -234,7 +236,8 @@ impl Server {
         last_lines(&self.log(), 3)
     }
 
-    /// Waits until the log contains a text. A line may appear later than the response that it belongs to.
+    /// Waits until the log contains a string. A line may appear later than the response that it
+    /// belongs to.
     pub fn wait_for_log(&self, text: &str) -> Result<(), String> {
         let look = || self.log().contains(text).then_some(());
         wait_for(LOG_LIMIT, Duration::from_millis(20), look)
@@ -260,8 +263,8 @@ impl Server {
         self.member.endpoint()
     }
 
-    /// Sends SIGTERM and waits for the end, for at most 20 seconds. The exit code as seen by a
-    /// shell must be 0, or 143, because etcd raises the signal again after a clean stop.
+    /// Sends SIGTERM and waits for the process to exit, for at most 20 seconds. The exit code as
+    /// seen by a shell must be 0, or 143, because etcd raises the signal again after a clean stop.
     pub fn stop(mut self) -> Result<(), String> {
         self.signal(Signal::TERM)?;
         match self.wait(Duration::from_secs(20))? {
@@ -270,7 +273,8 @@ impl Server {
         }
     }
 
-    /// Waits for at most `limit` until the process ends, and returns the exit code as seen by a shell.
+    /// Waits for at most `limit` until the process exits, and returns the exit code as seen by a
+    /// shell.
     pub fn wait(&mut self, limit: Duration) -> Result<i32, String> {
         match wait_within(&mut self.child.0, limit, Duration::from_millis(5))? {
             Some(code) => Ok(code),
@@ -284,12 +288,13 @@ impl Server {
     }
 }
 
-/// Sends a GET request to the loopback address, and returns head and body of the answer.
+/// Sends a GET request to the loopback address, and returns the headers and body of the response.
 pub fn http_get(port: u16, path: &str) -> std::io::Result<String> {
     http(port, &format!("GET {path}"), "\r\n", Duration::from_secs(2))
 }
 
-/// Returns the body of a page, if its status is 200. With HTTP/1.0 the body arrives without chunks.
+/// Returns the response body of an HTTP endpoint if the status is 200. HTTP/1.0 avoids chunked
+/// encoding.
 pub fn http_page(port: u16, path: &str, limit: Duration) -> std::io::Result<String> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut stream = TcpStream::connect_timeout(&address, limit)?;
@@ -303,14 +308,14 @@ pub fn http_page(port: u16, path: &str, limit: Duration) -> std::io::Result<Stri
     }
 }
 
-/// Sends a POST request with JSON, and waits longer for the answer.
+/// Sends a POST request with JSON, and waits longer for the response.
 pub fn http_post(port: u16, path: &str, json: &str) -> std::io::Result<String> {
     let length = json.len();
     let rest = format!("Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{json}");
     http(port, &format!("POST {path}"), &rest, Duration::from_secs(60))
 }
 
-/// Sends a request. `rest` is the end of its head, and its body.
+/// Sends a request. `rest` is the end of its headers, and its body.
 pub fn http(port: u16, request: &str, rest: &str, limit: Duration) -> std::io::Result<String> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_millis(500))?;

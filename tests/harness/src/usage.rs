@@ -1,4 +1,4 @@
-//! Measures what a process uses.
+//! Measures the resource usage of a process.
 
 use std::fs;
 use std::time::Duration;

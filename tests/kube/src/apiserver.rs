@@ -10,7 +10,7 @@ use harness::certificates::Certificates;
 use harness::process::{self, KillOnDrop};
 use harness::server::free_port;
 
-/// The time limit for the start of the API server, and for each answer.
+/// The timeout for the start of the API server, and for each response.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 pub(crate) const TOKEN: &str = "conformance";
 /// The certificate with which the API server connects to etcd.
@@ -24,7 +24,7 @@ pub(crate) struct ApiServer {
     log: PathBuf,
 }
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Debug)]
 pub(crate) struct Response {
     pub(crate) status: u16,
@@ -32,8 +32,8 @@ pub(crate) struct Response {
 }
 
 impl ApiServer {
-    /// Starts `program` on the members at these URLs, and waits until it is ready. Each API server needs its own folder
-    /// `work`. The `extra` flags override the others.
+    /// Starts `program` on the members at these URLs, and waits until it is ready. Each API server
+    /// needs its own directory `work`. The `extra` flags override the others.
     pub(crate) fn start(
         program: &Path,
         certificates: &Certificates,

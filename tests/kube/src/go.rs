@@ -1,4 +1,4 @@
-//! Builds programs with the Go modules that `conformance/kube` names.
+//! Builds binaries with the Go modules that `conformance/kube` names.
 //!
 //! All of them are compiled with Go's default flags, so they share their compiled packages with each other and with `.ci/lint`.
 
@@ -11,12 +11,12 @@ use harness::process;
 
 const LIMIT: Duration = Duration::from_secs(4 * 3600);
 
-/// Builds a package, and returns the program.
+/// Builds a package, and returns the binary.
 pub(crate) fn build(name: &str, package: &str) -> Result<PathBuf, String> {
     go(&["build"], name, package)
 }
 
-/// Builds the tests of a package, and returns the program.
+/// Builds the tests of a package, and returns the binary.
 pub(crate) fn build_tests(name: &str, package: &str) -> Result<PathBuf, String> {
     // Vet would analyse all dependencies.
     go(&["test", "-c", "-vet=off"], name, package)

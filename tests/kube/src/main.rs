@@ -1,4 +1,5 @@
-//! `cargo xtask kube`: Kubernetes' storage tests, and stories in which a real kube-apiserver uses members of ours.
+//! `cargo xtask kube`: Kubernetes' storage tests, and scenarios in which a real kube-apiserver uses
+//! members of ours.
 //!
 //! Both are built from the Go modules that `conformance/kube` names, which takes many minutes the first time.
 
@@ -26,7 +27,7 @@ const USAGE: &str = "usage: cargo xtask kube [--ours PATH] [--count N] [--only S
 /// The name that `--only` has for the storage tests. They need no API server.
 const STORAGE: &str = "storage";
 
-/// A story gets a folder of its own.
+/// A scenario gets a directory of its own.
 type Story = fn(&Setup, &Path) -> Result<(), String>;
 
 #[rustfmt::skip]
@@ -48,14 +49,14 @@ struct Options {
     only: Option<String>,
 }
 
-/// What all stories use.
+/// What all scenarios use.
 struct Setup {
     /// The server under test.
     ours: PathBuf,
     etcdctl: PathBuf,
     apiserver: PathBuf,
     certificates: Certificates,
-    /// The number of objects in the story `restarts`.
+    /// The number of objects in the scenario `restarts`.
     count: usize,
 }
 
@@ -63,10 +64,10 @@ fn main() -> ExitCode {
     harness::main(USAGE, parse, run)
 }
 
-/// Builds what is missing, and runs the storage tests and the stories.
+/// Builds what is missing, and runs the storage tests and the scenarios.
 ///
 /// # Errors
-/// If a program cannot be built.
+/// If a binary cannot be built.
 fn run(Options { ours, count, only }: Options) -> Result<bool, String> {
     let work = harness::root().join("target/conformance/work/kube");
     let _ = fs::remove_dir_all(&work);

@@ -1,4 +1,5 @@
-//! The story `reads`: an API server fills its cache with `RangeStream`, and answers gets from that cache.
+//! The scenario `reads`: an API server fills its cache with `RangeStream`, and answers gets from
+//! that cache.
 //!
 //! If either fails, the API server silently falls back to plain ranges. So only the metrics show which way it has taken.
 
@@ -35,7 +36,7 @@ fn expect_streamed_cache(cluster: &Cluster, reader: &ApiServer) -> Result<(), St
     }
     let asked = count_for_maps(reader, "etcd_requests_total", &[("operation", "listStream")])?;
     let served = count_streams(cluster, "OK")?;
-    // This is the only answer after which the API server falls back.
+    // This is the only response after which the API server falls back.
     let refused = count_streams(cluster, "Unimplemented")?;
     let counts = format!(
         "calls of RangeStream: {served} served, {refused} refused, {asked} for the second API server's maps"
@@ -47,7 +48,8 @@ fn expect_streamed_cache(cluster: &Cluster, reader: &ApiServer) -> Result<(), St
     Ok(())
 }
 
-/// Each get follows a write of another resource, so the cache needs a report of progress to know that it is current.
+/// Each get follows a write of another resource, so the cache needs a progress notification to know
+/// that it is current.
 fn expect_cached_gets(writer: &ApiServer, reader: &ApiServer) -> Result<(), String> {
     let count_cached = || {
         let labels = [("success", "true"), ("fallback", "false")];
@@ -66,7 +68,8 @@ fn expect_cached_gets(writer: &ApiServer, reader: &ApiServer) -> Result<(), Stri
     }
     let cached = count_cached()?.saturating_sub(before);
     let counts = format!("the cache has answered {cached} of {GETS} gets");
-    // A get falls back after three seconds, which a busy machine may cause. Without reports of progress, all of them do.
+    // A get falls back after three seconds, which a busy machine may cause. Without progress
+    // notifications, all of them do.
     if cached < GETS / 2 {
         return Err(counts);
     }

@@ -26,7 +26,7 @@ pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
         .map_err(|why| format!("{why}\n{}", apiserver.log_tail()))
 }
 
-/// Runs the program that uses the API server, and restarts a member each time it reports progress.
+/// Runs the binary that uses the API server, and restarts a member each time it reports progress.
 fn objects(
     program: &Path,
     apiserver: &ApiServer,

@@ -1,4 +1,4 @@
-//! What the stories on three members without TLS share.
+//! What the scenarios on three members without TLS share.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! The stories `tenants` and `auto-free`: API servers meet a quota by prefix, and the quota of the database.
+//! The scenarios `tenants` and `auto-free`: API servers meet a quota by prefix, and the quota of
+//! the database.
 
 use std::path::Path;
 use std::time::Duration;

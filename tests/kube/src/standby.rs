@@ -1,4 +1,5 @@
-//! An API server goes through a move and through a takeover, with voters of ours and of etcd.
+//! An API server goes through a planned switchover and through a failover, with voters of ours and
+//! of etcd.
 
 pub(crate) mod latency;
 mod sites;
@@ -15,7 +16,7 @@ use self::watcher::{OBJECTS, Watcher};
 use crate::Setup;
 use crate::apiserver::{ApiServer, PATIENCE};
 
-/// The number of objects that each part of a story creates.
+/// The number of objects that each part of a scenario creates.
 const BATCH: usize = 20;
 
 pub(crate) fn move_ours(setup: &Setup, work: &Path) -> Result<(), String> {
@@ -105,7 +106,7 @@ impl Story {
         }
     }
 
-    /// Ends the first site after changes that the watcher has seen, and the standbys have not.
+    /// Ends the primary site after changes that the watcher has seen, and the standbys have not.
     fn lose_writes(&mut self) -> Result<(), String> {
         let kept = self.expected.clone();
         SECOND.into_iter().try_for_each(|number| self.sites.stop_when_current(number))?;
@@ -155,7 +156,8 @@ fn create(apiserver: &ApiServer, name: &str) -> Result<(), String> {
     )
 }
 
-/// Repeats a request until it has one of two statuses: that of success, or that which shows the success of an earlier attempt.
+/// Retries a request until it has one of two statuses: that of success, or that which shows the
+/// success of an earlier attempt.
 fn change(
     apiserver: &ApiServer,
     method: &str,

@@ -10,7 +10,7 @@ use harness::{Outcome, process};
 
 use crate::go;
 
-/// At this time limit the tests print what each of them is waiting for, and end.
+/// At this timeout the tests print what each of them is waiting for, and end.
 const LIMIT: Duration = Duration::from_secs(20 * 60);
 
 /// Counts each test, with all its subtests, as a case.

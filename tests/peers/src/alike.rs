@@ -1,5 +1,5 @@
 //! Sends the same requests to the peer ports of etcd and ours. Status, headers and body of the
-//! answers must be equal.
+//! responses must be equal.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raft::{Message, MessageType};
 
-/// A peer port, and the id of its member.
+/// A peer port, and the ID of its member.
 #[derive(Clone, Copy)]
 pub(crate) struct Port {
     pub(crate) port: u16,
@@ -75,7 +75,7 @@ const REDIRECTED: [&str; 6] = [
 /// Sends all requests to both ports, and returns the number of requests.
 ///
 /// # Errors
-/// The first answers that differ.
+/// The first responses that differ.
 pub(crate) fn check(
     etcd: Port,
     ours: Port,
@@ -150,7 +150,7 @@ fn answer(port: u16, line: &str, asker: &str, body: &[u8]) -> Result<String, Str
     stream.write_all(&[head.as_bytes(), body].concat()).map_err(what)?;
     let answer = read_answer(&mut stream).map_err(what)?;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
-    // If etcd closes the connection after an answer, that answer has a single chunk.
+    // If etcd closes the connection after a response, that response has a single chunk.
     let is_chunked = head.contains("Transfer-Encoding: chunked");
     let body = body.split_once("\r\n").filter(|_| is_chunked).map_or(body, |(_, chunk)| chunk);
     let body = if is_chunked { body.trim_end_matches("\r\n") } else { body };
@@ -166,7 +166,8 @@ fn answer(port: u16, line: &str, asker: &str, body: &[u8]) -> Result<String, Str
     Ok(format!("{code} {headers:?} {body:?}"))
 }
 
-/// Reads one answer. It does not wait for the end of the connection, because etcd closes it some seconds later.
+/// Reads one response. It does not wait for the end of the connection, because etcd closes it some
+/// seconds later.
 fn read_answer(stream: &mut TcpStream) -> std::io::Result<String> {
     let mut bytes = Vec::new();
     loop {

@@ -1,9 +1,9 @@
 //! `cargo xtask peers`: tests a member made of the crates transport and raft in a cluster with etcd.
 //!
-//! The same story is played with each version of etcd. etcd is alone at first, and has compacted
+//! The same scenario is run with each version of etcd. etcd is alone at first, and has compacted
 //! its log. Our member joins as a learner, so it gets a snapshot. It is promoted, and etcd needs it
 //! to commit. It becomes the leader, and etcd forwards requests to it. Another etcd joins, and gets
-//! its snapshot from ours. Then ours hands leadership back, and is removed.
+//! its snapshot from ours. Then ours transfers leadership back, and is removed.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
@@ -22,13 +22,13 @@ use harness::tools::{self, Tools};
 
 use player::Player;
 
-/// The time limit of each command and each step.
+/// The timeout of each command and each step.
 const LIMIT: Duration = Duration::from_secs(40);
-/// How long to repeat a command that etcd refuses for a while, because a learner is not ready or a
+/// How long to retry a command that etcd rejects for a while, because a learner is not ready or a
 /// member was not connected for long enough.
 const RETRY_LIMIT: Duration = Duration::from_secs(30);
-/// Our member does not publish a name, so etcd does not count it as started, and would refuse
-/// changes of the members.
+/// Our member does not publish a name, so etcd does not count it as started, and would reject
+/// membership changes.
 const LENIENT: &str = "--strict-reconfig-check=false";
 /// The number of entries that releases before 3.6 keep after a snapshot, whatever the settings.
 const CATCH_UP: usize = 5000;
@@ -41,7 +41,7 @@ fn main() -> ExitCode {
     harness::main("usage: cargo xtask peers", parse, |()| run())
 }
 
-/// Plays the story with each version of etcd that is installed.
+/// Runs the scenario with each version of etcd that is installed.
 ///
 /// # Errors
 /// If nothing can run on this machine.
@@ -144,7 +144,7 @@ impl<'a> Story<'a> {
         self.ours.run_while(in_background(command, args.join(" ")))
     }
 
-    /// Repeats an etcdctl command until it succeeds.
+    /// Retries an etcdctl command until it succeeds.
     fn etcdctl_retried(&mut self, args: &[&str]) -> Result<String, String> {
         let deadline = Instant::now() + RETRY_LIMIT;
         loop {

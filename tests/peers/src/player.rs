@@ -30,8 +30,8 @@ const SNAPSHOT_HASH: usize = 32;
 /// The election timeout is longer than etcd's, so that etcd campaigns first.
 const ELECTION_TICKS: u32 = 50;
 
-/// Passes events on through a channel, and answers requests for pages from a list that the player
-/// keeps up to date.
+/// Passes events on through a channel, and serves HTTP requests from a list that the player keeps
+/// up to date.
 struct PlayerOwner {
     events: Sender<Event>,
     members: Mutex<String>,
@@ -73,7 +73,7 @@ pub(crate) struct Player {
     pub(crate) snapshots_sent: usize,
     pub(crate) is_removed: bool,
     pub(crate) is_leader: bool,
-    /// The id of the leader; 0 while the cluster has no leader.
+    /// The ID of the leader; 0 while the cluster has no leader.
     pub(crate) leader: u64,
     next_tick: Instant,
     is_stopped: Arc<AtomicBool>,
@@ -250,7 +250,7 @@ impl Player {
 
     fn handle(&mut self, event: Event) {
         match event {
-            // As in etcd, errors of raft about a message are ignored.
+            // As in etcd, errors of Raft about a message are ignored.
             Event::Message(message) => drop(self.node.step(message)),
             Event::Unreachable(id) => self.node.report_unreachable(id),
             Event::Snapshot { to, status } => {

@@ -1,4 +1,4 @@
-//! A blocking gRPC client that never repeats a call.
+//! A blocking gRPC client that never retries an RPC.
 
 use harness::grpc::Channel;
 use prost::Message;

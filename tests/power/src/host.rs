@@ -16,7 +16,7 @@ use harness::process::{self, KillOnDrop};
 use crate::disk::{Disk, Image};
 use crate::{Result, TIMEOUT, fuse};
 
-/// The mount points of the first and the second disk, in the host's folder.
+/// The mount points of the first and the second disk, in the host's directory.
 pub(crate) const MOUNT_POINTS: [&str; 2] = ["data", "wal"];
 
 #[derive(Clone, Copy)]
@@ -95,7 +95,8 @@ impl Host {
         Ok(file)
     }
 
-    /// The arguments with which `nsenter` runs a program in the namespace, until the thread that has started it ends.
+    /// The arguments with which `nsenter` runs a binary in the namespace, until the thread that has
+    /// started it ends.
     fn nsenter_arguments(&self) -> String {
         format!("--mount --target {} setpriv --pdeathsig KILL", self.keeper.0.id())
     }

@@ -1,7 +1,8 @@
-//! `cargo xtask power`: cuts the power below ext4, XFS and Btrfs.
+//! `cargo xtask power`: tests durability across simulated power failures on ext4, XFS and Btrfs.
 //!
-//! Each story runs once, on disks that record their writes and flushes. A cut rebuilds the disks of one instant, without some of
-//! the unflushed writes. The kernel mounts them, and a member must start there with all that was acknowledged until then.
+//! Each scenario runs once, on disks that record their writes and flushes. A cut rebuilds the disks
+//! of one instant, without some of the unflushed writes. The kernel mounts them, and a member must
+//! start there with all that was acknowledged until then.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
@@ -94,7 +95,7 @@ fn run(options: &Options) -> Result<bool> {
             let layout = if has_wal_disk { "two-disks" } else { "one-disk" };
             for story in &STORIES {
                 let name = format!("{}/{layout}/{}", file_system.name, story.name);
-                // A story gets the same seed with and without `--only`.
+                // A scenario gets the same seed with and without `--only`.
                 let rng = seeds.fork();
                 if !name.contains(&options.only) {
                     continue;
@@ -121,7 +122,8 @@ fn run(options: &Options) -> Result<bool> {
     Ok(outcome.success())
 }
 
-/// Plays a story and checks its cuts. Returns whether all have passed, or an error if this machine cannot run it.
+/// Runs a scenario and checks its cuts. Returns whether all have passed, or an error if this
+/// machine cannot run it.
 fn run_story(
     story: &Story,
     setup: &Setup<'_>,

@@ -1,4 +1,4 @@
-//! Plays a story on recorded disks.
+//! Runs a scenario on recorded disks.
 
 use std::ops::Range;
 use std::thread;
@@ -24,7 +24,7 @@ pub(crate) struct Phase {
     pub(crate) time: Range<Instant>,
 }
 
-/// A story that has been played.
+/// A scenario that has been run.
 pub(crate) struct Recording {
     pub(crate) disks: Vec<Disk>,
     pub(crate) phases: Vec<Phase>,

@@ -1,4 +1,4 @@
-//! The programs, the disks and the folders of one story.
+//! The binaries, the disks and the directories of one scenario.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! What happens on the recorded disks. Each story names the phases in which the power is cut.
+//! What happens on the recorded disks. Each scenario names the phases in which the power is cut.
 
 use std::thread;
 use std::time::Duration;

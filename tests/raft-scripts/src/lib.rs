@@ -1,4 +1,4 @@
-//! Finds etcd's raft scripts, which describe in text what the raft library does.
+//! Finds etcd's Raft scripts, which describe in text what the Raft library does.
 //!
 //! They come from the Go module `go.etcd.io/raft/v3`, which the tool `go` downloads once. `scripts.txt` names those that
 //! the project runs.
@@ -11,7 +11,7 @@ use std::process::Command;
 const MODULE: &str = "go.etcd.io/raft/v3@v3.7.0";
 const SCRIPTS: &str = include_str!("../scripts.txt");
 
-/// A script of the raft library, with the output that it expects.
+/// A script of the Raft library, with the output that it expects.
 #[derive(Debug)]
 pub struct Script {
     /// Its path.
@@ -40,7 +40,7 @@ pub fn read(folder: Option<&Path>) -> Result<Vec<Script>, String> {
     scripts.collect()
 }
 
-/// The paths of all `.txt` files below a folder, or of the file itself.
+/// The paths of all `.txt` files below a directory, or of the file itself.
 fn scripts_below(path: &Path) -> Result<Vec<PathBuf>, String> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -54,7 +54,7 @@ fn scripts_below(path: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(scripts.map(|path| scripts_below(&path)).collect::<Result<Vec<_>, _>>()?.concat())
 }
 
-/// The folder of the Go module, which is downloaded if need be.
+/// The directory of the Go module, which is downloaded if need be.
 fn module_folder() -> Result<PathBuf, String> {
     let mut go = Command::new("go");
     go.args(["mod", "download", "-json", MODULE]).current_dir(std::env::temp_dir());

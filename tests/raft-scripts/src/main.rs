@@ -1,4 +1,5 @@
-//! `cargo xtask raft-scripts [DIR]`: runs etcd's raft scripts with the crate `raft`, and compares the output.
+//! `cargo xtask raft-scripts [DIR]`: runs etcd's Raft scripts with the crate `raft`, and compares
+//! the output.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 

@@ -1,10 +1,11 @@
 //! `cargo xtask robustness`: runs etcd's robustness suite (`go.etcd.io/etcd/tests/v3/robustness`)
 //! unchanged against our server, built with the feature `failpoints`.
 //!
-//! Each scenario starts a cluster and clients, and triggers a failpoint, which the suite draws from those
-//! that the server lists. Then it checks everything that the clients have seen against the members' logs. A
-//! scenario counts only if its failpoint was triggered and the cluster was healthy afterwards. If the server
-//! did not answer at gofail's port, the suite would skip the scenario silently, which is a failure here.
+//! Each scenario starts a cluster and clients, and triggers a failpoint, which the suite draws from
+//! those that the server lists. Then it checks everything that the clients have seen against the
+//! members' WALs. A scenario counts only if its failpoint was triggered and the cluster was healthy
+//! afterwards. If the server did not answer at gofail's port, the suite would skip the scenario
+//! silently, which is a failure here.
 //!
 //! Since the suite draws its failpoints, each one that it may draw is triggered once before the
 //! rounds, see [`points`].
@@ -30,13 +31,13 @@ use report::Scenario;
 const USAGE: &str =
     "usage: cargo xtask robustness [--ours PATH] [--rounds N] [--scenario RE] [--last-release]";
 
-/// The time limit of a round, which normally takes two minutes.
+/// The timeout of a round, which normally takes two minutes.
 const ROUND_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// The number of scenarios in a round: four loads on clusters of one and of three members, and the regressions.
 const SCENARIOS: usize = 8 + 10;
 
-/// How often a scenario is tried if it ends without a verdict.
+/// The number of attempts for an inconclusive scenario.
 const ATTEMPTS: usize = 3;
 
 struct Options {
@@ -130,7 +131,7 @@ impl Bench {
         self.work.join("bin")
     }
 
-    /// Makes the folder in which the suite looks for servers and tools.
+    /// Makes the directory in which the suite looks for servers and tools.
     fn lay_out(&self, ours: &Path, tools: [PathBuf; 2]) -> Result<(), String> {
         let error = |e: std::io::Error| format!("{}: {e}", self.work.display());
         fs::create_dir_all(self.bin()).map_err(error)?;
@@ -161,7 +162,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Runs each scenario once. After a failure, the log and the suite's results stay in the work folder.
+    /// Runs each scenario once. After a failure, the log and the suite's results stay in the work
+    /// directory.
     fn round(&self, round: &str, scenario: Option<&str>) -> Result<Vec<Scenario>, String> {
         let folder = self.work.join(format!("round-{round}"));
         let temporary = folder.join("tmp");

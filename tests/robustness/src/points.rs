@@ -2,7 +2,7 @@
 //! never draw some of them.
 //!
 //! A point is set to panic on one member of a cluster of three, and something is done that reaches
-//! it. The process must end with the exit code of a Go program that panics, and the member must
+//! it. The process must exit with the exit code of a Go program that panics, and the member must
 //! come back. At the end all members must have the same data.
 
 use std::fs;
@@ -14,7 +14,7 @@ use harness::grpc::Channel;
 use harness::server::{Member, free_port, http};
 use harness::{Cluster, Outcome, Wait};
 
-/// The time limit for a process to end, or to become healthy.
+/// The timeout for a process to exit, or to become healthy.
 const LIMIT: Duration = Duration::from_secs(60);
 /// The number of entries between two snapshots, and of those that are kept after one.
 const SNAPSHOT_COUNT: usize = 50;
@@ -121,7 +121,7 @@ impl Trial {
         self.cluster.launch_with(at, &[], &variables).map(drop)
     }
 
-    /// Triggers a failpoint. The member must end and come back.
+    /// Triggers a failpoint. The member must exit and recover.
     fn strike(&mut self, point: &str, trigger: Trigger) -> Result<(), String> {
         let leader = self.cluster.leader()?;
         let target = if trigger == Trigger::Lead { leader } else { (leader + 1) % 3 };
@@ -135,7 +135,7 @@ impl Trial {
                 self.fill(leader, SNAPSHOT_COUNT)?;
             }
             self.set(target, point)?;
-            // The member may end before it answers.
+            // The member may exit before it responds.
             let _ = self.trigger(trigger, target, leader);
         }
         self.wait_end(target)?;

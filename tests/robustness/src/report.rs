@@ -4,7 +4,7 @@ use std::fmt;
 
 use harness::go_test::{Verdict, parse_result};
 
-/// The most lines that are shown of a failure.
+/// The maximum number of lines that are shown of a failure.
 const REASONS_MAX: usize = 12;
 
 /// A scenario in one round.
@@ -41,11 +41,12 @@ impl Scenario {
 }
 
 impl Scenario {
-    /// Whether the scenario ended without a verdict. There are four reasons: the clients made fewer
-    /// operations per second than the suite requires for a sound verdict; the search for an order of
-    /// the operations exceeded its limit of five minutes; the member that was to be isolated until
-    /// it needs a snapshot kept up for a minute, because its own streams bypass the suite's proxy; or the suite
-    /// could not merge the logs, because etcd 3.6 encodes the id 0 in the first entry and 3.7 does not.
+    /// Whether the scenario was inconclusive. There are four reasons: the clients made fewer
+    /// operations per second than the suite requires for a reliable result; the linearizability
+    /// check exceeded its limit of five minutes; the member that was to be isolated until it needs
+    /// a snapshot kept up for a minute, because its own streams bypass the suite's proxy; or the
+    /// suite could not merge the WALs, because etcd 3.6 encodes the ID 0 in the first entry and 3.7
+    /// does not.
     pub(crate) fn is_undecided(&self) -> bool {
         const SEARCH: &str = ": linearization: Timeout";
         const NOT_STRUCK: &str = ": failed triggering failpoint, err: context deadline exceeded";
@@ -109,7 +110,7 @@ pub(crate) fn read(log: &str) -> Vec<Scenario> {
     scenarios
 }
 
-/// Notes what a line says about the scenario that is running.
+/// Records what a line says about the scenario that is running.
 fn note(scenario: &mut Scenario, line: &str, text: &str) {
     let message = |what: &str| line.contains(&format!("\tINFO\t{what}\t"));
     if message("Triggering failpoint") {

@@ -24,7 +24,7 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    /// Returns when the store has its first base.
+    /// Returns when the store has its first base snapshot.
     pub(crate) fn start(
         etcdutl: &Path,
         members: &Members,

@@ -1,4 +1,4 @@
-//! Decides what happens to which member.
+//! Chooses which fault is injected into which member.
 
 use std::collections::BTreeMap;
 use std::fmt;

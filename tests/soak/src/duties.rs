@@ -1,4 +1,4 @@
-//! Checks that each kind of housekeeping happens throughout the run.
+//! Checks that each periodic maintenance task keeps running throughout the test.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,14 +13,14 @@ use crate::metrics::Metrics;
 use crate::samples::Subject;
 use crate::trend::RUN_MIN;
 
-/// A disturbance may spoil some turns of a duty, but it has stopped if it does not happen for this many periods.
+/// A fault may make a task miss some runs, but it counts as stalled after this many periods.
 const PERIODS_MAX: u32 = 6;
 /// About the time in which the load fills a WAL segment.
 const SEGMENT_TIME: Duration = Duration::from_secs(240);
 
-/// What shows that a duty was done.
+/// The evidence that a maintenance task has run.
 enum Sign {
-    /// A metric reaches a new height.
+    /// A metric reaches a new maximum.
     Metric { port: u16, name: &'static str, highest: f64 },
     /// One of these logs gets a line with all these texts.
     Line { logs: Vec<BufReader<File>>, texts: &'static [&'static str] },
@@ -62,7 +62,7 @@ impl Sign {
     }
 }
 
-/// When a duty was done.
+/// When a maintenance task has run.
 #[derive(Default)]
 struct Turns {
     count: u32,
@@ -79,7 +79,8 @@ impl Turns {
         }
     }
 
-    /// A duty must never stop, and must have had a third of its turns. Only a very short run may have none.
+    /// A task must never stall, and must have completed a third of its scheduled runs. Only a very
+    /// short test may have none.
     fn check(&self, period: Duration, run: Duration) -> Result<(), String> {
         let Self { count, longest_gap, .. } = *self;
         let is_rare = 3 * (count + 1) * period < run || (count == 0 && run >= RUN_MIN);

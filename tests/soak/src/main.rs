@@ -1,8 +1,9 @@
 //! `cargo xtask soak`: runs a cluster and its backup for a long time, and fails if anything is lost, stops or keeps growing.
 //!
-//! `members` and `backup` are the processes under test. `kubernetes` and `go_client` load them and check their answers, while
-//! `disturbances` kills, pauses and replaces members. `samples` measures the processes, `measures` and `trend` judge the
-//! samples, and `svg` draws them. `duties` checks that housekeeping goes on.
+//! `members` and `backup` are the processes under test. `kubernetes` and `go_client` load them and
+//! check their responses, while `disturbances` kills, pauses and replaces members. `samples`
+//! measures the processes, `measures` and `trend` check the samples, and `svg` draws them. `duties`
+//! checks that housekeeping goes on.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
@@ -41,7 +42,8 @@ use self::samples::Sampler;
 
 /// What a day is shortened to, so that an hour holds three months of housekeeping.
 const DAY: Duration = Duration::from_secs(40);
-/// The limit for anything that must happen. It is long, so that a busy machine does not fail a run.
+/// The timeout for anything that must happen. It is long, so that a busy machine does not fail a
+/// run.
 const PATIENCE: Duration = Duration::from_secs(300);
 const WAIT: Wait = Wait::new(PATIENCE).every(Duration::from_millis(300));
 

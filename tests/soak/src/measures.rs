@@ -1,4 +1,4 @@
-//! What must not keep rising, and how much of a rise is noise.
+//! The resources that are checked for leaks, and their noise thresholds.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -129,7 +129,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// The verdict on an hour with 50 writes a second, in which `shape` sets a sample from its second.
+    /// The result on an hour with 50 writes a second, in which `shape` sets a sample from its
+    /// second.
     fn rises(measure: Measure, mut shape: impl FnMut(&mut Sample, f64)) -> bool {
         let sample = |second: u64| {
             let time = Duration::from_secs(second);

@@ -1,4 +1,5 @@
-//! The three members, and what an operator does with them. Each operation is repeated until it has succeeded.
+//! The three members, and what an operator does with them. Each operation is retried until it has
+//! succeeded.
 
 use std::fs;
 use std::path::Path;
@@ -28,7 +29,7 @@ const FLAGS: [&str; 5] = [
     "--max-snapshots=2",
     "--watch-progress-notify-interval=5s",
 ];
-/// Nothing damages a disk here, so self-healing would only cover up a bug.
+/// Nothing corrupts a disk here, so self-healing would only cover up a bug.
 const SIGNS_OF_DAMAGE: [&str; 5] = [
     "etcd_server_scrub_damaged_pages",
     "etcd_server_self_heal_audits_total{verdict=\"damaged\"}",
@@ -38,7 +39,7 @@ const SIGNS_OF_DAMAGE: [&str; 5] = [
 ];
 
 pub(crate) struct Members {
-    /// These are dropped first, so that none of them holds the id of a process that is gone.
+    /// These are dropped first, so that none of them holds the ID of a process that is gone.
     guards: [Option<KillOnDrop>; COUNT],
     cluster: Cluster,
     subjects: Vec<Subject>,
@@ -92,7 +93,8 @@ impl Members {
         Config::new([self.url(number)]).tls(self.tls.clone()).timeout(REQUEST_TIMEOUT)
     }
 
-    /// Repeats `attempt` with a new connection to one member until it succeeds, or a member has crashed.
+    /// Retries `attempt` with a new connection to one member until it succeeds, or a member has
+    /// crashed.
     fn insist<T>(
         &self,
         what: &str,
@@ -111,7 +113,7 @@ impl Members {
 
     fn check_running(&self) -> Result {
         for server in self.cluster.servers() {
-            // A process that has ended has no memory.
+            // A process that has exited has no memory.
             if usage::anonymous_memory(server.pid()).is_err() {
                 return Err(
                     format!("{} has ended: {}", server.member.name, server.log_tail()).into()
@@ -192,7 +194,7 @@ impl Members {
         })
     }
 
-    /// Replaces a member with an empty one that has a new id and the same URLs.
+    /// Replaces a member with an empty one that has a new ID and the same URLs.
     pub(crate) fn replace(&mut self, number: usize) -> Result {
         self.kill(number)?;
         self.insist("the removal of a member", SURVIVOR, async |client| {
@@ -254,7 +256,7 @@ fn flags(options: &Options) -> Vec<String> {
     flags.extend(FLAGS.map(str::to_owned));
     flags.extend(["auto-compaction-retention", "scrub-interval"].map(daily));
     if options.has_chart() {
-        // The first is also the interval of self-healing's audits.
+        // The first is also the interval of self-healing's hash checks.
         flags.extend(["corrupt-check-time", "compact-hash-check-time"].map(daily));
         flags.push("--feature-gates=CompactHashCheck=true".to_owned());
     }

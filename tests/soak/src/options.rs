@@ -1,4 +1,4 @@
-//! The command line, and the programs that it selects.
+//! The command line, and the binaries that it selects.
 
 use std::fs;
 use std::num::NonZeroU16;
@@ -84,7 +84,7 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    /// Takes the programs from `--bin`, or builds them.
+    /// Takes the binaries from `--bin`, or builds them.
     pub(crate) fn find(options: &Options) -> Result<Self> {
         let etcd = match &options.bin {
             Some(bin) => bin.join("etcd"),

@@ -1,7 +1,7 @@
 //! Decides whether a series keeps rising.
 //!
-//! The time after the warm-up has four quarters, and each has a level. A leak raises the level again and again, up to the end.
-//! A burst, a single step or a cache that fills does not.
+//! The time after the warm-up has four quarters, and each has a level. A leak raises the level
+//! repeatedly, up to the end. A burst, a single step or a cache that fills does not.
 
 use std::ops::Range;
 use std::time::Duration;

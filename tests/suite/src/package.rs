@@ -20,13 +20,13 @@ use super::Options;
 use super::known::Known;
 use super::report::Report;
 
-/// The time limit of a process, which runs one test with all its subtests.
+/// The timeout of a process, which runs one test with all its subtests.
 const LIMIT: Duration = Duration::from_secs(600);
 /// This test finds the address of its host by connecting a UDP socket to a public address, so it runs
 /// only in a network namespace. No other test gets a default route, because a server derives its
 /// default advertised URLs from it.
 const NEEDS_ROUTE: &str = "TestEtcdPeerLocalAddr";
-/// The tests read this file of etcd's repository two folders above their working directory.
+/// The tests read this file of etcd's repository two directories above their working directory.
 const SAMPLE: &str = "etcd.conf.yml.sample";
 /// The tests that etcd runs with embedded servers.
 pub(super) const INTEGRATION: &str = "integration";
@@ -62,9 +62,10 @@ impl Tool {
 /// What a binary of tests runs with.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Setup {
-    /// The tests find the server and these tools in one folder.
+    /// The tests find the server and these tools in one directory.
     EndToEnd(Tool),
-    /// The tests of this Go package run in the folder of their sources, and the adapter starts `server`.
+    /// The tests of this Go package run in the directory of their sources, and the adapter starts
+    /// `server`.
     Integration { package: &'static str, sources: PathBuf, server: PathBuf },
 }
 
@@ -107,7 +108,7 @@ pub(super) struct Package {
 }
 
 impl Package {
-    /// Builds the tests, and makes the folders in which they look for programs and fixtures.
+    /// Builds the tests, and makes the directories in which they look for programs and fixtures.
     pub(super) fn prepare(
         tools: &Tools,
         name: &str,
@@ -321,7 +322,8 @@ fn link_sample(tools: &Tools, link: &Path) -> Result<(), String> {
         .map_err(|e| format!("{}: {e}", link.display()))
 }
 
-/// Our etcdctl: the one that was named, the one in the folder of a given server, or the release build.
+/// Our etcdctl: the one that was named, the one in the directory of a given server, or the release
+/// build.
 fn our_etcdctl(options: &Options, ours: &Path) -> Result<PathBuf, String> {
     match &options.etcdctl {
         Some(path) => path.canonicalize().map_err(|e| format!("--etcdctl {}: {e}", path.display())),

@@ -1,4 +1,4 @@
-//! A certificate authority for tests, and the files of its certificates.
+//! A CA for tests, and its certificate files.
 
 use std::fs;
 use std::io;
@@ -55,7 +55,8 @@ impl Authority {
         (certificate.pem(), key.serialize_pem())
     }
 
-    /// Makes a list that revokes these certificates. It is of 2020, and says that the next list comes in `next_year`.
+    /// Creates a CRL for these certificates, issued in 2020 and with its next update in
+    /// `next_year`.
     pub fn revoke(
         &self,
         serials: impl IntoIterator<Item = SerialNumber>,
@@ -79,7 +80,8 @@ impl Authority {
     }
 }
 
-/// A folder with the PEM files `NAME.crt` and `NAME.key` of each certificate. The name of the authority is `ca`.
+/// A directory with the PEM files `NAME.crt` and `NAME.key` of each certificate. The name of the CA
+/// is `ca`.
 #[derive(Clone, Debug)]
 pub struct PemFolder(PathBuf);
 
@@ -112,7 +114,8 @@ impl PemFolder {
         fs::write(self.0.join("revoked.crl"), list.der())
     }
 
-    /// The flags of a server that presents `server.crt` and trusts `ca.crt`. `prefix` is `peer-` for the port of members.
+    /// The flags of a server that presents `server.crt` and trusts `ca.crt`. `prefix` is `peer-`
+    /// for the peer port.
     pub fn open_flags(&self, prefix: &str) -> Vec<String> {
         let flag = |name: &str, file: PathBuf| format!("--{prefix}{name}={}", file.display());
         vec![

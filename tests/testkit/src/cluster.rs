@@ -1,4 +1,4 @@
-//! The one cluster of the tests: where its members run, and which of them do.
+//! The test cluster: where its members run, and which of them are running.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -38,12 +38,12 @@ impl Place {
         format!("http://{}", self.host.address(self.peer_port()))
     }
 
-    /// The address for clients.
+    /// The client address.
     pub fn address(&self) -> String {
         self.host.address(self.port_after(CLIENT_PORT))
     }
 
-    /// The URL for clients.
+    /// The client URL.
     pub fn endpoint(&self) -> String {
         format!("http://{}", self.address())
     }
@@ -135,7 +135,7 @@ impl<M: Member> Cluster<M> {
         self.insert(number, M::start(self.launch(number, size, "existing")));
     }
 
-    /// Starts a founder again, as it was started first.
+    /// Starts an initial member again, as it was started first.
     pub fn restart(&mut self, number: usize) {
         self.insert(number, M::start(self.launch(number, self.size(), "new")));
     }
@@ -196,7 +196,7 @@ impl<M: Member> Cluster<M> {
         self.place(number).endpoint()
     }
 
-    /// The URLs for clients of all members, whether they run or not.
+    /// The client URLs of all members, running or not.
     pub fn endpoints(&self) -> Vec<String> {
         (0..self.size()).map(|number| self.endpoint(number)).collect()
     }

@@ -1,4 +1,4 @@
-//! Directories for tests, and the programs that cargo has built for them.
+//! Directories for tests, and the binaries that cargo has built for them.
 
 use std::env;
 use std::fs;
@@ -7,19 +7,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-/// The folder of the build's profile, such as `target/debug`. Test programs are in its folder `deps`.
+/// The directory of the build's profile, such as `target/debug`. Test binaries are in its directory
+/// `deps`.
 fn profile_dir() -> PathBuf {
     let test = env::current_exe().expect("the path of the test");
     test.ancestors().nth(2).expect("a folder of cargo").to_owned()
 }
 
-/// The path of a program of the crate under test. Older versions of cargo tell it only to the compiler.
+/// The path of a binary of the crate under test. Older versions of cargo tell it only to the
+/// compiler.
 pub fn program(name: &str) -> PathBuf {
     let told = env::var_os(format!("CARGO_BIN_EXE_{name}"));
     told.map_or_else(|| profile_dir().join(name), PathBuf::from)
 }
 
-/// The folder that cargo keeps for the files of tests, `target/tmp`.
+/// The directory that cargo keeps for the files of tests, `target/tmp`.
 pub(crate) fn scratch_root() -> PathBuf {
     let root = profile_dir().with_file_name("tmp");
     fs::create_dir_all(&root).expect("a folder for tests");
@@ -38,7 +40,7 @@ impl Scratch {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path = scratch_root().join(format!("{name}-{}-{number}", std::process::id()));
-        // An earlier process with the same id may have failed, and left its files.
+        // An earlier process with the same ID may have failed, and left its files.
         let _ = fs::remove_dir_all(&path);
         fs::create_dir(&path).expect("a scratch directory");
         Self(Arc::new(RemoveOnDrop(path)))

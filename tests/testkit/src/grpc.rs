@@ -1,4 +1,4 @@
-//! A gRPC client on `h2`. It shares no code with the server, and never repeats a call.
+//! A gRPC client on `h2`. It shares no code with the server, and never retries an RPC.
 //!
 //! A [`Connection`] opens a [`Call`], which sends and receives messages. A test can also send bytes that are no message, and
 //! requests that are not gRPC.
@@ -19,12 +19,12 @@ const PREFIX_BYTES: usize = 5;
 /// Why a call has no further message.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The server has ended the call with this code and this text, which is still percent-encoded. Code 0 is the successful
-    /// end of a stream.
+    /// The server has ended the RPC with this code and message, which is still percent-encoded.
+    /// Code 0 is the successful end of a stream.
     Status(i32, String),
     /// The connection or the stream has broken, or could not be opened.
     Broken(String),
-    /// The request cannot be sent, or the answer breaks the rules of gRPC.
+    /// The request cannot be sent, or the response breaks the rules of gRPC.
     Invalid(String),
 }
 
@@ -55,7 +55,7 @@ impl From<h2::Error> for Failure {
     }
 }
 
-/// How many bytes the server may send before the client has read them.
+/// HTTP/2 flow-control windows: how many bytes the server may send before the client has read them.
 #[derive(Clone, Copy, Debug)]
 pub struct Windows {
     /// The window of each stream; `None` leaves the default of HTTP/2.
@@ -99,7 +99,7 @@ impl Connection {
         self.request(head.body(()).map_err(Failure::invalid)?).await
     }
 
-    /// Sends the head of any request.
+    /// Sends the headers of any request.
     pub async fn request(&self, head: Request<()>) -> Result<Call, Failure> {
         let mut sender = self.0.clone().ready().await?;
         let (pending, request) = sender.send_request(head, false)?;
@@ -148,7 +148,8 @@ impl Call {
         self.request.send_reset(h2::Reason::CANCEL);
     }
 
-    /// Waits for the head of the response. The error tells the code with which the server has reset the stream.
+    /// Waits for the response headers. The error contains the code with which the server has reset
+    /// the stream.
     pub async fn response(&mut self) -> Result<&mut Response<RecvStream>, h2::Error> {
         let response = match self.response.take() {
             Some(response) => response,
@@ -157,7 +158,7 @@ impl Call {
         Ok(self.response.insert(response))
     }
 
-    /// Waits for the head of the response. It is an error if that already ends the call.
+    /// Waits for the response headers. A trailers-only response is an error.
     pub async fn accepted(&mut self) -> Result<(), Failure> {
         status(self.response().await?.headers()).map_or(Ok(()), Err)
     }
@@ -203,7 +204,7 @@ impl Call {
         !self.buffer.is_empty()
     }
 
-    /// Adds the next piece of the body to the buffer. Returns false at the end of the body.
+    /// Adds the next chunk of the body to the buffer. Returns false at the end of the body.
     async fn read(&mut self) -> Result<bool, Failure> {
         let body = self.response().await?.body_mut();
         let Some(data) = body.data().await.transpose()? else { return Ok(false) };
@@ -225,7 +226,7 @@ fn take_message(buffer: &mut BytesMut) -> Option<Encoded> {
     Some(Encoded { is_compressed: flag != 0, bytes: buffer.split_to(len).freeze() })
 }
 
-/// The end of a call, if these fields have one.
+/// The RPC's final status, if these headers have one.
 fn status(fields: &HeaderMap) -> Option<Failure> {
     let code = fields.get("grpc-status")?.to_str().ok().and_then(|code| code.parse().ok());
     let text = fields.get("grpc-message").map_or(Some(""), |text| text.to_str().ok());

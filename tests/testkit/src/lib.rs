@@ -1,4 +1,5 @@
-//! What the tests of several crates share. Only `harness` names it other than as a dev-dependency, and it is never published.
+//! Test utilities shared by several crates. It is a dev-dependency everywhere except in `harness`,
+//! and is never published.
 //!
 //! A [`Cluster`] gives its members addresses and directories, and starts and stops them. The type of its [`Member`] says
 //! how they run: the module `etcd` has one for processes and one for embedded members. Tests without a cluster take a

@@ -1,7 +1,7 @@
 //! Starts child processes, sends them signals, and waits for them.
 //!
-//! [`run()`] and its relatives run a command to its end. A [`KillOnDrop`] runs beside the test, and so does a [`Process`],
-//! whose log the test reads.
+//! [`run()`] and its relatives run a command to completion. A [`KillOnDrop`] runs beside the test,
+//! and so does a [`Process`], whose log the test reads.
 
 mod run;
 
@@ -26,7 +26,7 @@ fn spawn(command: &mut Command) -> Result<Child, String> {
     child.map_err(|e| format!("cannot run {}: {e}", command.get_program().display()))
 }
 
-/// Sends a signal to a child. It is no error if the child has already ended.
+/// Sends a signal to a child. It is no error if the child has already exited.
 pub fn signal(child: &Child, signal: Signal) -> Result<(), String> {
     match kill_process(Pid::from_child(child), signal) {
         Ok(()) | Err(Errno::SRCH) => Ok(()),
@@ -34,13 +34,14 @@ pub fn signal(child: &Child, signal: Signal) -> Result<(), String> {
     }
 }
 
-/// Sends a signal to the process with this id, which must exist.
+/// Sends a signal to the process with this ID, which must exist.
 pub fn signal_id(id: u32, signal: Signal) -> io::Result<()> {
     let pid = i32::try_from(id).ok().and_then(Pid::from_raw);
     Ok(kill_process(pid.ok_or(io::ErrorKind::InvalidInput)?, signal)?)
 }
 
-/// Waits until a child has ended, and returns its exit code as a shell shows it. After `limit` the result is `None`.
+/// Waits until a child has exited, and returns its exit code as a shell shows it. After `limit` the
+/// result is `None`.
 pub fn wait_within(
     child: &mut Child,
     limit: Duration,
@@ -54,7 +55,7 @@ fn exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
 }
 
-/// A helper process that ends with the test.
+/// A helper process that is killed when the test ends.
 #[derive(Debug)]
 pub struct KillOnDrop(pub Child);
 
@@ -135,7 +136,7 @@ impl Process {
         signal(&self.child.0, which)
     }
 
-    /// Waits until the process has ended.
+    /// Waits until the process has exited.
     pub fn finish(&mut self) -> Result<End, String> {
         self.wait_for_line(|_| false)?;
         let status = self.child.0.wait().map_err(|e| e.to_string())?;
@@ -145,7 +146,7 @@ impl Process {
     }
 }
 
-/// A process that has ended.
+/// A process that has exited.
 #[derive(Debug)]
 pub struct End {
     pub status: ExitStatus,

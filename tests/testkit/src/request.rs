@@ -3,7 +3,8 @@
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 
-/// Sends a request without a body, such as `GET /health`, and returns the answer's status and body.
+/// Sends a request without a body, such as `GET /health`, and returns the response's status and
+/// body.
 pub fn http(address: impl ToSocketAddrs, request: &str) -> (u16, String) {
     http_with(address, request, "", "")
 }

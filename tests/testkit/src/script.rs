@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-/// Runs all scripts in the folder `tests/scripts` of the crate in `crate_dir`, of which there are at least `least`, and
-/// compares the output. `UPDATE=1` rewrites the scripts instead. `start` returns the function that runs a line of a new script
-/// and returns its output.
+/// Runs all scripts in the directory `tests/scripts` of the crate in `crate_dir`, of which there
+/// are at least `least`, and compares the output. `UPDATE=1` rewrites the scripts instead. `start`
+/// returns the function that runs a line of a new script and returns its output.
 pub fn run_all<F: FnMut(&str) -> String>(crate_dir: &str, least: usize, start: impl Fn() -> F) {
     let dir = Path::new(crate_dir).join("tests/scripts");
     let mut count = 0;

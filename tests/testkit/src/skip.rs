@@ -1,4 +1,4 @@
-//! Tells of a test that this machine cannot run.
+//! Reports tests that are skipped on this machine.
 
 use std::io::{self, Write};
 

@@ -1,11 +1,11 @@
-//! Waits for conditions. [`Wait`] returns an error at the end of its time limit, and [`eventually`] fails the test.
+//! Waits for conditions. [`Wait`] returns an error on timeout, and [`eventually`] fails the test.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A wait that takes longer than this hangs, however busy the machine is.
+/// The default timeout. A longer wait means a hang, however busy the machine is.
 pub const PATIENCE: Duration = Duration::from_secs(120);
-/// The pause between two checks of a condition.
+/// The polling interval.
 pub(crate) const PAUSE: Duration = Duration::from_millis(10);
 
 /// Calls `look` until it returns something.
@@ -37,7 +37,7 @@ pub fn wait_for<T>(
     }
 }
 
-/// How long to wait for a condition, and the pause between two checks of it.
+/// A timeout and a polling interval.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
     limit: Duration,
@@ -53,7 +53,7 @@ impl Wait {
         Self { pause, ..self }
     }
 
-    /// Calls `look` until it succeeds. At the end of the time limit, the error contains the last reason.
+    /// Calls `look` until it succeeds. On timeout, the error contains the last reason.
     pub fn until<A: Attempt>(
         self,
         what: &str,

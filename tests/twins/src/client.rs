@@ -1,4 +1,4 @@
-//! A client that makes the same calls over gRPC or through the JSON gateway, and never repeats one.
+//! A client that makes the same calls over gRPC or through the JSON gateway, and never retries one.
 
 use std::error::Error;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use tokio::time::timeout;
 
 use crate::Result;
 
-/// The longest wait for anything. It is far longer than the members' own limits, so their answers are what counts.
+/// The timeout for every wait. It is far longer than the members' own timeouts, so their responses
+/// are what counts.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Runs clients on this thread. Their connections are closed afterwards.
@@ -86,7 +87,8 @@ impl Client {
     }
 }
 
-/// Sends an encoded request as JSON on a new connection, and returns the encoded answer. With HTTP/1.0 that arrives without chunks.
+/// Sends an encoded request as JSON on a new connection, and returns the encoded response. With
+/// HTTP/1.0 that arrives without chunks.
 async fn post(
     place: &str,
     rpc: Rpc,

@@ -1,7 +1,9 @@
-//! `cargo xtask twins`: plays the same story on etcd, on ours and on both mixtures, over long links and on slow disks.
+//! `cargo xtask twins`: runs the same scenario on etcd, on ours and on both mixtures, over
+//! high-latency links and on slow disks.
 //!
-//! A cell names the conditions, and a seed draws a story of bursts for it (`story.rs`). Each burst is played on the four clusters
-//! (`twin.rs`, `play.rs`). Whatever etcd's cluster serves, the others must serve, in at most twice the time plus one second.
+//! A cell names the conditions, and a seed draws a scenario of bursts for it (`story.rs`). Each
+//! burst is run on the four clusters (`twin.rs`, `play.rs`). Whatever etcd's cluster serves, the
+//! others must serve, in at most twice the time plus one second.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
@@ -28,7 +30,8 @@ type Result<T = ()> = std::result::Result<T, String>;
 const USAGE: &str = "\
 usage: cargo xtask twins [--ours PATH] [--seed N] [--cell NAME]... [--burst NAME]... [--way direct|gateway|proxy]
                          [--cluster quorate|etcd-leads|quorate-leads]...";
-/// How often a burst that has missed its time is played again, on etcd's cluster and on the other in turn.
+/// How often a burst that has missed its time is run again, on etcd's cluster and on the other in
+/// turn.
 const REPLAYS: usize = 3;
 /// A burst that etcd does not serve is divided by this, until it does.
 const SHRINK: usize = 4;
@@ -124,7 +127,8 @@ fn advice(options: &Options, cell: &str, more: &str, logs: &Path) -> String {
     )
 }
 
-/// Tells the story of a cell. Each burst is a case for each cluster but etcd's. An error means that the story cannot go on.
+/// Runs the scenario of a cell. Each burst is a case for each cluster but etcd's. An error means
+/// that the scenario cannot go on.
 fn tell(
     number: usize,
     options: &Options,
@@ -173,11 +177,12 @@ fn tell(
     Ok(())
 }
 
-/// Plays a burst on all clusters, with fewer calls if etcd does not serve it. Returns it as it was played, with their results.
+/// Runs a burst on all clusters, with fewer calls if etcd does not serve it. Returns it as it was
+/// run, with their results.
 fn play_on_all(mut burst: Burst, twins: &[Twin]) -> Result<(Burst, Vec<Result<Duration>>)> {
     loop {
         let played = side_by_side(twins, |at, twin| {
-            // The clusters take turns with the processors, and wait side by side.
+            // The clusters use the CPUs one at a time, but wait concurrently.
             thread::sleep(burst.busy_time() * at as u32);
             twin.settle(burst.member).map_err(|why| format!("{}: {why}", twin.name))?;
             Ok(play(burst, twin))
@@ -202,8 +207,8 @@ fn side_by_side<Job: Sync, T: Send>(
     results.into_iter().map(|(_, result)| result).collect()
 }
 
-/// Judges a burst that etcd has served, and returns the times that count, of etcd and of the other cluster. `replay` plays it
-/// again, on etcd's cluster for 0 and on the other for 1.
+/// Checks a burst that etcd has served, and returns the times that count, of etcd and of the other
+/// cluster. `replay` runs it again, on etcd's cluster for 0 and on the other for 1.
 fn judge(
     etcd: Duration,
     first: Result<Duration>,
@@ -234,7 +239,8 @@ mod tests {
 
     use super::judge;
 
-    /// Whether a cluster passes with these milliseconds in its plays, where etcd takes a second in each. 0 stands for a refusal.
+    /// Whether a cluster passes with these milliseconds in its runs, where etcd takes a second in
+    /// each. 0 stands for a rejection.
     fn passes(times: &[u64]) -> bool {
         let etcd = Duration::from_secs(1);
         let mut times = times.iter();

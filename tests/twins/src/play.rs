@@ -1,4 +1,4 @@
-//! Plays one burst on one cluster.
+//! Runs one burst on one cluster.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -20,7 +20,8 @@ use crate::story::{Burst, Call, GRANTS_PER_SECOND, Kind, LARGE_BYTES, LEASES_PER
 use crate::twin::{LASTING_LEASE, LASTING_SECONDS, ROOT, Twin};
 
 const SMALL_BYTES: usize = 256;
-/// A lease is renewed this many times in its time to live, as by clientv3. So it would have ended before the last of as many renewals.
+/// A lease is renewed this many times in its TTL, as by clientv3. So it would have ended before the
+/// last of as many keep-alives.
 const RENEWALS: u32 = 3;
 
 /// Returns how long the burst has taken, or what was not served.
@@ -172,7 +173,8 @@ impl Play {
         Ok(())
     }
 
-    /// Grants the leases of one of `streams` streams, and renews them until they have outlived their time to live.
+    /// Grants the leases of one of `streams` streams, and renews them until they have outlived
+    /// their TTL.
     async fn keep_leases(&self, number: usize, streams: usize) -> Result {
         let client = self.client(number);
         let mut stream: Stream<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse> =
@@ -200,7 +202,8 @@ impl Play {
         Ok(())
     }
 
-    /// Waits until a lease is to be renewed, and returns its id. A new lease is granted first, when its time has come.
+    /// Waits until a lease is to be renewed, and returns its ID. A new lease is granted first, when
+    /// its time has come.
     async fn until_due(&self, client: &Client, id: i64, is_new: bool) -> Result<i64> {
         if is_new {
             let seconds = (id - self.first_id) as f64 / GRANTS_PER_SECOND as f64;

@@ -1,4 +1,4 @@
-//! The cells, and the story that a seed draws for each.
+//! The cells, and the scenario that a seed draws for each.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use fastrand::Rng;
 /// The numbers of the two members that have clients.
 pub(crate) const LEADER: usize = 0;
 pub(crate) const FOLLOWER: usize = 1;
-/// The rate at which a burst of renewals gets its leases. So there are more of them where they last longer, and their renewals
-/// take the same share of the processors in each cell.
+/// The rate at which a burst of keep-alives gets its leases. So there are more of them where they
+/// last longer, and their keep-alives take the same share of the CPUs in each cell.
 pub(crate) const GRANTS_PER_SECOND: usize = 300;
-/// The bursts of renewals on many streams have this many leases on each.
+/// The bursts of keep-alives on many streams have this many leases on each.
 pub(crate) const LEASES_PER_STREAM: usize = 2;
 pub(crate) const LARGE_BYTES: usize = 10_000;
 /// The numbers of calls in a burst.
@@ -19,14 +19,14 @@ const COUNTS: [usize; 3] = [300, 500, 1100];
 const MANY_CONNECTIONS: usize = 300;
 const STREAMS_MAX: usize = 1000;
 
-/// The conditions under which a story is played.
+/// The conditions under which a scenario is run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cell {
     pub(crate) name: &'static str,
     pub(crate) round_trip_ms: u64,
     /// The bandwidth of each connection between members.
     pub(crate) bytes_per_second: Option<usize>,
-    /// The time of a sync of the log.
+    /// The WAL fsync latency.
     pub(crate) sync_ms: u64,
     /// The limit on open files of each member.
     pub(crate) files: usize,
@@ -68,7 +68,7 @@ pub(crate) const CELLS: [Cell; 9] = [
 ];
 
 impl Cell {
-    /// etcd's tuning guide advises the time for an answer of another member, which includes its disk.
+    /// etcd's tuning guide recommends the response time of a peer, which includes its disk latency.
     pub(crate) fn heartbeat_ms(self) -> u64 {
         (self.round_trip_ms + self.sync_ms).max(100)
     }
@@ -77,7 +77,7 @@ impl Cell {
         10 * self.heartbeat_ms()
     }
 
-    /// The time to live of short leases: the least that the members grant, but at least five seconds.
+    /// The TTL of short leases: the least that the members grant, but at least five seconds.
     pub(crate) fn ttl_seconds(self) -> u64 {
         (self.election_ms() * 3 / 2).div_ceil(1000).max(5)
     }
@@ -95,7 +95,7 @@ pub(crate) enum Kind {
     ManyStreams,
 }
 
-/// The calls with one request and one answer, which the JSON gateway takes, too.
+/// The calls with one request and one response, which the JSON gateway takes, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
     Put,
@@ -113,7 +113,8 @@ pub(crate) enum Call {
     Login,
 }
 
-/// The last two end each story in this order, because their leases then expire, which would disturb other bursts.
+/// The last two end each scenario in this order, because their leases then expire, which would
+/// disturb other bursts.
 pub(crate) const KINDS: [(&str, Kind); 16] = [
     ("puts", Kind::Calls(Call::Put)),
     ("large-puts", Kind::Calls(Call::LargePut)),
@@ -165,8 +166,9 @@ pub(crate) struct Burst {
 }
 
 impl Burst {
-    /// About the time for which the burst keeps the processors busy with one cluster. Renewals are paced, but on many streams
-    /// two processors carry only those of two clusters. With more, even a follower of etcd lets short leases end.
+    /// About the time for which the burst keeps the CPUs busy with one cluster. Keep-alives are
+    /// paced, but on many streams two CPUs sustain only those of two clusters. With more, even a
+    /// follower of etcd lets short leases expire.
     pub(crate) fn busy_time(self) -> Duration {
         match self.kind {
             Kind::Calls(_) | Kind::Watchers => Duration::from_millis(self.count as u64),
@@ -195,7 +197,8 @@ impl Burst {
         if self.way == Way::Gateway && !matches!(self.kind, Kind::Calls(_)) {
             self.way = Way::Direct;
         }
-        // A follower of etcd takes a round trip for each renewal of a stream, and etcd's proxy puts all renewals on one stream.
+        // A follower of etcd takes one RTT for each keep-alive of a stream, and etcd's proxy puts
+        // all keep-alives on one stream.
         self.member = match self.kind {
             Kind::ManyStreams if self.way == Way::Direct => FOLLOWER,
             Kind::ManyStreams | Kind::OneStream => LEADER,
@@ -222,8 +225,8 @@ impl fmt::Display for Burst {
     }
 }
 
-/// The story of the cell with this number, which has one burst of each kind. Each kind takes the ways in turn from cell to cell
-/// and from seed to seed, unless `way` is given.
+/// The scenario of the cell with this number, which has one burst of each kind. Each kind takes the
+/// ways in turn from cell to cell and from seed to seed, unless `way` is given.
 pub(crate) fn draw(number: usize, seed: u32, way: Option<Way>) -> Vec<Burst> {
     let mut rng = Rng::with_seed(u64::from(seed) * CELLS.len() as u64 + number as u64);
     let mut story = Vec::new();

@@ -23,10 +23,10 @@ const ETCD: usize = 0;
 const OURS: usize = 1;
 /// A user with all rights, whose name is also its password and its role.
 pub(crate) const ROOT: &str = "root";
-/// A lease that outlasts the story, and its time to live.
+/// A lease that outlasts the scenario, and its TTL.
 pub(crate) const LASTING_LEASE: i64 = 1;
 pub(crate) const LASTING_SECONDS: u64 = 3600;
-/// More ids than a burst needs.
+/// More IDs than a burst needs.
 const BURST_IDS: i64 = 1_000_000;
 
 /// Which servers a cluster has.
@@ -73,7 +73,8 @@ impl Twin {
         cluster.flags = vec![
             format!("--heartbeat-interval={}", cell.heartbeat_ms()),
             format!("--election-timeout={}", cell.election_ms()),
-            // All members share one disk with other programs, which must not decide the time of a sync that should take none.
+            // The members share one disk with other processes, whose I/O must not delay an fsync
+            // that is meant to be instant.
             format!("--unsafe-no-fsync={}", cell.sync_ms == 0),
             "--bcrypt-cost=4".to_owned(),
         ];
@@ -160,7 +161,7 @@ impl Twin {
         let limit = Duration::from_millis(self.cell.election_ms());
         for member in FOLLOWER..self.cell.members {
             let client = self.connect(Way::Direct, member).await?;
-            // All members but the leader refuse this.
+            // All members but the leader reject this.
             let _ = timeout(limit, client.send(Rpc::MaintenanceMoveLeader, &request)).await;
         }
         Err(format!("{leader:x} leads"))
@@ -183,7 +184,7 @@ impl Twin {
         Client::connect(Address { place, tls: None, login: Some([ROOT; 2]) }, false).await
     }
 
-    /// The first of enough ids for the leases and keys of a burst, none of which has been used.
+    /// The first of enough IDs for the leases and keys of a burst, none of which has been used.
     pub(crate) fn fresh_ids(&self) -> i64 {
         self.next_id.fetch_add(BURST_IDS, Ordering::Relaxed)
     }
@@ -199,8 +200,8 @@ impl Drop for Twin {
     }
 }
 
-/// Delays the syncs of a member's log. Those of the database stay quick: etcd commits it for each revocation, and would serve
-/// too little to demand anything of the others.
+/// Delays the fsyncs of a member's WAL. Those of the database stay quick: etcd commits it for each
+/// revocation, and would serve too little to demand anything of the others.
 fn slow_syncs(server: &Server, sync_ms: u64) -> Result<Injection> {
     let folder = server.member.dir.join("member/wal").canonicalize().map_err(text)?;
     let entries = fs::read_dir(folder).map_err(text)?;

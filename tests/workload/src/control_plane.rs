@@ -21,7 +21,7 @@ use crate::{PATIENCE, Release, Result, list};
 pub const COMPACTION_KEY: &str = "compact_rev_key";
 const SEED: u64 = 1;
 const EVENTS_PER_LEASE: u32 = 1000;
-/// The number of puts that are under way at once while the first objects are stored.
+/// The number of puts that are in flight at once while the first objects are stored.
 const PUTS_AT_ONCE: usize = 64;
 
 /// What has become of a request.
@@ -78,7 +78,7 @@ pub struct ControlPlane {
     value_bytes: Cell<usize>,
     /// The first event that has a lease.
     expiring: Cell<Option<Object>>,
-    /// The first answer that was wrong.
+    /// The first response that was wrong.
     wrong: RefCell<Option<String>>,
 }
 
@@ -218,7 +218,7 @@ impl ControlPlane {
             self.write_logs[&object.resource].borrow_mut().uncertain +=
                 usize::from(error.is_some());
         }
-        // All errors but those of the client and of timers come from the checks of answers.
+        // All errors but those of the client and of timers come from the checks of responses.
         let is_wrong =
             error.as_ref().is_some_and(|err| !err.is::<client::Error>() && !err.is::<Elapsed>());
         let error = error.map(|err| format!("{action:?}: {err}"));
@@ -245,8 +245,8 @@ impl ControlPlane {
         }
     }
 
-    /// Changes an object if it has the known revision. Otherwise the object is read, by the transaction or from the
-    /// cache, and the transaction is repeated.
+    /// Changes an object if it has the known revision. Otherwise the object is read, by the
+    /// transaction or from the cache, and the transaction is retried.
     async fn write(&self, via: &ApiServer, object: Object, change: Change, due: Instant) -> Result {
         let resource = object.resource;
         let key = object.key();
@@ -300,7 +300,7 @@ impl ControlPlane {
         }
     }
 
-    /// Notes a successful write to an object that had the revision `previous`.
+    /// Records a successful write to an object that had the revision `previous`.
     fn record(&self, object: Object, previous: i64, write: Entry) -> Result {
         if write.stamp.is_some() {
             self.value_bytes.set(self.value_bytes.get() + object.resource.value_bytes());
@@ -404,7 +404,8 @@ impl ControlPlane {
         (lags, verified)
     }
 
-    /// Checks the answers and events of one round of an endless run, and forgets them, so that memory stays bounded.
+    /// Checks the responses and events of one round of an endless run, and forgets them, so that
+    /// memory stays bounded.
     pub async fn finish_round(&mut self) -> Result {
         if let Some(wrong) = self.wrong.take() {
             return Err(wrong.into());

@@ -1,7 +1,8 @@
 //! The load of a Kubernetes cluster, which `bench` and `soak` share.
 //!
-//! `resource` says what is stored, and `schedule` what is asked when. `control_plane` sends it as API servers do, `cache`
-//! is their watches, and `write_log` checks those against the writes.
+//! `resource` defines the stored objects, and `schedule` the requests and their timing.
+//! `control_plane` sends it as API servers do, `cache` is their watches, and `write_log` checks
+//! those against the writes.
 
 mod cache;
 mod control_plane;
@@ -22,7 +23,8 @@ pub use values::Values;
 
 pub type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// The longest wait for a request. It is longer than the servers' own limit, so their answer is what counts.
+/// The request timeout. It is longer than the servers' own, so that their response decides the
+/// outcome.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The release of Kubernetes whose requests are sent.

@@ -1,4 +1,4 @@
-//! Lists keys in pages, as the API server of Kubernetes does.
+//! Lists keys with pagination, as the Kubernetes API server does.
 
 use client::{Client, KeyValue, prefix_end};
 

@@ -8,8 +8,8 @@ pub const API_SERVERS: usize = 3;
 /// A run has this many periods. Each stands for five minutes of a real cluster, and has one burst and one compaction.
 pub const PERIODS: u32 = 4;
 
-/// For each node: the seconds between renewals of its lease, reports of its status, replacements of a pod, and
-/// consistent lists.
+/// For each node: the seconds between updates of its Lease object, status reports, pod
+/// replacements, and consistent lists.
 const RENEWAL_SECONDS: f64 = 10.0;
 const STATUS_SECONDS: f64 = 300.0;
 const REPLACEMENT_SECONDS: f64 = 200.0;

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use super::{Finder, KnownBug, Outcome, choose};
 
-/// The most seeds that are tried for a bug.
+/// The maximum number of seeds that are tried for a bug.
 const SEEDS_MAX: &str = "5000";
 
 pub(super) fn finder() -> Result<Finder, String> {
@@ -20,13 +20,13 @@ pub(super) fn finder() -> Result<Finder, String> {
 fn search(program: &Path, bug: &KnownBug) -> Result<Outcome, String> {
     let run = |put_back: Option<&KnownBug>, seeds: &[&str]| {
         let mut simulator = Command::new(program);
-        // The long rest at the end of an ordinary run would take more time than everything before
-        // it.
+        // The long idle period at the end of an ordinary run would take more time than everything
+        // before it.
         simulator.args(["--no-rest", "--first-failure"]).args(&bug.arguments).args(seeds);
         first_finding(choose(&mut simulator, put_back))
     };
-    // The first seed runs alone, because a search begins one seed on each processor and waits for
-    // all of them.
+    // The first seed runs alone, because a search begins one seed on each CPU and waits for all of
+    // them.
     let mut found = run(Some(bug), &["--seeds", "1"])?;
     if found.is_none() {
         found = run(Some(bug), &["--seeds", SEEDS_MAX])?;

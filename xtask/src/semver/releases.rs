@@ -19,7 +19,7 @@ struct Accepted<'a> {
     name: &'a str,
 }
 
-/// Reads a list in the form that the head of [`LIST`] describes.
+/// Reads a list in the form that the header of [`LIST`] describes.
 pub(super) fn parse(list: &str) -> Result<Vec<Release<'_>>, String> {
     let mut releases = Vec::new();
     for line in list.lines().filter(|line| !line.starts_with('#')) {

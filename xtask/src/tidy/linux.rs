@@ -1,4 +1,4 @@
-//! Keeps what only Linux has in the crate `platform` and in the code for systemd.
+//! Confines Linux-specific code to the `platform` crate and the systemd integration.
 //!
 //! `cargo xtask portable` finds what does not compile elsewhere. These rules find what compiles,
 //! but works only on Linux.

@@ -43,8 +43,7 @@ const RANKS: &[&[&str]] = &[
     ],
 ];
 
-/// Crates that always do the same with the same input: they use no threads, clocks or random
-/// numbers.
+/// Deterministic crates, which use no threads, clocks or random numbers.
 pub(crate) const DETERMINISTIC: &[&str] = &[
     "http2", "grpc", "raft", "wal", "bolt", "backend", "auth", "mvcc", "lease", "cluster", "apply",
     "replica", "settings", "urls",

@@ -3,7 +3,7 @@
 
 use super::{Finding, Text};
 
-/// The folder of the programs.
+/// The directory of the programs.
 pub(super) const FOLDER: &str = "tests/released/frozen/";
 /// The file that lists them, as `CHECKSUM PATH`.
 const LIST: &str = "xtask/src/tidy/released.txt";

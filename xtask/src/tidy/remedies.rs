@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::source::Source;
 use super::{Finding, Text};
 
-/// The list of the files with such commands. Its head describes the format.
+/// The list of the files with such commands. Its header describes the format.
 const LIST: &str = "conformance/cases/remedies.txt";
 const DOCTOR_CALLS: [&str; 3] = ["command(", "command_at(", "command_without("];
 const TOOLS: [&str; 2] = ["etcdctl ", "etcdutl "];

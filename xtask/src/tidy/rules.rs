@@ -7,7 +7,7 @@ use super::manifest::{DETERMINISTIC, SHARING};
 use super::source::{Mention, Source, mentions};
 use super::{released, words};
 
-/// The most lines of code in a file, without its tests.
+/// The maximum number of lines of code in a file, without its tests.
 const FILE_LINES_MAX: usize = 1000;
 /// `max_width` of rustfmt, which does not wrap comments itself.
 const COMMENT_WIDTH_MAX: usize = 100;
@@ -87,8 +87,8 @@ fn is_prose(path: &str, line: &str) -> bool {
     }
 }
 
-/// Whether `line` contains an absolute path of one machine. The same folders in a longer path or a
-/// URL do not count.
+/// Whether `line` contains an absolute path of one machine. The same directories in a longer path
+/// or a URL do not count.
 fn names_machine_path(line: &str) -> bool {
     line.match_indices('/').any(|(at, _)| {
         let folder = line[at + 1..].split_once('/').map_or("", |(folder, _)| folder);
@@ -99,8 +99,8 @@ fn names_machine_path(line: &str) -> bool {
     })
 }
 
-/// Checks a Rust file. `krate` is the crate's folder. `is_test` means that no part of the file is
-/// in the product.
+/// Checks a Rust file. `krate` is the crate's directory. `is_test` means that no part of the file
+/// is in the product.
 pub(crate) fn check_rust(
     path: &str,
     krate: &str,

@@ -30,7 +30,7 @@ impl Source {
         Self { prose, code, production, test_modules }
     }
 
-    /// The files or folders of the modules that `path` declares under `#[cfg(test)]`.
+    /// The files or directories of the modules that `path` declares under `#[cfg(test)]`.
     pub(crate) fn test_paths(&self, path: &Path) -> Vec<PathBuf> {
         let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
         let parent = path.parent().unwrap_or(Path::new(""));

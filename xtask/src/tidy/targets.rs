@@ -1,5 +1,5 @@
-//! Targets whose tests are turned off in their manifest have none, because cargo would skip them
-//! without a word.
+//! Checks that targets with tests disabled in their manifest contain none, because cargo would skip
+//! them silently.
 //!
 //! Cargo compiles a library or a program once more for its unit tests, and a library once more for
 //! its doctests, even if there are none. So such a target says `doctest = false`, or `test = false`
@@ -84,7 +84,7 @@ fn targets(manifest: &str) -> Vec<Target<'_>> {
 }
 
 /// The first file of a target, and those of its modules. A library and a program may share a
-/// folder.
+/// directory.
 fn files<'a, 'b>(
     root: &'a (&'b Text, Source),
     rust: &'a [(&'b Text, Source)],

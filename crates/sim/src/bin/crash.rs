@@ -16,8 +16,8 @@ const USAGE: &str = "usage: crash [--images N] [--first-seed F] [--threads T] [-
   --threads T      use T threads (2)
   --image ID       one image, as a failure names it";
 
-/// The most failures that are printed.
-const TOLD_MAX: usize = 20;
+/// The maximum number of failures that are printed.
+const PRINTED_MAX: usize = 20;
 
 #[derive(Debug)]
 struct Options {
@@ -133,7 +133,7 @@ fn print(progress: &Progress, took: Duration) -> bool {
         println!("{images:10} {moments:11} {recoveries:14} {repeated:9}  {name}");
         all.add(stats.clone());
     }
-    for (id, why) in all.failed.iter().take(TOLD_MAX) {
+    for (id, why) in all.failed.iter().take(PRINTED_MAX) {
         println!("{id}: {why}\nrepeat with: cargo xtask crash --image {id}");
     }
     let images = all.passed + all.failed.len() as u64;

@@ -1,17 +1,17 @@
 //! Checks whether the history of one key is linearizable: could it have happened to a single
 //! register?
 //!
-//! This is the search of Wing and Gong with Lowe's memoization: take any call that began before all
-//! other remaining calls had ended, see whether its answer fits, go on with the rest, and never
-//! visit the same set of calls with the same value twice. A call without an answer may take effect
-//! at any time after its begin, or never.
+//! This is the search of Wing and Gong with Lowe's memoization: take any operation that began
+//! before all other remaining operations had ended, see whether its response fits, go on with the
+//! rest, and never visit the same set of operations with the same value twice. An operation without
+//! a response may take effect at any time after its start, or never.
 
 use std::collections::BTreeSet;
 
 /// What a register holds; `None`: the key does not exist.
 pub type Value = Option<u64>;
 
-/// What a call did, as far as its caller knows.
+/// What an operation did, as far as its caller knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Did {
     /// Set the value.
@@ -25,7 +25,7 @@ pub enum Did {
     Differs(Value),
 }
 
-/// One call.
+/// One operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
     /// When it began.
@@ -41,7 +41,7 @@ impl Call {
         self.end == u64::MAX
     }
 
-    /// The value after the call, if its answer fits the value before.
+    /// The value after the operation, if its response fits the value before.
     fn apply(&self, value: Value) -> Option<Value> {
         match self.did {
             Did::Write(new) => Some(new),
@@ -58,7 +58,7 @@ impl Call {
     fn found(&self) -> Option<Value> {
         match self.did {
             Did::Read(found) | Did::Swap(_, _, Some(Err(found))) => Some(found),
-            // A swap without an answer may have found `expected`, so the write of that value
+            // A swap without a response may have found `expected`, so the write of that value
             // matters.
             Did::Swap(expected, _, Some(Ok(())) | None) => Some(expected),
             _ => None,
@@ -66,16 +66,16 @@ impl Call {
     }
 }
 
-/// The search took too many steps to reach a verdict.
+/// The search exceeded its step limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooHard;
 
 /// The number of steps after which the search gives up.
 const STEPS_MAX: usize = 2_000_000;
 
-/// Whether some order of the calls, each taking effect between its begin and its end, explains all
-/// answers, beginning with a key that does not exist. Written values must be unique, except for
-/// `None` (deleted).
+/// Whether some order of the operations, each taking effect between its start and its end, explains
+/// all responses, beginning with a key that does not exist. Written values must be unique, except
+/// for `None` (deleted).
 ///
 /// # Errors
 /// [`TooHard`] if the search would take too long.
@@ -85,9 +85,9 @@ pub fn is_linearizable(calls: &[Call]) -> Result<bool, TooHard> {
     let mut calls: Vec<Call> = calls
         .iter()
         .filter(|call| {
-            // An unanswered write need not have taken effect, and is left out if no call has found
-            // its value. It stays if there are `Differs` answers, because they do not tell what
-            // they found.
+            // An unanswered write need not have taken effect, and is left out if no operation has
+            // found its value. It stays if there are `Differs` responses, because they do not tell
+            // what they found.
             let (Did::Write(written) | Did::Swap(_, written, None)) = call.did else {
                 return true;
             };
@@ -99,8 +99,8 @@ pub fn is_linearizable(calls: &[Call]) -> Result<bool, TooHard> {
     Search { calls: &calls, visited: BTreeSet::new(), steps: 0 }.run()
 }
 
-/// The shortest part of a history, from its begin, that is not linearizable: the calls that had
-/// ended by then, and those that were still open.
+/// The shortest part of a history, from its start, that is not linearizable: the operations that
+/// had ended by then, and those that were still open.
 #[must_use]
 pub fn shortest(calls: &[Call]) -> Vec<Call> {
     let mut ends: Vec<u64> = calls.iter().map(|call| call.end).collect();
@@ -132,14 +132,14 @@ struct Search<'a> {
     steps: usize,
 }
 
-/// The set of calls that have taken effect, as bits.
+/// The set of operations that have taken effect, as bits.
 struct Done {
     words: Vec<u64>,
-    /// All calls before this one are done.
+    /// All operations before this one are done.
     low: usize,
-    /// The highest call that was ever in the set.
+    /// The highest operation that was ever in the set.
     high: usize,
-    /// Calls with an answer that are not done.
+    /// Operations with a response that are not done.
     left: usize,
 }
 
@@ -168,7 +168,8 @@ impl Done {
         self.low = self.low.min(number);
     }
 
-    /// A canonical form of the set: the first call that is not done, and the bits from its word on.
+    /// A canonical form of the set: the first operation that is not done, and the bits from its
+    /// word on.
     fn key(&self) -> (usize, Vec<u64>) {
         let first = self.low / 64;
         let mut words = self.words.get(first..=self.high / 64).unwrap_or_default().to_vec();
@@ -183,7 +184,7 @@ impl Search<'_> {
     fn run(&mut self) -> Result<bool, TooHard> {
         let mut done = Done::new(self.calls);
         let mut value: Value = None;
-        // The call taken at each level of the search, and the value before it.
+        // The operation taken at each level of the search, and the value before it.
         let mut taken: Vec<(usize, Value)> = Vec::new();
         let mut from = 0;
         loop {
@@ -210,7 +211,8 @@ impl Search<'_> {
         }
     }
 
-    /// Takes the next call, from number `from` on, that fits and leads to a state not yet visited.
+    /// Takes the next operation, from number `from` on, that fits and leads to a state not yet
+    /// visited.
     fn next(&mut self, done: &mut Done, value: Value, from: usize) -> Option<(usize, Value)> {
         let mut first_end = u64::MAX;
         for (number, call) in self.calls.iter().enumerate().skip(done.low) {
@@ -240,10 +242,10 @@ impl Search<'_> {
 mod tests {
     use super::*;
 
-    /// Parses one call per line, as `begin end what`: `w3` wrote 3, `r3` read 3, `c3>4` swapped 3
-    /// for 4, `c3!5` found 5 instead of 3, `c3?4` is a swap of unknown outcome, `d3` found
-    /// something else than 3. The value `-` means that the key does not exist, the end `-` that
-    /// there is no answer.
+    /// Parses one operation per line, as `begin end what`: `w3` wrote 3, `r3` read 3, `c3>4`
+    /// swapped 3 for 4, `c3!5` found 5 instead of 3, `c3?4` is a swap of unknown outcome, `d3`
+    /// found something else than 3. The value `-` means that the key does not exist, the end `-`
+    /// that there is no response.
     fn history(text: &str) -> Vec<Call> {
         let value = |text: &str| text.parse().ok();
         let call = |line: &str| {
@@ -284,7 +286,7 @@ mod tests {
             "0 5 w1\n1 2 r-\n3 4 r1",
             "0 10 w1\n0 10 w2\n11 12 r1",
             "0 10 w1\n0 10 w2\n11 12 r2",
-            // A write without an answer takes effect late, or never.
+            // A write without a response takes effect late, or never.
             "0 - w1\n1 2 r-\n5 6 r1",
             "0 - w1\n1 2 r-\n5 6 r-",
             "0 1 w1\n2 3 c1>2\n4 5 c1!2\n6 7 r2",
@@ -292,9 +294,9 @@ mod tests {
             "0 1 w1\n2 3 w-\n4 5 r-\n6 7 c->3\n8 9 r3",
             "0 1 w1\n2 9 w2\n3 4 r1\n5 6 r2\n7 8 r2",
             "0 1 w1\n2 5 w2\n3 4 d1\n6 7 d1",
-            // Only the answer "something else than 1" shows that the write took effect.
+            // Only the response "something else than 1" shows that the write took effect.
             "0 1 w1\n2 - w2\n3 4 d1",
-            // Only a swap without an answer shows that the write took effect.
+            // Only a swap without a response shows that the write took effect.
             "0 1 w1\n2 - w2\n3 - c2?3\n5 6 r3",
         ] {
             assert!(verdict(good), "{good}");

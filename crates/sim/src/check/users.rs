@@ -1,5 +1,4 @@
-//! A simple model of etcd's users, roles and permissions: it searches plain lists, without merging,
-//! sorting or caching.
+//! A reference model of etcd's RBAC: it searches plain lists, without merging, sorting or caching.
 
 use std::collections::BTreeMap;
 

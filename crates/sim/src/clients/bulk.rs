@@ -7,7 +7,7 @@ use crate::nemesis::FaultEnd;
 use crate::plan::SECOND;
 use crate::world::{Action, World};
 
-/// Clients with this number or a higher one have no turns. They call when they are told to.
+/// Clients from this number on are not scheduled. They send requests only on demand.
 pub(super) const BULK_CLIENT: usize = 100;
 /// The client that must be served after the writes of another one were lost.
 const MODEST_CLIENT: usize = 200;
@@ -17,7 +17,7 @@ pub(super) const WINDOW_MAX: u64 = 32 << 10;
 const SERVED_TICKS: u64 = 30;
 /// The ticks after which that client writes again. Its write may be hidden by a snapshot, or dropped by a leader with little memory.
 const RETRY_TICKS: u64 = 5;
-/// The renewals in a burst.
+/// The keep-alives in a burst.
 const LOST_RENEWALS: usize = 8;
 
 /// What the modest client still waits for.
@@ -34,9 +34,9 @@ impl World {
         let count = *self.rng.pick(&[3, 3, 8, 30]);
         let bytes = window * self.rng.between(1, 3) / count;
         let client = BULK_CLIENT + self.rng.below(3) as usize;
-        let patience = *self.rng.pick(&[SECOND / 10, 10 * SECOND, 10 * SECOND]);
+        let timeout = *self.rng.pick(&[SECOND / 10, 10 * SECOND, 10 * SECOND]);
         for _ in 0..count {
-            self.put_bulk(client, site, bytes, patience);
+            self.put_bulk(client, site, bytes, timeout);
         }
     }
 
@@ -45,12 +45,12 @@ impl World {
         self.with_focus(self.cluster_of(site), |it| it.put_bulk(BULK_CLIENT, site, 10, SECOND));
     }
 
-    fn put_bulk(&mut self, client: usize, site: usize, bytes: u64, patience: u64) {
+    fn put_bulk(&mut self, client: usize, site: usize, bytes: u64, timeout: u64) {
         let op = Op::PutBulk(self.clients.number(), bytes);
-        self.call_out_of_turn(client, site, &op, patience);
+        self.call_out_of_turn(client, site, &op, timeout);
     }
 
-    pub(super) fn call_out_of_turn(&mut self, client: usize, site: usize, op: &Op, patience: u64) {
+    pub(super) fn call_out_of_turn(&mut self, client: usize, site: usize, op: &Op, timeout: u64) {
         let id =
             ((self.sites[site].identity.metadata.node_id & 0xffff) << 48) | self.clients.number();
         let caller = if self.plan.has_users { "root" } else { "" };
@@ -61,18 +61,18 @@ impl World {
             life: self.sites[site].life,
             cluster_id: self.cluster_id,
             begin: self.now,
-            deadline: self.now + patience,
+            deadline: self.now + timeout,
             floor: self.clients.floor,
             think: 0,
             caller,
             op: op.clone(),
         };
         self.clients.pending.insert(id, pending);
-        self.after(patience, Action::Timeout(id));
+        self.after(timeout, Action::Timeout(id));
         self.ask(site, id, caller, op);
     }
 
-    /// Notes that a bulk write or a renewal was answered.
+    /// Records that a bulk write or a keep-alive was answered.
     pub(super) fn note_served(&mut self, pending: &PendingCall) {
         match pending.op {
             _ if pending.client != MODEST_CLIENT => {}
@@ -81,12 +81,15 @@ impl World {
         }
     }
 
-    /// In a cluster without other faults, a member's connections break and lose a burst of writes and renewals. Once they are back, the
-    /// member must serve another client in time.
+    /// In a cluster without other faults, a member's connections break and lose a burst of writes
+    /// and keep-alives. Once they are back, the member must serve another client in time.
     pub(crate) fn check_service_after_loss(&mut self) {
         self.run_until(self.now.max(self.stages_resume_at));
         let voters: Vec<_> = self.members().into_iter().filter(|it| self.is_voter(*it)).collect();
-        let Some(leader) = self.leader().filter(|_| voters.len() > 1) else { return };
+        let Some(leader) = self.leader() else { return };
+        if voters.len() < 2 {
+            return;
+        }
         let site = *self.rng.pick(&voters);
         let tick = self.plan.settings.tick.as_nanos() as u64;
         let lag = std::mem::replace(&mut self.plan.lag, 1);
@@ -98,7 +101,8 @@ impl World {
             ways = others.flat_map(|other| [(site, other), (other, site)]).collect();
             time = 3 * tick * u64::from(self.plan.settings.election_ticks);
         }
-        // The window stretches while no result comes. So lost writes can hold up others only if they fill the stretched one.
+        // The admission window grows while no result arrives, so lost writes can block others only
+        // if they fill it at its maximum size.
         let fills_window = site != leader && self.plan.window <= WINDOW_MAX;
         if fills_window {
             time += DOOR_TICK;
@@ -135,7 +139,7 @@ impl World {
             |world: &Self| !world.clients.unserved.write && !world.clients.unserved.renewal;
         while self.observer.violations.is_empty() && !is_served(self) {
             if leadership(self) != before {
-                // An election takes no bounded time.
+                // The duration of an election is unbounded.
                 break;
             }
             if self.now >= end {

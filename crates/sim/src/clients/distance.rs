@@ -1,4 +1,5 @@
-//! The last phase of some runs: the members are far apart or have slow disks, and must serve bursts within a few round trips.
+//! The last phase of some runs: the members have high-latency links or slow disks, and must serve
+//! bursts within a few RTTs.
 
 use std::time::Duration;
 
@@ -11,19 +12,21 @@ use super::request::Op;
 use crate::plan::{Distance, MS, SECOND};
 use crate::world::{Action, World};
 
-/// Each call of a burst has a connection of its own. Their numbers begin here.
+/// Each request of a burst has a connection of its own. Their numbers begin here.
 const FIRST_CLIENT: usize = 1000;
-/// The leases in a burst. Their grants fill four plain windows, and so do their revocations.
+/// The leases in a burst. Their grants fill four admission windows of the base size, and so do
+/// their revocations.
 const LEASES: usize = 250;
 /// The reads in a burst.
 const READS: usize = 100;
-/// The puts in a burst, each of a quarter of the plain window. Together they fill more than six, and a stretched window has eight.
+/// The puts in a burst, each of a quarter of the base admission window. Together they fill more
+/// than six, and a fully grown window holds eight.
 const PUTS: usize = 24;
 /// The TTL of the leases. No burst may take more than seven ticks.
 const TTL_TICKS: u64 = 40;
 /// The ticks within which the members must have a leader, and be quiet.
 const SETTLED_TICKS: u64 = 600;
-/// What a burst may take besides its round trips and syncs.
+/// The time allowed for a burst in addition to its RTTs and fsyncs.
 const WORK_TIME: u64 = 300 * MS;
 
 /// The keep-alives in each tick while the last follower is removed.
@@ -37,15 +40,17 @@ struct Bounds {
 }
 
 impl Bounds {
-    /// A commit takes a round trip to the quorum, and two syncs, because one may be running. At a follower it takes another round
-    /// trip, to the leader. A burst of writes takes two commits: the first result shows the delay, and the window then holds the rest.
-    /// Reads need the round trips of one commit, and no sync.
+    /// A commit takes a round trip to the quorum, and two fsyncs, because one may be running. At a
+    /// follower it takes another round trip, to the leader. A burst of writes takes two commits:
+    /// the first result shows the delay, and the window then holds the rest. Reads need the round
+    /// trips of one commit, and no fsync.
     ///
-    /// A leader answers questions about leases at once. A follower needs a round trip for them, and another one if the first has only
-    /// shown that the leader takes no batches.
+    /// A leader serves lease requests immediately. A follower needs one RTT, and a second if the
+    /// first only revealed that the leader does not support batching.
     ///
-    /// [`WORK_TIME`] is for the stages, and for the pauses between the relay's batches. It also covers delays of less than 66 ms, at
-    /// which the window is not fully stretched, and carries a plain one in each 8 to 30 ms.
+    /// [`WORK_TIME`] is for the stages, and for the pauses between the relay's batches. It also
+    /// covers delays of less than 66 ms, at which the window has not fully grown, and throughput is
+    /// one base window per 8 to 30 ms.
     fn new(distance: Distance, leads: bool) -> Self {
         let Distance { round_trip, sync, takes_batches } = distance;
         let to_leader = if leads { 0 } else { round_trip };
@@ -58,7 +63,8 @@ impl Bounds {
 }
 
 impl World {
-    /// Moves a quiet cluster apart. Its leader and a follower must then serve each kind of burst in time, and refuse nothing.
+    /// Adds latency to an idle cluster. Its leader and a follower must then serve each kind of
+    /// burst in time, without rejecting a request.
     pub(crate) fn check_service_at_distance(&mut self, distance: Distance) {
         self.move_apart(distance);
         self.await_calm();
@@ -107,7 +113,7 @@ impl World {
         self.count_fault("served by the last voter");
     }
 
-    /// Restarts all members with the flags that an operator would choose for the distance.
+    /// Restarts all members with the flags that an operator would choose for this latency.
     fn move_apart(&mut self, distance: Distance) {
         self.trace.say(self.now, || format!("the members move apart: {distance:?}"));
         for site in self.running() {
@@ -144,8 +150,9 @@ impl World {
         });
     }
 
-    /// Sends each kind of burst to a member. The leases are revoked after their first TTL, which succeeds only if their renewals
-    /// have counted. A revocation has a short range, as a lock has.
+    /// Sends each kind of burst to a member. The leases are revoked after their first TTL, which
+    /// succeeds only if their keep-alives have counted. A revocation has a short range, as a lock
+    /// has.
     fn check_bursts(&mut self, site: usize, bounds: &Bounds) {
         let seconds = (TTL_TICKS * self.plan.settings.tick.as_nanos() as u64).div_ceil(SECOND);
         let leases: Vec<i64> = (0..LEASES).map(|_| self.clients.number() as i64).collect();
@@ -163,7 +170,7 @@ impl World {
         self.expect_served(site, &vec![Op::All; READS], bounds.reads);
     }
 
-    /// Makes all calls at once. Each must succeed in time.
+    /// Makes all requests at once. Each must succeed in time.
     fn expect_served(&mut self, site: usize, ops: &[Op], bound: u64) {
         if !self.observer.violations.is_empty() {
             return;

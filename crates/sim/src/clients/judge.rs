@@ -1,4 +1,5 @@
-//! Checks the answers that clients get against what the members have done, and records them for the check of linearizability.
+//! Checks client responses against what the members have applied, and records them for the
+//! linearizability check.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use super::{Lease, PendingCall, key_of, parse};
 use crate::check::linear::{Call, Did, Value};
 use crate::world::World;
 
-/// Records what a call without an answer may have done.
+/// Records what a request without a response may have done.
 pub(super) fn note_unknown(histories: &mut BTreeMap<u64, Vec<Call>>, pending: &PendingCall) {
     let mut note = |key: u64, did| {
         let call = Call { begin: pending.begin, end: u64::MAX, did };
@@ -35,7 +36,7 @@ pub(super) fn note_unknown(histories: &mut BTreeMap<u64, Vec<Call>>, pending: &P
 }
 
 impl World {
-    /// Whether the members have stored the value that a call was to write.
+    /// Whether the members have stored the value that a request was to write.
     pub(super) fn was_done(&self, pending: &PendingCall) -> bool {
         let (key, value) = match pending.op {
             Op::Put(key, value) | Op::PutAndLook(key, value, _) => (key, value),
@@ -52,7 +53,7 @@ impl World {
         self.clients.histories.entry(key).or_default().push(call);
     }
 
-    /// Checks that an answer's revision is not older than what was known when the call began. A
+    /// Checks that a response's revision is not older than what was known when the request began. A
     /// change must have a newer one.
     pub(super) fn expect_order(&mut self, pending: &PendingCall, revision: i64, is_change: bool) {
         let floor = pending.floor;

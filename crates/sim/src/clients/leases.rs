@@ -1,4 +1,4 @@
-//! Clients' questions about leases, and the checks of their answers.
+//! Clients' lease requests, and the checks of the responses.
 
 use auth::Access;
 use replica::LeaseAnswer;
@@ -9,7 +9,8 @@ use crate::users;
 use crate::world::World;
 
 impl World {
-    /// Checks the user's permissions against what the member has applied, and passes the renewal to its relay.
+    /// Checks the user's permissions against what the member has applied, and passes the keep-alive
+    /// to its relay.
     pub(super) fn renew(&mut self, site: usize, call: u64, caller: &str, lease: i64) {
         let Some(process) = &mut self.sites[site].process else { return };
         let identity = users::identity(process, caller);

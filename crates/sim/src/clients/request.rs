@@ -17,13 +17,13 @@ use crate::plan::SECOND;
 use crate::users;
 use crate::world::World;
 
-/// The number of kinds of calls, which is the length of `Plan::calls`.
+/// The number of kinds of requests, which is the length of `Plan::calls`.
 pub const KINDS: usize = 14;
 
-/// The most random padding in a value, in bytes.
+/// The maximum random padding in a value, in bytes.
 const LARGE_VALUE_MAX: u64 = 100 << 10;
 
-/// The request of a call. Keys are numbers; keys attached to leases have names of their own.
+/// A client operation. Keys are numbers; keys attached to leases have names of their own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Op {
     Put(u64, u64),
@@ -53,7 +53,7 @@ pub(super) enum Op {
 }
 
 impl Op {
-    /// What the call needs of a standby. All changes count as transactions.
+    /// What the request needs of a standby. All changes count as transactions.
     pub(super) fn need(&self) -> Need {
         let rpc = match self {
             Self::Get(_) | Self::SerializableGet(_) | Self::All => Rpc::KvRange,

@@ -9,8 +9,9 @@ use super::bulk::BULK_CLIENT;
 use crate::world::{Action, World};
 
 impl World {
-    /// The deadline that a member derives from a call's timeout. It passes before the client gives up if the member's clock is
-    /// fast or leaps. Bulk clients send no timeout, so that they meet the member's own.
+    /// The deadline that a member derives from a request's timeout. It passes before the client
+    /// gives up if the member's clock is fast or leaps. Bulk clients send no timeout, so that they
+    /// meet the member's own.
     pub(super) fn deadline_at_member(&self, pending: &PendingCall) -> Option<Duration> {
         if pending.client >= BULK_CLIENT {
             return None;

@@ -11,10 +11,10 @@ use super::scene::{Promise, Scene, Seat, TARGET};
 use crate::observer::{Observer, state_checksums};
 use crate::process::{Death, Identity, Process, Settings};
 
-/// The most appends that a member may need to catch up with the leader's log.
+/// The maximum number of appends that a member may need to catch up with the leader's log.
 const APPENDS_MAX: usize = 8;
 
-/// What is known about a history, against which images are judged.
+/// What is known about a history, against which images are checked.
 #[derive(Debug)]
 pub struct Reference {
     /// The member whose disk it is.
@@ -34,7 +34,7 @@ pub struct Reference {
 /// The log from which the leader brings the member up to date.
 #[derive(Clone, Debug)]
 pub struct LeaderLog {
-    /// The leader's id.
+    /// The leader's ID.
     pub id: u64,
     /// The term in which the leader sends the log.
     pub term: u64,
@@ -134,8 +134,7 @@ impl Reference {
         Ok(scene)
     }
 
-    /// Checks that the database is undamaged, and holds the state that belongs to its applied
-    /// index.
+    /// Checks that the database is intact, and holds the state that belongs to its applied index.
     fn expect_sound(&self, process: &Process) -> Result<(), String> {
         let view = process.applier.backend().reader().snapshot();
         if let Some(damage) = bolt::check(&view).first() {
@@ -191,7 +190,7 @@ impl Reference {
     }
 }
 
-/// Checks that the log still has the term, the vote and the entries that were promised.
+/// Checks that the WAL still has the term, the vote and the entries that were acknowledged.
 fn expect_kept(disk: &MemDisk, promise: &Promise) -> Result<(), String> {
     let unreadable = |err| failed("its log", err);
     let snapshots = wal::valid_snapshots(disk, wal_dir()).map_err(unreadable)?;

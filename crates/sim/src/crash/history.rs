@@ -1,11 +1,11 @@
-//! Histories: what a member does before its power fails.
+//! Crash-test workloads (histories): what a member does before its power fails.
 
 use std::time::Duration;
 
 use crate::process::Settings;
 use crate::rng::Rng;
 
-/// A step of a history. Requests are only sent; [`HistoryStep::Wait`] waits for their answers.
+/// A step of a history. Requests are only sent; [`HistoryStep::Wait`] waits for their responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistoryStep {
     /// This many puts, some of them concurrent.
@@ -29,7 +29,7 @@ pub enum HistoryStep {
     Wait,
     /// Lets this many milliseconds pass.
     Pass(u64),
-    /// Removes old log segments and snapshots.
+    /// Removes old WAL segments and snapshots.
     Purge,
     /// Kills the process and starts it again.
     Kill,
@@ -69,7 +69,7 @@ pub struct CrashHistory {
     pub target: Target,
     /// Entries between snapshots; `None` to draw the number.
     pub snapshot_count: Option<u64>,
-    /// The size of log segments in bytes; `None` to draw it.
+    /// The size of WAL segments in bytes; `None` to draw it.
     pub segment_bytes: Option<u64>,
     /// The steps that follow the first start.
     pub steps: &'static [HistoryStep],

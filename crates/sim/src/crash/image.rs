@@ -1,4 +1,4 @@
-//! The states in which a power failure may leave what was not synced.
+//! The states in which a power failure may leave what was not fsynced.
 
 use platform::{MemDisk, Moment, Unsynced};
 

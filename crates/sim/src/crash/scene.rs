@@ -1,4 +1,4 @@
-//! Plays a history with one or two members, and records what the examined member promises.
+//! Runs a workload on one or two members, and records what the member under test has acknowledged.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -22,11 +22,11 @@ use crate::users;
 
 /// The seat of the member whose disk is examined, the target.
 pub const TARGET: usize = 0;
-/// The most rounds within which all requests must be answered.
+/// The maximum number of rounds within which all requests must be answered.
 const ROUNDS_MAX: usize = 400;
 const KEYS: u64 = 6;
 
-/// What a member has told others, and so must still know after a power failure.
+/// What a member has acknowledged to others, and so must be durable across a power failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Promise {
     /// How many operations its disk had done by then.
@@ -192,10 +192,10 @@ impl Scene {
         Ok(())
     }
 
-    /// Plays a whole history.
+    /// Runs a whole history.
     ///
     /// # Errors
-    /// If the process of a member ends by itself.
+    /// If a member exits unexpectedly.
     pub fn play(&mut self, history: &CrashHistory) -> Result<(), Death> {
         self.seats[TARGET].disk.record();
         if history.target == Target::Learner {
@@ -301,7 +301,7 @@ impl Scene {
         self.seats.len() - 1
     }
 
-    /// Drops the messages on their way, and the requests that wait for an answer.
+    /// Drops the messages in flight, and the requests that wait for a response.
     fn lost(&mut self) {
         self.mail.clear();
         self.waiting.clear();
@@ -335,7 +335,7 @@ impl Scene {
     /// Puts a value of at least `len` bytes.
     ///
     /// # Errors
-    /// If a member ends.
+    /// If a member exits.
     pub fn put(&mut self, len: u64) -> Result<(), Death> {
         let request = self.put_request(len);
         self.ask(OpRef::Put(&request.encode_to_vec()))
@@ -411,10 +411,10 @@ impl Scene {
         id
     }
 
-    /// Plays rounds until all requests are answered and the target has caught up.
+    /// Runs rounds until all requests are answered and the target has caught up.
     ///
     /// # Errors
-    /// If a member ends.
+    /// If a member exits.
     ///
     /// # Panics
     /// If that takes too many rounds.
@@ -438,7 +438,7 @@ impl Scene {
     /// Lets all members finish their work, and 20 milliseconds pass.
     ///
     /// # Errors
-    /// If a member ends.
+    /// If a member exits.
     pub fn round(&mut self) -> Result<(), Death> {
         while self.turn()? {}
         self.now += Duration::from_millis(20);

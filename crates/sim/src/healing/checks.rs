@@ -1,4 +1,4 @@
-//! What must hold in a run with self-healing, besides the checks of every run.
+//! The additional invariants of a run with self-healing.
 
 use backend::Bucket;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ const HEAL_WITHIN: u64 = 120 * SECOND;
 const TIE_MAX: u64 = 20 * SECOND;
 
 impl World {
-    /// Notes that the member of a site has lost its log, so that it must never be heard of again.
+    /// Records that the member of a site has lost its WAL, so that it must never be heard of again.
     pub(super) fn forget(&mut self, site: usize) {
         self.observer.forgetful.insert(self.sites[site].identity.metadata.node_id);
         self.sites[site].healer.is_log_hit = true;
@@ -48,7 +48,8 @@ impl World {
         let is_expected = self.must_be_member(site);
         let healer = &mut self.sites[site].healer;
         healer.is_refused = true;
-        // An operator starts a new member without knowing whether it was added. With standbys, a move removes the founders.
+        // An operator starts a new member without knowing whether it was added. With standbys, a
+        // switchover removes the initial members.
         if is_expected && !healer.is_removed && !self.has_scripted_losses() {
             self.observer.violation(format!("m{site} is refused: {refusal}"));
         }
@@ -56,8 +57,9 @@ impl World {
         self.after(2 * SECOND, Action::Boot(site));
     }
 
-    /// Sends a snapshot that the monitor has released. Damage that no voter could contradict is a known limit, so the network
-    /// loses such a snapshot. Any other damage spreads, and [`World::check_healer`] finds it.
+    /// Sends a snapshot that the monitor has released. Corruption that no voter could contradict is
+    /// a known limitation, so the network loses such a snapshot. Any other corruption spreads, and
+    /// [`World::check_healer`] finds it.
     pub(super) fn release_snapshot(&mut self, site: usize, message: Message) {
         let Some((monitor, process)) = self.sites[site].monitor() else { return };
         if has_stray_row(&process.reader) && monitor.verdict() == Some(Verdict::Unknown) {
@@ -71,7 +73,8 @@ impl World {
         self.schedule(site);
     }
 
-    /// Checks that damage neither spreads nor passes an audit, and notes when a member is healed.
+    /// Checks that corruption neither spreads nor passes a hash check, and records when a member is
+    /// healed.
     pub(super) fn check_healer(&mut self, site: usize) {
         let place = &self.sites[site];
         let Some((monitor, process)) = place.monitor() else { return };
@@ -99,8 +102,9 @@ impl World {
         }
     }
 
-    /// Whether the databases of all sound founders show `id` as a voter, or a standby, that has run. Until then a power failure can make them
-    /// forget the promotion, so the cluster cannot bear the next loss yet.
+    /// Whether the databases of all healthy initial members show `id` as a voter, or a standby,
+    /// that has run. Until then a power failure can make them forget the promotion, so the cluster
+    /// cannot tolerate the next loss yet.
     fn is_stored(&self, id: u64, is_standby: bool) -> bool {
         let stored = |place: &Site| {
             let file = place.process.as_ref()?.reader.backend().snapshot();
@@ -112,7 +116,8 @@ impl World {
         })
     }
 
-    /// Goes on until all founders are sound, every member but the standbys votes, and no alarm is left.
+    /// Runs until all initial members are healthy, every member but the standbys votes, and no
+    /// alarm is left.
     pub(crate) fn await_healing(&mut self) {
         self.count_run_with_losses();
         let begin = self.now;
@@ -152,7 +157,8 @@ impl World {
         leader.is_some_and(|(monitor, _)| monitor.verdict() == Some(Verdict::Disputed))
     }
 
-    /// Why the members need an operator, if they do. A member of etcd shows no history, so it cannot prove that it has all data of a damaged member.
+    /// Why the members need an operator, if they do. A member of etcd shows no history, so it
+    /// cannot prove that it has all data of a corrupted member.
     fn known_limit(&self) -> Option<&'static str> {
         let is_unproven = |place: &Site| {
             let keeps_data = match place.monitor() {
@@ -167,7 +173,7 @@ impl World {
         self.is_tied().then_some(self.tie_limit())
     }
 
-    /// Does what the log advises: empties the damaged members.
+    /// Does what the log advises: empties the corrupted members.
     fn empty_damaged(&mut self) {
         for site in 0..self.sites.len() {
             if self.sites[site].has_silent_damage() {
@@ -186,7 +192,7 @@ impl World {
         }
     }
 
-    /// The emptied members must not start, whether or not they reach the survivor.
+    /// The wiped members must not start, whether or not they reach the survivor.
     fn empty_majority(&mut self) {
         self.count_fault("majority emptied");
         let emptied = 0..self.members().len().div_ceil(2).min(self.plan.members - 1);
@@ -205,7 +211,7 @@ impl World {
         }
     }
 
-    /// A member that an operator has removed must stay out, whether its data is gone or damaged.
+    /// A member that an operator has removed must stay out, whether its data is gone or corrupted.
     fn remove_and_empty(&mut self) {
         let Some(leader) = self.leader() else { return };
         let site = (leader + 1) % self.plan.members;

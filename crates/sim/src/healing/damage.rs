@@ -14,13 +14,13 @@ use crate::plan::MS;
 use crate::world::{Action, Site, World};
 
 const DATABASE: &str = "/data/member/snap/db";
-/// The key of a row that stands for silent damage. It changes the hash, no compaction removes it, and no client reads it, so
-/// all checks of the clients stay in force.
+/// The key of a row that stands for silent corruption. It changes the hash, no compaction removes
+/// it, and no client reads it, so all checks of the clients stay in force.
 const STRAY_KEY: &[u8] = b"!";
 /// The place of that row: revision 1, which never has a change.
 const STRAY_REVISION: &[u8] = b"\0\0\0\0\0\0\0\x01_\0\0\0\0\0\0\0\0";
 
-/// Whether a store has silent damage.
+/// Whether a store has silent corruption.
 pub(crate) fn has_stray_row(reader: &mvcc::Reader) -> bool {
     is_stray_row_in(reader.backend())
 }
@@ -30,7 +30,7 @@ fn is_stray_row_in(rows: &backend::Reader) -> bool {
 }
 
 impl Site {
-    /// Whether its member has silent damage, while it runs or waits for its clearance.
+    /// Whether its member has silent corruption, while it runs or waits for its startup recovery.
     pub(super) fn has_silent_damage(&self) -> bool {
         self.rows().is_some_and(|rows| is_stray_row_in(&rows))
     }
@@ -68,7 +68,7 @@ fn overwrite_page(disk: &MemDisk, choice: u64) -> Result<(), Box<dyn Error>> {
     let free = bolt::free_pages(&tx)?;
     let size = u64::from(tx.page_size());
     let file = disk.open(path, Open::ReadWrite)?;
-    // The continuation of a long page has no header, which would begin with the page's id.
+    // The continuation of a long page has no header, which would begin with the page's ID.
     let has_header = |page: &u64| {
         let mut id = [0; 8];
         file.read_exact_at(&mut id, page * size).is_ok() && id == page.to_le_bytes()
@@ -89,7 +89,8 @@ fn remove_log(disk: &MemDisk) -> std::io::Result<()> {
 }
 
 impl World {
-    /// Makes a founder or a standby lose data in one of several ways, if a majority keeps its own. Returns whether it did.
+    /// Makes an initial member or a standby lose data in one of several ways, if a majority keeps
+    /// its own. Returns whether it did.
     pub(crate) fn lose_data(&mut self, site: usize) -> bool {
         if !self.may_lose_data(site) {
             return false;
@@ -99,7 +100,7 @@ impl World {
         self.mend_disk(site);
         let disk = self.sites[site].disk.clone();
         let kind = if !self.has_room_for_successor(site) {
-            // Only damaged pages never need a replacement.
+            // Page corruption is the only kind of loss that never needs a member replacement.
             self.rng.between(4, 6)
         } else {
             self.rng.below(if is_again { 3 } else { 10 })
@@ -133,8 +134,8 @@ impl World {
         true
     }
 
-    /// Leaves out the two moments at which an emptied member cannot be recognized: before the others have stored the founding,
-    /// and between its removal and its return.
+    /// Excludes the two windows in which a wiped member cannot be recognized: before the others
+    /// have persisted the bootstrap, and between its removal and its return.
     fn may_lose_data(&self, site: usize) -> bool {
         let is_weak = |other: &usize| *other != site && self.sites[*other].is_weak();
         let place = &self.sites[site];
@@ -146,7 +147,8 @@ impl World {
             && (0..founders).filter(is_weak).count() < (founders - 1) / 2
     }
 
-    /// Whether the standbys leave a place for the learner that would replace a member. Otherwise it needs an operator if it loses its log.
+    /// Whether the standbys leave a learner slot for a member's replacement. Otherwise the member
+    /// needs an operator if it loses its WAL.
     pub(crate) fn has_room_for_successor(&self, site: usize) -> bool {
         let limit = if self.has_etcd() { 1 } else { self.plan.learner_limit() };
         self.plan.standbys.saturating_sub(usize::from(site >= self.plan.members)) < limit
@@ -159,7 +161,8 @@ impl World {
         self.sites[site].disk = MemDisk::new();
     }
 
-    /// Sometimes raises the alarm as etcd's checks do: for the damaged member, for a wrong one, or for all.
+    /// Sometimes raises the alarm as etcd's checks do: for the corrupted member, for a wrong one,
+    /// or for all.
     fn raise_alarm(&mut self, damaged: usize) {
         let Some(&other) = self.running().first() else { return };
         if self.rng.chance(500_000) {
@@ -170,7 +173,7 @@ impl World {
         }
     }
 
-    /// Sometimes damages the first snapshot of a successor on its way.
+    /// Sometimes corrupts the first snapshot of a replacement member in transit.
     pub(crate) fn trouble_snapshot(&mut self, to: usize, database: Bytes) -> Bytes {
         let place = &self.sites[to];
         let is_first = place.process.as_ref().is_some_and(|it| it.applier.applied_index() == 0);
@@ -179,7 +182,7 @@ impl World {
         if !is_due || !self.rng.chance(200_000) {
             return database;
         }
-        // A database with a damaged page takes no row.
+        // No record can be inserted into a database with a corrupted page.
         with_stray_row(&database)
             .inspect(|_| self.count_fault("damaged snapshot"))
             .unwrap_or(database)

@@ -1,4 +1,5 @@
-//! The questions that a clearance or an audit asks the other members, as `server::heal` does over the peer port.
+//! The peer queries of startup recovery and of the periodic hash check, which `server::heal` sends
+//! over the peer port.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,11 +16,11 @@ use crate::world::{Site, World};
 
 /// How long a round waits for the linearizable reads of the members.
 const ROUND_MAX: u64 = SECOND;
-/// The bits that mark the id of a round's reads. The ids of clients never have them.
+/// The bits that mark the ID of a round's reads. The IDs of clients never have them.
 const ROUND_MARK: u64 = 2 << 44;
 
-/// A linearizable read at some members. A clearance has one such round. An audit has one for the member itself, and then one
-/// for the others.
+/// A linearizable read at some members. Startup recovery has one such round. A hash check has one
+/// for the member itself, and then one for the others.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     id: u64,
@@ -27,9 +28,9 @@ pub(super) struct Round {
     asked: usize,
     /// The life and the members of each site whose read has succeeded.
     current: BTreeMap<usize, (u64, Cluster)>,
-    /// The revisions of an audit.
+    /// The revisions of a hash check.
     revisions: Vec<i64>,
-    /// What an audit has found in its first round.
+    /// What a hash check has found in its first round.
     audit: Option<Audit>,
 }
 
@@ -95,7 +96,7 @@ impl World {
         self.sites[site].healer.round = Some(round);
     }
 
-    /// Notes a finished read of `site` if it belongs to a round.
+    /// Records a finished read of `site` if it belongs to a round.
     pub(crate) fn note_round_read(&mut self, site: usize, id: u64) {
         let waits = |place: &Site| place.healer.round.as_ref().is_some_and(|round| round.id == id);
         let Some(asker) = self.sites.iter().position(waits) else { return };
@@ -116,7 +117,8 @@ impl World {
         self.begin_round(site, &self.reachable(site), Round::default());
     }
 
-    /// The members that dial the URL of a site: the id of each, the id that it wants to reach, and its own URLs.
+    /// The members that dial the URL of a site: the ID of each, the ID that it wants to reach, and
+    /// its own URLs.
     pub(super) fn calls_to(&self, site: usize) -> Vec<(u64, u64, Vec<String>)> {
         let call = |other: usize| {
             let process = self.sites[other].process.as_ref()?;
@@ -126,7 +128,8 @@ impl World {
         self.reachable(site).into_iter().filter_map(call).collect()
     }
 
-    /// What the members say that the clearance of a site asks. `of_copy` is the revision of a database that it has fetched.
+    /// The peers' responses to the startup recovery of a site. `of_copy` is the revision of a
+    /// database that it has fetched.
     pub(super) fn answers(&self, site: usize, round: &Round, of_copy: Option<i64>) -> heal::Round {
         let mut answers = heal::Round::default();
         let Some(Task::Clearance { clearance, since }) = &self.sites[site].healer.task else {
@@ -187,7 +190,8 @@ impl World {
         self.begin_round(site, &[site], Round { revisions, ..Round::default() });
     }
 
-    /// Takes the member's own testimony, and has the others catch up. Without a quorum they could not.
+    /// Records the member's own hashes, and has the others catch up. Without a quorum they could
+    /// not.
     pub(super) fn continue_audit(&mut self, site: usize, round: Round) {
         let is_current = round.current.contains_key(&site);
         let own = self.sites[site].testimony().unwrap_or_default();
@@ -221,7 +225,8 @@ impl World {
         }
         let process = self.sites[site].process.as_ref().expect("a monitor ends with its process");
         for other in self.reachable(site) {
-            // As in the server, the answer from a URL counts for the voter that is listed with it, unless it is of another cluster.
+            // As in the server, the response from a URL counts for the voter that is listed with
+            // it, unless it is of another cluster.
             let mut voters = process.applier.cluster().voters();
             if let Some(voter) =
                 voters.find(|it| it.peer_urls == [url(other)] && it.id != process.id)

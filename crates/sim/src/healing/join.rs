@@ -8,7 +8,7 @@ use crate::world::{Action, World};
 
 /// The time after which a supervisor gives all members another `--join-incarnation`.
 const INCARNATION: u64 = 3 * SECOND;
-/// The most members that join in a run.
+/// The maximum number of members that join in a run.
 const JOINERS_MAX: usize = 2;
 
 impl World {

@@ -1,4 +1,4 @@
-//! The known limits of self-healing, and how often runs may meet them.
+//! The known limitations of self-healing, and how often runs may hit them.
 
 use crate::coverage::Ceiling;
 use crate::features::Feature;
@@ -15,8 +15,9 @@ const UNCONTRADICTED_WITH_AUTO_FREE: &str =
     "known limit: with auto-free, no voter could contradict a wrong snapshot";
 pub(super) const UNPROVEN: &str = "known limit: beside etcd, a wrong hash needs an operator";
 
-/// With auto-free, the simulated members compact several times between two audits. A damaged member then cannot compare its data
-/// with the last confirmed hash, so these runs have ceilings of their own.
+/// With auto-free, the simulated members compact several times between two hash checks. A corrupted
+/// member then cannot compare its data with the last confirmed hash, so these runs have ceilings of
+/// their own.
 pub(crate) const CEILINGS: [Ceiling; 5] = [
     Ceiling { name: TIE, among: Some(WITHOUT_AUTO_FREE), per_thousand: 8 },
     Ceiling { name: UNCONTRADICTED, among: Some(WITHOUT_AUTO_FREE), per_thousand: 2 },

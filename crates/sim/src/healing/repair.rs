@@ -1,4 +1,5 @@
-//! Carries rows and databases to damaged members, and keeps the messages of other histories from raft.
+//! Transfers records and databases to corrupted members, and drops Raft messages from diverged
+//! histories.
 
 use std::io;
 
@@ -29,7 +30,7 @@ impl World {
         others.filter_map(|other| Some((url(other), self.sites[other].rows()?))).collect()
     }
 
-    /// Mends the pages of a member that runs.
+    /// Repairs the pages of a member that runs.
     pub(super) fn mend_running(&mut self, site: usize) -> io::Result<()> {
         let Some(rows) = self.sites[site].rows() else { return Ok(()) };
         let mut mender = Mender::new(bolt::ReadTx::clone(&rows.snapshot()));
@@ -40,7 +41,7 @@ impl World {
         Ok(())
     }
 
-    /// Mends the pages of a member that waits for its clearance.
+    /// Repairs the pages of a member that waits for its startup recovery.
     pub(super) fn mend_waiting(&mut self, site: usize) -> io::Result<()> {
         let donors = self.donors(site);
         let Some(Task::Clearance { clearance, .. }) = &mut self.sites[site].healer.task else {
@@ -60,7 +61,7 @@ impl World {
         }
     }
 
-    /// Carries out [`Step::Copy`].
+    /// Executes [`Step::Copy`].
     pub(super) fn copy_database(
         &mut self,
         site: usize,
@@ -95,7 +96,7 @@ impl World {
         Ok(step)
     }
 
-    /// Notes what a member's transport sends ahead of a message.
+    /// Records the handshake that a member's transport sends before a message.
     pub(crate) fn introduce(&mut self, site: usize) {
         let Site { process, healer, .. } = &mut self.sites[site];
         if let Some(history) = process.as_ref().and_then(|process| process.history.as_ref()) {
@@ -105,7 +106,7 @@ impl World {
         }
     }
 
-    /// Whether the receiver of a message refuses it because of the sender's history.
+    /// Whether the receiver of a message rejects it because of the sender's history.
     pub(crate) fn refuses_history(&mut self, from: usize, to: usize) -> bool {
         let history = self.sites[to].process.as_ref().and_then(|process| process.history.as_ref());
         let refuses = history.is_some_and(|it| !it.admits(&self.sites[from].healer.introduction));

@@ -1,5 +1,5 @@
-//! Judges each deed of self-healing at the moment when it is done, with the simulator's knowledge of what all members hold.
-//! These rules need no twin, and have no excuses.
+//! Checks each self-healing action as it happens, using the simulator's global view of the members'
+//! data. These invariants need no control run, and have no exemptions.
 
 use cluster::Cluster;
 use raft::{ConfChange, ConfChangeType, Message};
@@ -11,7 +11,7 @@ use crate::healing::has_stray_row;
 use crate::plan::SECOND;
 use crate::world::World;
 
-/// How old the answers may be on which a member acts. It cannot know of a fault that is younger.
+/// How old the responses may be on which a member acts. It cannot know of a fault that is younger.
 const ANSWER_AGE_MAX: u64 = 2 * SECOND;
 
 impl World {
@@ -28,8 +28,9 @@ impl World {
         writes
     }
 
-    /// The writes that a site answers for. A successor's unverified copy has none: it has never served, and the member's own
-    /// files are aside. The rule still notices if it was a last copy.
+    /// The writes that a site is responsible for. A replacement member's unverified copy has none:
+    /// it has never served, and the member's own files are quarantined. `rule.rs` still detects the
+    /// loss of a last copy.
     fn own_writes(&self, site: usize) -> Writes {
         if self.sites[site].machine.facts.is_copied { Writes::new() } else { self.served_by(site) }
     }
@@ -55,7 +56,8 @@ impl World {
         (0..self.sites.len()).filter(is_present).collect()
     }
 
-    /// An empty member must not found the cluster again beside a member that it reaches and that has data.
+    /// An empty member must not bootstrap the cluster again while it can reach a member that has
+    /// data.
     pub(super) fn judge_founding(&mut self, site: usize, id: u64, initial: &Cluster) {
         if !self.plan.heals() || initial.member(id).is_none() {
             return;
@@ -112,7 +114,7 @@ impl World {
         }
     }
 
-    /// Notes what a member holds when its clearance begins.
+    /// Records what a member holds when its startup recovery begins.
     pub(crate) fn note_clearance(&mut self, site: usize) {
         self.sites[site].machine.restarts_itself = false;
         if self.has_mistakes() {
@@ -146,8 +148,8 @@ impl World {
         }
     }
 
-    /// Called when self-healing has changed files. What it moves aside must be in the cluster, and must stay on the disk until
-    /// a verified successor has it.
+    /// Called when self-healing has changed files. What it quarantines must be in the cluster, and
+    /// must stay on the disk until a verified successor has it.
     pub(crate) fn judge_files(&mut self, site: usize, witnesses: &[usize]) {
         let place = &mut self.sites[site];
         let facts = &mut place.machine.facts;
@@ -169,7 +171,8 @@ impl World {
         }
     }
 
-    /// Notes the progress of a successor. `is_confirmed` says that its last audit has found a majority for its data.
+    /// Records the progress of a successor. `is_confirmed` says that its last hash check has found
+    /// a majority for its data.
     pub(crate) fn note_successor(&mut self, site: usize, is_confirmed: bool) {
         let is_voter = self.is_voter(site);
         let place = &mut self.sites[site];
@@ -193,7 +196,7 @@ impl World {
         place.machine.facts.owed.clear();
     }
 
-    /// Forgets what a power failure has taken because it was never synced.
+    /// Forgets what a power failure has taken because it was never fsynced.
     pub(crate) fn note_power_failure(&mut self, site: usize) {
         let place = &mut self.sites[site];
         if !place.machine.facts.owed.is_empty() {

@@ -1,4 +1,4 @@
-//! Carries out the acts of a schedule.
+//! Executes the operator's scheduled actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::healing::url;
 use crate::plan::MS;
 use crate::world::{Action, Site, World};
 
-/// How often, and at which interval, the operator asks for a change of the members.
+/// How often, and at which interval, the operator asks for a membership change.
 const TRIES: u64 = 12;
 const TRY_INTERVAL: u64 = 400 * MS;
 
@@ -26,18 +26,18 @@ pub struct Operator {
     backups: BTreeMap<usize, (Vec<u8>, Writes)>,
     /// The member that each removal was meant for, by the number of the act.
     targets: BTreeMap<usize, u64>,
-    /// The numbers of the changes of members that have taken effect.
+    /// The numbers of the membership changes that have taken effect.
     pub(super) changes: BTreeSet<usize>,
     pub(super) causes: Causes,
     /// What is wrong with the state that a site has served.
     pub(super) unreal: BTreeMap<usize, String>,
-    /// The most time that a start takes beyond the usual.
+    /// The maximum time that a start takes beyond the usual.
     pub(super) start_delay: u64,
-    /// When the operator next asks for a change of the members.
+    /// When the operator next asks for a membership change.
     pub(super) busy_until: u64,
-    /// The site of each id that has run.
+    /// The site of each ID that has run.
     pub(super) homes: BTreeMap<u64, usize>,
-    /// Whether a member has started empty under an id that had run before.
+    /// Whether a member has started empty under an ID that had run before.
     pub(super) has_forgetful_member: bool,
 }
 
@@ -46,7 +46,7 @@ pub struct Operator {
 pub struct Machine {
     /// `--initial-cluster-state=existing`.
     pub(crate) says_existing: bool,
-    /// The sites in `--initial-cluster`, if they are not the founders.
+    /// The sites in `--initial-cluster`, if they are not the initial members.
     pub(crate) initial_sites: Option<Vec<usize>>,
     /// Whether `--force-new-cluster` is in the configuration, and whether the process was started with it.
     pub(crate) says_force: bool,
@@ -64,11 +64,11 @@ pub struct Machine {
     pub(super) is_being_replaced: bool,
     /// Whether another member was lost for good during that time.
     pub(super) is_hit_in_replacement: bool,
-    /// Whether the operator has put the data of a replaced id in the place of its successor's.
+    /// Whether the operator has put the data of a replaced ID in the place of its successor's.
     pub(super) has_old_data: bool,
     /// Whether its volume was exchanged during its replacement.
     pub(super) has_lost_journal: bool,
-    /// The ids that self-healing has proposed to remove.
+    /// The IDs that self-healing has proposed to remove.
     pub(crate) replaced: BTreeSet<u64>,
     /// What the simulator knows of the mounted volume.
     pub(super) facts: VolumeFacts,
@@ -86,13 +86,13 @@ impl Machine {
 /// What the simulator knows of a volume. It travels with the volume.
 #[derive(Clone, Debug, Default)]
 pub(super) struct VolumeFacts {
-    /// The id under which it has last run; 0 if it has not.
+    /// The ID under which it has last run; 0 if it has not.
     pub(super) id: u64,
-    /// The writes in its files when the clearance began.
+    /// The writes in its files when startup recovery began.
     pub(super) held: Writes,
-    /// The writes that were moved aside, as long as no verified successor has them.
+    /// The writes that were quarantined, as long as no verified successor has them.
     pub(super) owed: Writes,
-    /// The writes that a damaged page has taken.
+    /// The writes that a corrupted page has taken.
     pub(super) erased: Writes,
     /// The writes whose values the hardware has changed, here or where no voter could contradict them.
     pub(super) rotten: Writes,
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    /// Carries out an act. A change of the members is tried up to `tries` times.
+    /// Executes a scheduled action. A membership change is tried up to `tries` times.
     pub(crate) fn perform_act(&mut self, number: usize, tries: u64) {
         let Some((_, act)) = self.plan.schedule.as_ref().map(|it| it.acts[number]) else { return };
         if tries == TRIES && !matches!(act, Act::Write(_)) {
@@ -267,7 +267,8 @@ impl World {
         }
     }
 
-    /// Those of `writes` that no member has, not even aside or on a volume that is not mounted.
+    /// Those of `writes` that no member has, not even in quarantine or on a volume that is not
+    /// mounted.
     pub(super) fn on_no_disk(&self, mut writes: Writes) -> Writes {
         for place in self.sites.iter().filter(|place| place.copy_of.is_none()) {
             let unmounted = place.machine.unmounted.iter().map(|(disk, _)| disk);
@@ -280,7 +281,7 @@ impl World {
         writes
     }
 
-    /// Notes that the member of a site may be lost for good.
+    /// Records that the member of a site may be lost for good.
     pub(super) fn note_loss(&mut self, site: usize) {
         for (_, other) in self.sites.iter_mut().enumerate().filter(|(other, _)| *other != site) {
             other.machine.is_hit_in_replacement |= other.machine.is_being_replaced;

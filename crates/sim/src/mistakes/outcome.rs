@@ -1,4 +1,5 @@
-//! How a run ends, in which ways it can serve less than its twin, and what excuses that. No excuse counts for `rule.rs`.
+//! Compares the outcome of a run with that of its twin, the control run without self-healing. Lists
+//! the possible regressions and their exemptions. No exemption applies to `rule.rs`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +12,7 @@ use super::writes::{Writes, rows};
 use crate::plan::{MS, SECOND};
 use crate::world::{Site, World};
 
-/// After the faults, members that heal get at least this long, so that an audit takes place.
+/// After the faults, members that heal get at least this long, so that a hash check takes place.
 const SETTLE_MIN: u64 = 3 * SECOND;
 /// A run in which some member does not serve ends after this long, unless self-healing is still at work.
 const SETTLE_IDLE: u64 = 5 * SECOND;
@@ -44,50 +45,58 @@ impl fmt::Display for Harm {
     }
 }
 
-/// Why a run may end worse than its twin. These are all excuses, and the summary counts each.
+/// An exemption that allows a run to end worse than its twin. The list is exhaustive, and the
+/// summary counts each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
     /// Members wait, and the twin serves only because it has lost acknowledged writes or serves a state that never existed.
     /// Waiting with the data intact is the better end.
     TwinServesWrongData,
-    /// Members wait, and in the twin an emptied member votes under its old id. That can lose any acknowledged write, and an
-    /// emptied member cannot know that it will not.
+    /// Members wait, and in the twin a wiped member votes under its old ID. That can lose any
+    /// acknowledged write, and a wiped member cannot know that it will not.
     TwinVotesWithoutLog,
     /// A member stays out with acknowledged writes that the cluster lacks, or with a restored backup that no majority has
     /// confirmed. Only an operator may give those up.
     KeepsItsData,
-    /// The operator has deleted the last copy, and so those of the whole quorum that had acknowledged the write. If the twin
-    /// has one left, it was on its way to a member that had none.
+    /// The operator has deleted the last copy, and so those of the whole quorum that had
+    /// acknowledged the write. If the twin has one left, it was in flight to a member that had
+    /// none.
     OperatorDeleted,
-    /// A known limit. The operator has put a majority back to older data, which it serves, while a member with newer data was
-    /// waiting for its replacement. That member keeps the writes and raises an alarm. In the twin it may win the election.
+    /// A known limitation. The operator has put a majority back to older data, which it serves,
+    /// while a member with newer data was waiting for its replacement. That member keeps the writes
+    /// and raises an alarm. In the twin it may win the election.
     MajorityWentBack,
-    /// A known limit. No hash has a majority, so the leader raises an alarm and sends no snapshot, which could spread damage.
+    /// A known limitation. No hash has a majority, so the leader raises an alarm and sends no
+    /// snapshot, which could spread corruption.
     Tie,
-    /// A known limit. A member has to return as a learner, and the operator's own learner takes the only place.
+    /// A known limitation. A member has to return as a learner, and the operator's own learner
+    /// takes the only learner slot.
     NoRoom,
-    /// A known limit. The volume was exchanged between a member's removal and its return, so it looks like one that the
-    /// operator has removed.
+    /// A known limitation. The volume was exchanged between a member's removal and its return, so
+    /// it looks like one that the operator has removed.
     JournalLost,
     /// A removal or an addition was done in the run and in none of its twins, or the reverse. They are different clusters.
     OtherMembers,
-    /// A known limit. From a stop until the successor's promotion the cluster has one voter less, and another member was
-    /// lost for good just then.
+    /// A known limitation. From a stop until the successor's promotion the cluster has one voter
+    /// less, and another member was lost for good just then.
     LossInReplacement,
-    /// A known limit. The operator has put a member's old data in the place of its successor's, by a mount, a rollback or a
-    /// restore. That destroys a voter with its log, whereas the twin has never replaced the old one.
+    /// A known limitation. The operator has put a member's old data in the place of its
+    /// successor's, by a mount, a rollback or a restore. That destroys a voter with its log,
+    /// whereas the twin has never replaced the old one.
     SuccessorDestroyed,
-    /// A known limit. The quorum needs a member that stays out with a restored backup. In the twin, a snapshot overwrites that.
+    /// A known limitation. The quorum needs a member that stays out with a restored backup. In the
+    /// twin, a snapshot overwrites that.
     QuorumWaits,
-    /// The twin suffers the same with other luck, for example with another winner of an election.
+    /// The twin has the same regression with different random timing, for example with another
+    /// election winner.
     Luck,
-    /// Most runs with other luck do not suffer it, and no deed of this one has broken a rule. Then the twins are too few to
-    /// show that they would never suffer it.
+    /// Most reruns do not have the regression, and no action of this run has violated an invariant.
+    /// There are then too few twins to show that they would never have it.
     Rare,
 }
 
 impl Excuse {
-    /// Each excuse, its name in the summary, and how many of a thousand runs may need it.
+    /// Each exemption, its name in the summary, and how many of a thousand runs may need it.
     pub(super) const ALL: [(Self, &str, u64); 14] = [
         (Self::TwinServesWrongData, "excused: waits where the twin serves wrong data", 110),
         (Self::TwinVotesWithoutLog, "excused: waits where the twin votes without its log", 30),
@@ -127,8 +136,8 @@ pub(super) struct Outcome {
     keepers: BTreeSet<usize>,
     /// The sites whose volume was exchanged during their replacement.
     without_journal: BTreeSet<usize>,
-    /// The sites that wait for the place of a learner.
-    without_room: BTreeSet<usize>,
+    /// The sites that wait for a learner slot.
+    without_learner_slot: BTreeSet<usize>,
     /// The sites that wait for the proof that the voters have all of their data.
     without_proof: BTreeSet<usize>,
     is_tied: bool,
@@ -136,7 +145,7 @@ pub(super) struct Outcome {
     has_forgetful_member: bool,
     /// The sites whose replacement has not ended, and during which another member was lost.
     hit_in_replacement: BTreeSet<usize>,
-    /// The sites to which the operator has given the data of an id that self-healing has removed.
+    /// The sites to which the operator has given the data of an ID that self-healing has removed.
     with_old_data: BTreeSet<usize>,
 }
 
@@ -154,7 +163,7 @@ impl Outcome {
         harms
     }
 
-    /// Whether the same changes of members were done in both runs.
+    /// Whether the same membership changes were done in both runs.
     pub(super) fn has_same_members(&self, other: &Self) -> bool {
         self.changes == other.changes
     }
@@ -167,7 +176,8 @@ impl Outcome {
         &(&self.evidence.unserved & &other.acknowledged) - there
     }
 
-    /// Why a harm that this run suffers and its twin does not is no worse an end, as far as the two show it.
+    /// The exemption, if comparing the two runs shows that this regression is not really a worse
+    /// outcome.
     pub(super) fn excuse(&self, harm: Harm, twin: &Self) -> Option<Excuse> {
         let absent = &twin.serving - &self.serving;
         let kept = &self.acknowledged - &self.evidence.destroyed;
@@ -191,7 +201,7 @@ impl Outcome {
         }
     }
 
-    /// The known limit that explains such a harm. The run does end worse than its twin.
+    /// The known limitation that explains such a regression. The run does end worse than its twin.
     pub(super) fn known_limit(&self, harm: Harm, twin: &Self) -> Option<Excuse> {
         let absent = &twin.serving - &self.serving;
         let causes = &self.evidence.causes;
@@ -208,7 +218,7 @@ impl Outcome {
             ]),
             Harm::Member => first_that_applies([
                 (self.is_tied, Excuse::Tie),
-                (absent.is_subset(&self.without_room), Excuse::NoRoom),
+                (absent.is_subset(&self.without_learner_slot), Excuse::NoRoom),
                 (absent.is_subset(&self.without_journal), Excuse::JournalLost),
                 (absent.is_subset(&self.hit_in_replacement), Excuse::LossInReplacement),
                 (
@@ -225,7 +235,7 @@ fn first_that_applies(excuses: impl IntoIterator<Item = (bool, Excuse)>) -> Opti
 }
 
 impl World {
-    /// Plays the schedule, ends all faults, and lets the members settle.
+    /// Runs the schedule, ends all faults, and lets the members settle.
     pub(super) fn follow_schedule(&mut self) -> Outcome {
         self.prepare_schedule();
         let end = self.plan.schedule.as_ref().map_or(0, |schedule| schedule.end);
@@ -284,14 +294,19 @@ impl World {
             let rows = place.process.as_deref().and_then(rows);
             if serving.contains(&site) || serving.is_empty() {
                 let held = rows.as_ref().map(|rows| rows.iter().map(|row| row.write).collect());
-                // A read of a damaged page fails, which is no wrong answer.
+                // Reading a corrupted page returns an error, which does not count as wrong data.
                 let erased = || &volume::committed(&place.disk) | &place.machine.facts.erased;
                 unserved = &unserved - &held.unwrap_or_else(erased);
             }
-            let Some(rows) = rows.filter(|_| place.serves()) else { continue };
+            let Some(rows) = rows else { continue };
+            if !place.serves() {
+                continue;
+            }
             let is_wrong =
                 self.operator.receipts.is_mixed(&rows) || rows.iter().any(|it| !it.is_intact);
-            unreal.extend((is_wrong && serving.contains(&site)).then_some(site));
+            if is_wrong && serving.contains(&site) {
+                unreal.insert(site);
+            }
             self.judge_state(site, &rows);
         }
         let keeps = |site: &usize| {
@@ -322,7 +337,9 @@ impl World {
             with_old_data: sites_that(|it| it.machine.has_old_data),
             hit_in_replacement: sites_that(|it| it.machine.is_hit_in_replacement),
             without_journal: sites_that(|it| it.machine.has_lost_journal),
-            without_room: sites_that(|it| matches!(it.obstacle(), Some(Obstacle::NoRoom(_)))),
+            without_learner_slot: sites_that(|it| {
+                matches!(it.obstacle(), Some(Obstacle::NoRoom(_)))
+            }),
             without_proof: sites_that(|it| it.obstacle() == Some(Obstacle::Unproven)),
             is_tied: self.is_tied(),
             changes: self.operator.changes.clone(),
@@ -380,8 +397,12 @@ mod tests {
     fn writes_may_go_unserved_only_if_they_are_kept_and_a_member_was_put_back() {
         for (is_kept, is_taken) in [(false, true), (true, false), (true, true)] {
             let (mut run, twin) = forgetful();
-            run.kept_out.extend(run.unserved.iter().filter(|_| is_kept));
-            run.evidence.causes.taken.extend(run.unserved.iter().filter(|_| is_taken));
+            if is_kept {
+                run.kept_out.extend(&run.unserved);
+            }
+            if is_taken {
+                run.evidence.causes.taken.extend(&run.unserved);
+            }
             let expected = (is_kept && is_taken).then_some(Excuse::MajorityWentBack);
             assert_eq!(run.known_limit(Harm::Write, &twin), expected);
         }
@@ -390,7 +411,8 @@ mod tests {
     #[test]
     fn the_limit_of_one_member_does_not_explain_the_absence_of_another() {
         let (mut run, twin) = forgetful();
-        for sites in [&mut run.hit_in_replacement, &mut run.without_room, &mut run.without_journal]
+        for sites in
+            [&mut run.hit_in_replacement, &mut run.without_learner_slot, &mut run.without_journal]
         {
             sites.insert(0);
         }

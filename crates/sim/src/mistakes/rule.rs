@@ -1,5 +1,6 @@
-//! The rule that needs neither a twin nor luck: nothing automatic destroys an acknowledged write, or serves a state that never
-//! existed. Each loss must have been seen to happen in an act of the operator or the hardware.
+//! The safety invariant, which needs neither a control run nor reruns: nothing automatic destroys
+//! an acknowledged write, or serves a state that never existed. Each loss must have been seen to
+//! happen in an act of the operator or the hardware.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,8 @@ pub(super) struct Causes {
     pub(super) deleted: Writes,
     /// The last compaction in each image of a disk. Members that go back to earlier images lose it.
     pub(super) compactions: BTreeSet<i64>,
-    /// Whether a member was forced to be a cluster. From then on there may be two, and clients may reach only one.
+    /// Whether a member was started with `--force-new-cluster`. From then on there may be two
+    /// clusters, and clients may reach only one.
     pub(super) has_forced: bool,
 }
 
@@ -28,7 +30,8 @@ pub(super) struct Causes {
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) causes: Causes,
-    /// The acknowledged writes that are on no disk, not even aside or on a volume that is not mounted.
+    /// The acknowledged writes that are on no disk, not even in quarantine or on a volume that is
+    /// not mounted.
     pub(super) destroyed: Writes,
     /// The acknowledged writes that no serving member has, if there is one.
     pub(super) unserved: Writes,
@@ -57,7 +60,8 @@ impl Evidence {
 }
 
 impl World {
-    /// Carries out an act that can cost data, and notes which writes it has taken. Those that were gone before do not count.
+    /// Executes an act that can cost data, and records which writes it has taken. Those that were
+    /// gone before do not count.
     pub(super) fn with_causes(&mut self, act: impl FnOnce(&mut Self)) {
         let taken = self.operator.causes.taken.clone();
         let before = self.committed_anywhere();
@@ -74,7 +78,8 @@ impl World {
         }
     }
 
-    /// The writes that some member has applied or would apply, or keeps aside. Raft may overwrite any other copy.
+    /// The writes that some member has applied or would apply, or keeps in quarantine. Raft may
+    /// overwrite any other copy.
     fn committed_anywhere(&self) -> Writes {
         let mut writes = Writes::new();
         for place in self.sites.iter().filter(|place| place.copy_of.is_none()) {
@@ -100,8 +105,8 @@ impl World {
         self.operator.unreal.entry(site).or_insert(what);
     }
 
-    /// Notes the wrong values in a snapshot or a copy that no third voter contradicts, or that a majority has. No checksum and no
-    /// comparison shows what is wrong with it.
+    /// Records the wrong values in a snapshot or a copy that no third voter contradicts, or that a
+    /// majority has. No checksum and no comparison shows what is wrong with it.
     pub(crate) fn note_snapshot(&mut self, from: usize, to: usize, database: &[u8]) {
         if self.sites[from].machine.facts.rotten.is_empty() {
             return;
@@ -120,13 +125,13 @@ impl World {
         let sender = self.sites[from].process.iter();
         let voters: Vec<u64> =
             sender.flat_map(|it| it.applier.cluster().voters()).map(|voter| voter.id).collect();
-        // A voter that lags has no hash for the revision of the sender's audit.
+        // A voter that lags has no hash for the revision of the sender's hash check.
         let audited = self.sites[from].monitor().map_or(0, |(monitor, process)| {
             let last = monitor.status().last_audit;
             last.map_or(process.reader.current_revision(), |audit| audit.revision)
         });
         for other in self.reachable(from).into_iter().filter(|it| ![from, to].contains(it)) {
-            // The hash of a voter that has found itself damaged does not count.
+            // The hash of a voter that has found itself corrupted does not count.
             let is_sound = self.sites[other].monitor().is_none_or(|(it, _)| it.is_sound());
             let process = self.sites[other].process.as_deref();
             let process = process.filter(|it| is_sound && voters.contains(&it.id));

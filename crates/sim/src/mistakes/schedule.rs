@@ -3,7 +3,8 @@
 use crate::plan::{MS, SECOND};
 use crate::rng::Rng;
 
-/// The earliest begin of a story, which leaves time to found the cluster and to write something.
+/// The earliest start of a scenario, which leaves time to bootstrap the cluster and to write
+/// something.
 const FIRST_STORY: u64 = 3 * SECOND;
 /// How long clients go on writing after the last act of the operator.
 const AFTERMATH: u64 = SECOND;
@@ -29,7 +30,7 @@ pub enum Act {
     Unmount(usize),
     /// The volume returns, and covers what was written to the mount point.
     Mount(usize),
-    /// The data directory is emptied.
+    /// The data directory is wiped.
     Wipe(usize),
     /// The flags say `--initial-cluster-state=existing` from now on.
     SayExisting(usize),
@@ -45,7 +46,7 @@ pub enum Act {
     Force(usize, bool),
     /// A second process starts with the flags of this site, and with a copy of its data or without.
     Copy(usize, bool),
-    /// That process ends for good.
+    /// That process is stopped permanently.
     EndCopy,
     /// The operator removes the member with the URL of this site.
     Remove(usize),
@@ -66,14 +67,14 @@ pub struct Schedule {
     pub acts: Vec<(u64, Act)>,
     /// When the faults end.
     pub end: u64,
-    /// The names of the stories that the acts come from.
+    /// The names of the scenarios that the acts come from.
     pub stories: Vec<&'static str>,
 }
 
-/// Draws the acts of one story, from a time on.
+/// Draws the acts of one scenario, from a time on.
 type Story = fn(&mut Author<'_>, u64);
 
-/// The kinds of stories, with their weights.
+/// The kinds of scenarios, with their weights.
 const STORIES: [(Story, u64); 7] = [
     (|author, at| author.late_volumes(at), 3),
     (|author, at| author.copy(at), 1),
@@ -85,7 +86,7 @@ const STORIES: [(Story, u64); 7] = [
 ];
 
 impl Schedule {
-    /// Draws one to three stories, which may overlap, among crashes, partitions and writes.
+    /// Draws one to three scenarios, which may overlap, among crashes, partitions and writes.
     pub fn draw(rng: &mut Rng, founders: usize) -> Self {
         let mut author = Author { rng, founders, acts: Vec::new(), stories: Vec::new() };
         let stories: Vec<Story> =
@@ -128,14 +129,15 @@ impl Author<'_> {
         self.rng.below(self.founders as u64) as usize
     }
 
-    /// All founders in a random order.
+    /// All initial members in a random order.
     fn shuffled(&mut self) -> Vec<usize> {
         let mut left: Vec<usize> = (0..self.founders).collect();
         let mut next = || left.swap_remove(self.rng.below(left.len() as u64) as usize);
         (0..self.founders).map(|_| next()).collect()
     }
 
-    /// One founder, a majority or all of them, and the rest. Notes which of the three names fits.
+    /// One initial member, a majority or all of them, and the rest. Records which of the three
+    /// names fits.
     fn group(&mut self, names: [&'static str; 3]) -> (Vec<usize>, Vec<usize>) {
         let size = self.rng.below(3) as usize;
         self.stories.push(names[size]);
@@ -229,8 +231,8 @@ impl Author<'_> {
         self.each(back, &group, Act::RollBack);
     }
 
-    /// A survivor is forced to be a cluster, and the others are added again. The flag stays in the survivor's process, and
-    /// sometimes in its configuration.
+    /// A survivor starts with `--force-new-cluster`, and the others are added again. The flag stays
+    /// in the survivor's process, and sometimes in its configuration.
     fn recovery(&mut self, mut at: u64) {
         self.stories.push("forced new cluster");
         let sites = self.shuffled();

@@ -36,17 +36,17 @@ fn marks_in(disk: &MemDisk, paths: impl Iterator<Item = PathBuf>) -> Writes {
     files.flat_map(|bytes| find_marks(&bytes)).map(|mark| mark.write).collect()
 }
 
-/// The writes in any file below a folder, whether they are committed or not.
-fn traces(disk: &MemDisk, folder: &str) -> Writes {
-    marks_in(disk, disk.files(Path::new(folder)).into_iter().map(|(path, _)| path))
+/// The writes in any file below a directory, whether they are committed or not.
+fn traces(disk: &MemDisk, dir: &str) -> Writes {
+    marks_in(disk, disk.files(Path::new(dir)).into_iter().map(|(path, _)| path))
 }
 
-/// The writes anywhere on a disk, including the files that were moved aside.
+/// The writes anywhere on a disk, including the files that were quarantined.
 pub(super) fn anywhere(disk: &MemDisk) -> Writes {
     traces(disk, "/data")
 }
 
-/// The writes in the files that were moved aside.
+/// The writes in the files that were quarantined.
 pub(super) fn aside(disk: &MemDisk) -> Writes {
     let paths = disk.files(Path::new("/data")).into_iter().map(|(path, _)| path);
     marks_in(disk, paths.filter(|path| !path.starts_with(SNAP_DIR) && !path.starts_with(WAL_DIR)))
@@ -57,7 +57,8 @@ pub(super) fn in_use(disk: &MemDisk) -> Writes {
     &traces(disk, SNAP_DIR) | &traces(disk, WAL_DIR)
 }
 
-/// The writes that a member would serve from its files: those in the database, and the committed ones in the log.
+/// The writes that a member would serve from its files: those in the database, and the committed
+/// ones in the WAL.
 pub(super) fn committed(disk: &MemDisk) -> Writes {
     let mut writes = marks_in(disk, [DATABASE.into()].into_iter());
     if let Some(log) = read_wal(disk) {
@@ -79,7 +80,8 @@ fn read_wal(disk: &MemDisk) -> Option<wal::Replay> {
     wal::open_for_read(disk, dir, &record).ok()
 }
 
-/// Whether the database has a damaged page. Unlike a read through the member's own handle, this does not tell its monitor.
+/// Whether the database has a corrupted page. Unlike a read through the member's own handle, this
+/// does not tell its monitor.
 pub(super) fn has_damaged_page(disk: &MemDisk) -> bool {
     let path = Path::new(DATABASE);
     let view = disk.open(path, Open::Read).ok().map(|file| bolt::read_file(file, path));
@@ -160,7 +162,7 @@ pub(crate) fn restore(database: &[u8], cluster: &Cluster, segment_bytes: u64) ->
     Ok(copy(&disk))
 }
 
-/// A copy of all that a disk holds, synced or not.
+/// A copy of all that a disk holds, fsynced or not.
 pub(super) fn copy(disk: &MemDisk) -> MemDisk {
     disk.crashed_with(platform::Survival::All, |_| 0)
 }

@@ -142,7 +142,7 @@ impl World {
         self.send_event(site, Event::Propose(vec![Proposal { id, data: data.into() }]));
     }
 
-    /// Notes the answer to a write.
+    /// Records the response to a write.
     pub(crate) fn note_reply(&mut self, site: usize, reply: &Reply) {
         let write = reply.id & ((1 << 48) - 1);
         let place = &self.sites[site];

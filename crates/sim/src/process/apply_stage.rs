@@ -14,7 +14,7 @@ impl Process {
     /// Lets the apply stage do what is due, and returns when it wants to be called again.
     ///
     /// # Errors
-    /// If the process ends.
+    /// If the process exits.
     pub fn apply_tick(
         &mut self,
         now: Duration,

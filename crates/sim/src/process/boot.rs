@@ -22,9 +22,9 @@ use super::{Death, Leadership, Process, SERVER_REACTOR, disk_error, invariants};
 pub struct Identity {
     /// Its name.
     pub name: String,
-    /// Its id and the cluster's.
+    /// Its ID and the cluster's.
     pub metadata: wal::Metadata,
-    /// The founding members; empty for one that joins.
+    /// The initial members; empty for one that joins.
     pub founders: Vec<Member>,
 }
 
@@ -43,7 +43,8 @@ pub struct Settings {
     pub held_version: Option<cluster::Version>,
     /// Whether members have different priorities; see [`Settings::priority_of`].
     pub has_priorities: bool,
-    /// Whether a slow leader hands over. The consensus stage must then run at [`Replica::pace_due`].
+    /// Whether a slow leader transfers leadership. The consensus stage must then run at
+    /// [`Replica::pace_due`].
     pub hands_over_when_slow: bool,
     /// Entries between snapshots.
     pub snapshot_count: u64,
@@ -55,7 +56,7 @@ pub struct Settings {
     pub log_bytes: Option<usize>,
     /// Appends that may be in flight to a follower.
     pub inflight_messages: usize,
-    /// Size of log segments.
+    /// Size of WAL segments.
     pub segment_bytes: u64,
     /// How much the database's file grows beyond what it needs.
     pub alloc_bytes: u64,
@@ -67,13 +68,13 @@ pub struct Settings {
     pub batch_limit: usize,
     /// The number of rows in one step of a compaction.
     pub compaction_batch_limit: usize,
-    /// How many log segments and snapshots are kept.
+    /// How many WAL segments and snapshots are kept.
     pub keep_files: usize,
     /// Whether the remaining time of leases is replicated.
     pub lease_checkpoint: bool,
     /// Responses that a watch stream may have in flight.
     pub watch_outstanding: usize,
-    /// The most bytes that the database may have.
+    /// The maximum number of bytes that the database may have.
     pub quota: Option<u64>,
     /// The settings of one member about space, which replace `quota` and `compaction_batch_limit`.
     pub space: Option<apply::Settings>,
@@ -84,14 +85,15 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The time limits of the members. The disks have as many ticks as with the default flags, however long a tick is.
+    /// The timeouts of the members. The disks have as many ticks as with the default flags, however
+    /// long a tick is.
     #[must_use]
     pub fn time_limits(&self) -> TimeLimits {
         const DISK_TICKS: u32 = 50;
         TimeLimits::new(self.tick * self.election_ticks).with_disk(self.tick * DISK_TICKS)
     }
 
-    /// The leader priority of the member with this id.
+    /// The leader priority of the member with this ID.
     #[must_use]
     pub fn priority_of(&self, id: u64) -> u64 {
         if self.has_priorities { id % 3 } else { 0 }
@@ -114,13 +116,13 @@ impl Process {
         process.expect_ids(identity).map(|()| process)
     }
 
-    /// Checks that the process has found the log of this identity.
+    /// Checks that the process has found the WAL of this identity.
     pub(crate) fn expect_ids(&self, identity: &Identity) -> Result<(), Death> {
         let ids = wal::Metadata { node_id: self.id, cluster_id: self.applier.cluster().id() };
         if ids == identity.metadata { Ok(()) } else { Err(disk_error("the log of another member")) }
     }
 
-    /// Like [`Process::boot`], for any start. If there is a log, the process runs under its ids.
+    /// Like [`Process::boot`], for any start. If there is a WAL, the process runs under its IDs.
     ///
     /// # Errors
     /// As [`Process::boot`].

@@ -1,4 +1,4 @@
-//! The consensus stage, which runs `replica::Replica` and carries out its effects.
+//! The consensus stage, which runs `replica::Replica` and executes its effects.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use super::{Death, DiskInput, Leadership, Output, Process};
 use crate::observer::Observer;
 
 impl Process {
-    /// Carries out the effects of the start.
+    /// Executes the effects of the start.
     ///
     /// # Errors
-    /// If the process ends.
+    /// If the process exits.
     pub fn begin(&mut self, out: &mut Vec<Output>, observer: &mut Observer) -> Result<(), Death> {
         let findings = std::mem::take(&mut self.findings);
         self.report(findings, observer);

@@ -1,4 +1,4 @@
-//! The stages that write to the disk: the log, the database, and snapshots from other members.
+//! The stages that write to the disk: the WAL, the database, and snapshots from other members.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::{CommitInput, Death, DiskInput, Process, disk_error, invariants};
 use crate::observer::Observer;
 
 impl Process {
-    /// Removes the oldest log segments and snapshots if there are too many, as the disk thread
+    /// Removes the oldest WAL segments and snapshots if there are too many, as the disk thread
     /// does.
     ///
     /// # Errors
@@ -44,8 +44,8 @@ impl Process {
         first_surplus(&self.wal_dir, ".wal").into_iter().chain(snapshot).min()
     }
 
-    /// Receives the database of a snapshot in parts, and then its message. With `cut`, the transfer
-    /// breaks off in the middle.
+    /// Receives the database of a snapshot in chunks, and then its message. With `cut`, the
+    /// transfer breaks off in the middle.
     ///
     /// # Errors
     /// If the disk fails.

@@ -1,4 +1,4 @@
-//! Checks that etcd could take over a member's files, without any effect on the run.
+//! Checks that a member's files remain compatible with etcd, without affecting the run.
 
 use std::path::Path;
 
@@ -20,7 +20,8 @@ pub(super) struct CheckedRows {
 }
 
 impl CheckedRows {
-    /// Checks the rows that are new. Damaged pages are the simulator's own doing, and the member has to find them by itself.
+    /// Checks the rows that are new. Corrupted pages are the simulator's own doing, and the member
+    /// has to find them by itself.
     pub(super) fn check(&mut self, file: &bolt::ReadTx) -> Vec<Finding> {
         let knew_of_damage = file.has_met_damage();
         let before = std::mem::replace(self, Self::of(file).unwrap_or_default());

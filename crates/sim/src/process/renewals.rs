@@ -1,4 +1,5 @@
-//! Checks that a leader ends no lease within its TTL of a renewal that has reached it, whether that was answered or not.
+//! Checks that a leader never expires a lease within one TTL of receiving a keep-alive, whether or
+//! not it responded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use replica::{Effect, Event, LeaseQuestion};
 use super::{Process, SERVER_REACTOR};
 use crate::observer::Observer;
 
-/// When the last renewal of each lease has reached the consensus stage, on the member's own clock.
+/// When the last keep-alive of each lease has reached the consensus stage, on the member's own
+/// clock.
 #[derive(Debug, Default)]
 pub(super) struct Renewals(BTreeMap<i64, Duration>);
 
@@ -23,7 +25,8 @@ impl Renewals {
 }
 
 impl Process {
-    /// Judges the effects of [`replica::Replica::keep_leases`], which hold the revocations of expired leases.
+    /// Checks the effects of [`replica::Replica::keep_leases`], which hold the revocations of
+    /// expired leases.
     pub(super) fn check_expiries(
         &self,
         effects: &[Effect],

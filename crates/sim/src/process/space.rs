@@ -1,7 +1,8 @@
-//! What a process with `--auto-free-retention` does about its disk and its slots. [`Reserve`] and [`apply::DefragSlots`] decide.
+//! What a process with `--auto-free-retention` does about its disk and its defragmentation slots.
+//! [`Reserve`] and [`apply::DefragSlots`] decide.
 //!
-//! A stage cannot wait in the middle of a write. So a write that must wait for room borrows it, and its stage then stands still and keeps
-//! its results until the disk really has that room.
+//! A stage cannot block in the middle of a write. So a write that must wait for disk space borrows
+//! it, and its stage then stalls and withholds its results until the space is really free.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -31,15 +32,15 @@ pub(super) struct Guard(Arc<Mutex<Option<State>>>);
 struct State {
     disk: MemDisk,
     reserve: Reserve<MemDisk>,
-    /// The time and the log's snapshot index when the running stage began.
+    /// The time and the WAL's snapshot index when the running stage began.
     now: Duration,
     recorded: u64,
     is_log_short: bool,
-    /// The file for which the running stage has borrowed room, and the disk's real capacity.
+    /// The file for which the running stage has borrowed space, and the disk's real capacity.
     loan: Option<(PathBuf, Option<u64>)>,
 }
 
-/// A write that waits for room, with the results that its stage keeps until then.
+/// A write that waits for disk space, with the results that its stage keeps until then.
 #[derive(Debug)]
 pub(super) struct WaitingWrite {
     stage: Stage,
@@ -54,7 +55,7 @@ impl Guard {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the log should have short segments; `None` without the setting.
+    /// Whether the WAL should have short segments; `None` without the setting.
     pub(super) fn is_log_short(&self) -> Option<bool> {
         self.lock().as_ref().map(|state| state.is_log_short)
     }
@@ -69,9 +70,10 @@ impl Guard {
 impl Layer for Guard {
     fn repeats(&self, path: &Path, call: Call<'_>, error: &io::Error, failures: u32) -> bool {
         let mut state = self.lock();
-        let Some(state) = state.as_mut().filter(|_| platform::is_disk_full(error)) else {
+        let Some(state) = state.as_mut() else { return false };
+        if !platform::is_disk_full(error) {
             return false;
-        };
+        }
         let recourse =
             state.reserve.handle_full(state.now, path, call, Duration::ZERO, state.recorded);
         if recourse == Recourse::Wait {
@@ -97,7 +99,7 @@ impl Process {
         }
     }
 
-    /// Lets writes to a full disk wait for room.
+    /// Lets writes to a full disk wait for disk space.
     pub(crate) fn guard_disk(&self) {
         let mut state = self.guard.lock();
         if state.is_none() {
@@ -119,14 +121,14 @@ impl Process {
         self.reader.quotas().is_some_and(|report| report.is_counting)
     }
 
-    /// The ids in its NOSPACE alarms.
+    /// The IDs in its NOSPACE alarms.
     pub(crate) fn space_alarms(&self) -> Vec<u64> {
         let alarms = self.applier.alarms().get(AlarmType::Nospace.into());
         alarms.into_iter().map(|(id, _)| id).collect()
     }
 
-    /// Whether a write waits for room.
-    pub(crate) fn waits_for_room(&self) -> bool {
+    /// Whether a write waits for disk space.
+    pub(crate) fn waits_for_space(&self) -> bool {
         !self.waiting_writes.is_empty()
     }
 
@@ -136,10 +138,10 @@ impl Process {
 
     /// Whether the database of a snapshot is refused for its size. Without the setting, the full disk is left to end the process.
     pub(crate) fn refuses_database(&self, bytes: usize) -> bool {
-        self.guard.lock().is_some() && !self.has_room(bytes as u64)
+        self.guard.lock().is_some() && !self.has_free_space(bytes as u64)
     }
 
-    fn has_room(&self, bytes: u64) -> bool {
+    fn has_free_space(&self, bytes: u64) -> bool {
         self.disk.capacity().is_none_or(|capacity| self.disk.used() + bytes <= capacity)
     }
 
@@ -175,10 +177,10 @@ impl Process {
         result
     }
 
-    /// Lets the writes that wait for room try again.
+    /// Retries the writes that wait for disk space.
     pub(super) fn repeat_writes(&mut self, now: Duration) -> Result<(), Death> {
         for mut write in std::mem::take(&mut self.waiting_writes) {
-            if self.has_room(0) {
+            if self.has_free_space(0) {
                 self.events.append(&mut write.events);
                 self.inputs.append(&mut write.inputs);
                 continue;
@@ -200,7 +202,8 @@ impl Process {
     pub(super) fn measure_disk(&self, now: Duration) -> Option<DiskSpace> {
         let mut state = self.guard.lock();
         let state = state.as_mut()?;
-        // Only this measurement sees the pretence, so that it does not disturb takeovers and repairs.
+        // Only this measurement sees the pretence, so that it does not disturb failovers and
+        // repairs.
         if self.looks_full {
             self.disk.show_capacity(Some(0));
         }
@@ -213,7 +216,7 @@ impl Process {
         Some(space)
     }
 
-    /// Gives the apply stage the answers of the other voters.
+    /// Gives the apply stage the responses of the other voters.
     pub(crate) fn tell_other_disks(&mut self, answers: BTreeMap<u64, SlotAnswer>) {
         self.inputs.push_back(Input::OtherDisks(answers));
     }

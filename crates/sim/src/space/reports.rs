@@ -1,4 +1,4 @@
-//! Carries the reports in which members tell each other about their slots and their disks.
+//! Delivers the reports that members exchange about their defragmentation slots and disk space.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::world::World;
 
 impl World {
     /// Brings a member that is short of disk space the reports of the other voters.
-    pub(crate) fn ask_for_room(&mut self, site: usize) {
+    pub(crate) fn query_free_space(&mut self, site: usize) {
         let now = self.clock(site);
         let process = self.sites[site].process.as_ref();
         if !process.is_some_and(|it| it.applier.defrag_state(now).asks_for_room) {

@@ -19,7 +19,7 @@ use crate::process::Process;
 use crate::rng::Rng;
 use crate::world::World;
 
-const FOLDERS: [&str; 4] = ["t/a/", "t/b/", "t/c/", "t/"];
+const PREFIXES: [&str; 4] = ["t/a/", "t/b/", "t/c/", "t/"];
 /// The prefixes of the sets of rules that the operator chooses from.
 const LAYOUTS: [&[&str]; 6] =
     [&[], &["t/*"], &["t/a/", "t/*"], &["t/b/", "t/*"], &["t/a/", "t/b/"], &["t/"]];
@@ -49,7 +49,7 @@ struct Held {
 #[derive(Debug)]
 pub(crate) struct Tenants {
     rng: Rng,
-    /// The keys of each folder. With many, the current keys fill the database.
+    /// The keys of each prefix. With many, the current keys fill the database.
     keys: u64,
     held: Vec<Held>,
     /// The prefixes of all rules that were drawn, by their checksum.
@@ -59,7 +59,7 @@ pub(crate) struct Tenants {
 /// The name of the account that a key belongs to.
 fn account_of(layout: &[&str], key: &str) -> Option<String> {
     let rule = layout.iter().find(|rule| key.starts_with(rule.trim_end_matches('*')))?;
-    let child = FOLDERS[..3].iter().find(|it| rule.ends_with('*') && key.starts_with(**it));
+    let child = PREFIXES[..3].iter().find(|it| rule.ends_with('*') && key.starts_with(**it));
     Some((*child.unwrap_or(rule)).to_owned())
 }
 
@@ -135,11 +135,11 @@ impl Tenants {
         serving.iter().for_each(|site| world.probe_doubts(*site));
         self.resume(world, &serving);
         let site = *self.rng.pick(&serving);
-        let folder = *self.rng.pick(&FOLDERS);
-        let key = format!("{folder}{}", self.rng.below(self.keys));
+        let prefix = *self.rng.pick(&PREFIXES);
+        let key = format!("{prefix}{}", self.rng.below(self.keys));
         let value = Bytes::from(vec![b'.'; self.rng.below(VALUE_BYTES_MAX) as usize]);
         match self.rng.below(30) {
-            0 => delete(world, site, folder),
+            0 => delete(world, site, prefix),
             1..=3 => delete(world, site, &key),
             4..=7 => self.check_ledger(world, site),
             8..=13 => self.transact(world, site, &key, &value),
@@ -150,7 +150,7 @@ impl Tenants {
         }
     }
 
-    /// Has the held writes judged again whose places are due.
+    /// Rechecks the queued writes that are due.
     fn resume(&mut self, world: &mut World, serving: &[usize]) {
         for held in std::mem::take(&mut self.held) {
             if world.sites[held.site].life != held.life {
@@ -166,7 +166,7 @@ impl Tenants {
 
     /// Sends a transaction that puts `key`, and has a put of any tenant's key in its other branch.
     fn transact(&mut self, world: &mut World, site: usize, key: &str, value: &Bytes) {
-        let other = format!("{}{}", self.rng.pick(&FOLDERS), self.rng.below(self.keys));
+        let other = format!("{}{}", self.rng.pick(&PREFIXES), self.rng.below(self.keys));
         let put = |key: &str| branch(Request::RequestPut(put_of(key, value)));
         let mut txn =
             pb::TxnRequest { success: put(key), failure: put(&other), compare: Vec::new() };
@@ -207,8 +207,9 @@ impl Tenants {
         }
     }
 
-    /// Has a member judge a put or a transaction as its front door does, and checks the verdict. The user may not write the key
-    /// `denied`. Returns whether the request is on its way.
+    /// Runs a member's quota check on a put or a transaction, as its RPC layer does, and verifies
+    /// the result. The user may not write the key `denied`. Returns whether the request is in
+    /// flight.
     fn submit(
         &mut self,
         world: &mut World,
@@ -268,14 +269,15 @@ impl Tenants {
         }
     }
 
-    /// The figures of the account that a key belongs to.
+    /// The usage of the account that a key belongs to.
     fn usage_of(&self, reader: &Reader, key: &str) -> Option<Usage> {
         let report = reader.quotas()?;
         let name = account_of(self.layouts[&report.rules_checksum], key)?;
         report.usages.into_iter().find(|usage| usage.name() == name)
     }
 
-    /// Asks whether what a member has applied leaves room for a put, and checks the answer against the member's own figures.
+    /// Asks whether what a member has applied leaves enough quota for a put, and checks the
+    /// response against the member's own usage counters.
     fn is_admitted(&self, world: &mut World, site: usize, key: &[u8], value: &[u8]) -> bool {
         let Some(reader) = reader_of(world, site) else { return false };
         let is_admitted = reader.admits(key, value);
@@ -307,7 +309,8 @@ impl Tenants {
         }
     }
 
-    /// Compares a member's figures with its keys. Returns false if it has none, or is in the middle of counting or deleting keys.
+    /// Compares a member's usage counters with its keys. Returns false if it has none, or is in the
+    /// middle of counting or deleting keys.
     pub(crate) fn compare_ledger(&self, process: &Process) -> Result<bool, String> {
         let reader = &process.reader;
         let Some(report) = reader.quotas() else { return Ok(false) };

@@ -1,7 +1,9 @@
-//! Plays one story on small volumes twice: without `--auto-free-retention`, and with it. The setting must make nothing worse.
+//! Runs one scenario on small volumes twice: without `--auto-free-retention`, and with it. The
+//! setting must make nothing worse.
 //!
-//! Where the twin without it serves to the end, the run with it refuses no write. In any case that run keeps a quorum for reads and
-//! deletions, unless another program has taken a disk's last bytes, and it recovers when there is room.
+//! Where the control run without it (the twin) serves to the end, the run with it rejects no write.
+//! In any case that run keeps a quorum for reads and deletions, unless another application has
+//! taken a disk's last bytes, and it recovers when there is free space.
 
 mod client;
 mod story;
@@ -23,17 +25,18 @@ use crate::world::World;
 
 /// The time from one put to the next.
 const PUT_INTERVAL: u64 = 40 * MS;
-/// The longest step. A process that has ended starts again no sooner, so it finds its disk with the right size.
+/// The longest step. A process that has exited starts again no sooner, so it finds its disk with
+/// the right size.
 const STEP: u64 = 40 * MS;
-/// The id of a member that the cluster has never had.
+/// The ID of a member that the cluster has never had.
 const STRANGER: u64 = 77;
 
-/// A volume, and what the other program has done to it.
+/// A volume, and what the other application has done to it.
 #[derive(Debug)]
 struct Disk {
     volume: Volume,
     taken: u64,
-    /// Whether the program has ever got less than it wanted.
+    /// Whether the application has ever got less than it wanted.
     has_refused: bool,
     /// Whether it has left too little for a member to go on.
     is_choked: bool,
@@ -48,7 +51,7 @@ struct Run<'a> {
     slots_taken_at: u64,
 }
 
-/// Runs the story of a seed, and its twin.
+/// Runs the scenario of a seed, and its twin.
 pub(crate) fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
     let story = Story::draw(&mut rng);
@@ -77,7 +80,7 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
     run::report(seed, world, 0)
 }
 
-/// Starts the members on the story's volumes, and lets `act` go on from there.
+/// Starts the members on the scenario's volumes, and lets `act` go on from there.
 fn play(
     mut world: World,
     story: &Story,
@@ -180,7 +183,8 @@ impl Run<'_> {
         }
     }
 
-    /// Plays the twin. A member that has kept room from the other program does not count, because its story was another one.
+    /// Runs the twin. A member that has kept disk space from the other application does not count,
+    /// because its scenario was another one.
     fn serves_to_the_end(&mut self, story: &Story) -> bool {
         if self.follow(&story.deeds, false) > 0 || self.follow(&story.spare, false) > 0 {
             return false;
@@ -190,7 +194,8 @@ impl Run<'_> {
         self.is_quorum(running.filter(|site| !self.disks[*site].has_refused).count())
     }
 
-    /// Returns how many puts have failed. The twin ends at the first, and each run at one that gets no answer.
+    /// Returns how many puts have failed. The twin ends at the first, and each run at one that gets
+    /// no response.
     fn follow(&mut self, deeds: &[Deed], must_serve: bool) -> u64 {
         let mut failures = 0;
         for deed in deeds {
@@ -227,7 +232,7 @@ impl Run<'_> {
         }
     }
 
-    /// Checks what the members must still do on the disks that the story has left them.
+    /// Checks what the members must still do on the disks that the scenario has left them.
     fn check_service(&mut self) {
         let has_ended = self.disks.len() == 1 && self.world.sites[0].life > 1;
         self.require(!has_ended, "end although no other can serve");
@@ -235,7 +240,7 @@ impl Run<'_> {
             return;
         }
         self.insist("have no quorum that can write", |run| {
-            run.is_quorum(run.processes().filter(|it| !it.waits_for_room()).count())
+            run.is_quorum(run.processes().filter(|it| !it.waits_for_space()).count())
         });
         self.insist("keep a leader with a full disk", |run| {
             let leader = run.world.leader().and_then(|it| run.world.sites[it].process.as_deref());
@@ -244,7 +249,8 @@ impl Run<'_> {
                 disk_limit(leader) != Some(0) || run.processes().all(|it| disk_limit(it) < ample)
             })
         });
-        // A member of several may keep its log for another that receives a snapshot.
+        // In a multi-member cluster, a member may retain its WAL for a peer that is receiving a
+        // snapshot.
         self.insist("keep an old log on a short disk", |run| {
             let mut disks = run.processes().filter_map(|it| it.applier.room().disk);
             run.disks.len() > 1 || disks.all(|disk| !disk.is_log_short() || disk.segments <= 2)
@@ -255,7 +261,8 @@ impl Run<'_> {
         self.require(heard == Heard::Done, "serve no deletion");
     }
 
-    /// Makes room, at first only by deletions and then by larger limits, and checks that all alarms end.
+    /// Frees space, at first only by deletions and then by larger limits, and checks that all
+    /// alarms end.
     fn recover(&mut self, has_refused: bool) {
         self.disks.iter_mut().for_each(|disk| disk.taken = 0);
         if has_refused && self.delete_all() == Heard::Done {

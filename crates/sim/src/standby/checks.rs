@@ -1,5 +1,5 @@
-//! What must hold in a run with standbys, besides the checks that each cluster gets. The checks look at the members' stores and disks,
-//! and not at what the members report.
+//! The invariants of a run with standbys, besides the checks that each cluster gets. The checks
+//! look at the members' stores and disks, and not at what the members report.
 
 use std::time::Duration;
 
@@ -61,8 +61,9 @@ impl World {
         self.observer_of(plan.cluster_id).committed_index() > plan.members.len() as u64
     }
 
-    /// Whether a standby is astray, does not know that, and reaches no member that could tell it. No member can decide this case, so the
-    /// partition then cuts the standby off from the old cluster, too.
+    /// Whether a standby is in an abandoned cluster, does not know that, and reaches no member that
+    /// could tell it. No member can decide this case, so the partition then cuts the standby off
+    /// from the old cluster, too.
     pub(super) fn cannot_learn_of_takeover(&self, site: usize) -> bool {
         let Some((role, process)) = self.sites[site].role() else { return false };
         let can_tell = |other: usize| {
@@ -84,8 +85,10 @@ impl World {
         role.silent_turns += u64::from(is_standby && !process.has_work(Stage::Consensus));
         let has_leader = process.leadership.leader != raft::NONE;
         let is_deaf = is_standby && has_leader && role.silent_turns * TURN > 2 * silence;
-        let age =
-            role.lag.filter(|_| role.has_data(process)).and_then(|it| it.age(now - role.launched));
+        let age = match role.lag {
+            Some(lag) if role.has_data(process) => lag.age(now - role.launched),
+            _ => None,
+        };
         let id = process.id;
         let holds_alarm = is_standby && process.space_alarms().contains(&id);
         self.require(!holds_alarm, || format!("the standby m{site} has raised NOSPACE"));
@@ -94,7 +97,8 @@ impl World {
         self.require(is_honest, || {
             format!("m{site} lacks an entry that is older than its lag of {age:?}")
         });
-        // A member that has removed itself first keeps its place, and the move's removal has then failed.
+        // A member that has removed itself first keeps its place, and the switchover's removal has
+        // then failed.
         let barred = self.two_sites.barred.get(&(self.cluster_of(site), site));
         let is_back = barred
             .is_some_and(|old| *old != id && !self.sites[site].machine.replaced.contains(old));
@@ -102,7 +106,8 @@ impl World {
         self.require(!votes, || format!("m{site} was removed for good, and votes again"));
     }
 
-    /// Checks what a standby does with a call. The check of each answer covers the logins that its own users require.
+    /// Checks what a standby does with a request. The check of each response covers the
+    /// authentication that its own users require.
     pub(super) fn check_passage(&mut self, site: usize, bound: Duration, passage: Passage) {
         if matches!(passage, Passage::Denied(_)) {
             return self.count_fault("call refused by a standby");
@@ -116,12 +121,13 @@ impl World {
         });
     }
 
-    /// Whether a voter is of the second site, and shares the votes with the first.
+    /// Whether a voter is at the standby site while the primary site also has voters.
     fn is_promoted(&self, site: usize, mut voters: impl Iterator<Item = usize>) -> bool {
         site >= self.plan.members && voters.any(|voter| voter < self.plan.members)
     }
 
-    /// Checks that the endpoints of the clients, and the standbys that start after a takeover, acknowledge writes for one cluster only.
+    /// Checks that the endpoints of the clients, and the standbys that start after a failover,
+    /// acknowledge writes for one cluster only.
     pub(crate) fn check_write(&mut self, site: usize) {
         let (Some(told), Some((role, process))) = (&self.two_sites.told, self.sites[site].role())
         else {
@@ -170,7 +176,8 @@ impl World {
         self.require(agree, || format!("{when}, although the members differ: {states:x?}"));
     }
 
-    /// Checks that a step of a move counts only on members that agree, and have all entries from before `since`.
+    /// Checks that a step of a switchover counts only on members that agree, and have all entries
+    /// from before `since`.
     pub(super) fn check_step(&mut self, step: &Step, view: &View, since: u64) {
         let current: Vec<usize> =
             view.current.iter().filter_map(|it| self.site_of_id(it.id)).collect();
@@ -240,7 +247,8 @@ impl World {
         }
     }
 
-    /// Counts a refusal. One that advises to abandon a cluster must be right that this has never served.
+    /// Counts a rejection. One that advises to abandon a cluster must be right that this has never
+    /// served.
     pub(super) fn note_refusal(&mut self, who: &str, refusal: &Refusal) {
         self.trace.say(self.now, || format!("{who} refuses: {refusal}"));
         self.count_fault(match refusal {
@@ -295,8 +303,9 @@ impl World {
         self.two_sites.founded.push(plan.clone());
     }
 
-    /// Notes that a move or a takeover has told the clients to use these sites, and puts their cluster in focus. After a move they must
-    /// be its only voters. After a takeover no watcher of the old cluster may resume there.
+    /// Records that a switchover or a failover has told the clients to use these sites, and puts
+    /// their cluster in focus. After a switchover they must be its only voters. After a failover no
+    /// watcher of the old cluster may resume there.
     pub(super) fn tell_clients(&mut self, endpoints: &[usize], takeover: Option<&Takeover>) {
         let plan = takeover.map(Takeover::plan);
         let cluster_id = plan.map_or(self.cluster_id, |plan| plan.cluster_id);

@@ -13,7 +13,7 @@ use super::{home, site_at};
 use crate::plan::{MS, SECOND};
 use crate::world::World;
 
-/// The pause between two steps of a command.
+/// The interval between two steps of a command.
 const PAUSE: u64 = 100 * MS;
 
 /// The flags of a command.
@@ -30,7 +30,7 @@ pub(super) struct Command {
     takeover: Option<Takeover>,
     /// What the operator has confirmed.
     named: Vec<Loss>,
-    /// The site and the id of the member that gets the plan in the next step.
+    /// The site and the ID of the member that gets the plan in the next step.
     pub(super) chosen: Option<(usize, u64)>,
     /// The same for the member that has got it in the last step.
     offered: Option<(usize, u64)>,
@@ -67,7 +67,9 @@ impl World {
     fn survey(&mut self, endpoints: &[usize]) -> Survey {
         let mut drafts = Vec::new();
         for &site in endpoints {
-            if let Some(listing) = self.listing(site).filter(|_| self.has_page(site)) {
+            if let Some(listing) = self.listing(site)
+                && self.has_page(site)
+            {
                 drafts.push(self.begin_report(site, listing.members));
             }
         }
@@ -109,7 +111,7 @@ impl World {
         }
     }
 
-    /// Runs `standby lost` at the first site, if the last command was a takeover.
+    /// Runs `standby lost` at the primary site, if the last command was a failover.
     pub(super) fn run_lost(&mut self) {
         let Some(plan) = self.two_sites.told.as_ref().and_then(|it| it.origin.clone()) else {
             return;
@@ -177,7 +179,8 @@ impl World {
         Ok(false)
     }
 
-    /// Also returns when the reads began. The wait for a member that fails makes the other answers old, so those are asked again.
+    /// Also returns when the reads began. Waiting for a failing member makes the other responses
+    /// stale, so those members are queried again.
     fn view(&mut self, seats: &[Seat]) -> (View, u64) {
         let is_there = |seat: &&Seat| self.sites[home(seat)].identity.metadata.node_id == seat.id;
         let mut sites: Vec<usize> = seats.iter().filter(is_there).map(home).collect();
@@ -212,7 +215,7 @@ impl World {
                 }
             }
             relocation::Step::Promote(seat) => {
-                // A voter that goes back to an earlier log breaks the assumptions of raft.
+                // A voter that goes back to an earlier log breaks the assumptions of Raft.
                 self.sites[home(seat)].host.earlier.take_if(|(id, _)| *id == seat.id);
                 self.propose_change(
                     leader,
@@ -231,7 +234,7 @@ impl World {
         }
     }
 
-    /// The site that has this id, in whichever cluster.
+    /// The site that has this ID, in whichever cluster.
     pub(super) fn site_of_id(&self, id: u64) -> Option<usize> {
         self.sites.iter().position(|site| site.identity.metadata.node_id == id)
     }
@@ -302,7 +305,7 @@ impl World {
     }
 }
 
-/// A survey in one line of the story.
+/// Formats a survey as one line of the trace.
 fn describe(survey: &Survey) -> String {
     let reports = survey.reports.iter().map(|it| {
         let seats = it.members.iter().map(|seat| (seat.to_string(), seat.is_learner, seat.contact));

@@ -1,4 +1,5 @@
-//! What happens while the cluster is still at its first site: the faults of the other features meet the standbys.
+//! Scenarios before the cluster leaves the primary site, in which the faults of the other features
+//! hit the standbys.
 
 use std::mem;
 
@@ -31,7 +32,8 @@ impl Run<'_> {
         self.world.plan.set_weight(0, |fault| fault == Fault::Wipe);
     }
 
-    /// Leaves a standby above its quota and without room for a defragmentation, and sometimes stops it then. The voters must take writes.
+    /// Leaves a standby above its quota and without space for a defragmentation, and sometimes
+    /// stops it then. The voters must take writes.
     pub(super) fn fill_standby(&mut self) {
         if !self.world.plan.features.has(Feature::AutoFree)
             || self.has_short_list()

@@ -1,4 +1,4 @@
-//! The lookout, the lag and the gate of a running member.
+//! Failover detection, replication lag and request gating in a running member.
 
 use std::mem;
 use std::time::Duration;
@@ -20,9 +20,10 @@ use crate::world::{Action, Site, World};
 pub(super) const TURN: u64 = 100 * MS;
 /// How long a report or a command waits for a linearizable read.
 pub(super) const READ_TIME: u64 = 500 * MS;
-/// The bits that mark the id of such a read. The lower ones are the time of its begin, on the member's clock.
+/// The bits that mark the ID of such a read. The lower ones are its start time, on the member's
+/// clock.
 const READ_MARK: u64 = 3 << 44;
-/// The tokens of the commands that wait until the database's file has everything: for a takeover, and for the note of the time.
+/// The tokens of the commands that flush the backend: for a failover, and for recording the time.
 pub(super) const TAKEOVER_TOKEN: u64 = 1;
 const NOTE_TOKEN: u64 = 2;
 
@@ -86,7 +87,7 @@ impl Site {
 }
 
 impl World {
-    /// Gives a process that has just started its lookout and its lag.
+    /// Sets up failover detection and lag tracking for a process that has just started.
     pub(crate) fn begin_role(&mut self, site: usize) {
         let now = self.clock(site);
         let limits = self.plan.settings.time_limits().lookout();
@@ -133,7 +134,7 @@ impl World {
         }
     }
 
-    /// Notes a message of another member, and returns whether raft gets it.
+    /// Records a message of another member, and returns whether Raft gets it.
     pub(crate) fn takes(&mut self, site: usize, message: &raft::Message) -> bool {
         if self.sites[site].host.bound.is_none() {
             return true;
@@ -167,7 +168,7 @@ impl World {
         }
     }
 
-    /// Gives the lookout an answer, if there is one, asks its questions, and acts on what it knows.
+    /// Passes a response, if any, to failover detection, sends its queries, and acts on the result.
     fn look_out(&mut self, site: usize, answer: Option<(Question, Option<Sighting>)>) {
         if self.sites[site].runs_etcd {
             return;
@@ -200,11 +201,11 @@ impl World {
         for question in questions {
             let other = site_at(&question.url);
             let is_reached = reachable.contains(&other);
-            let sighting =
-                self.sites[other].role().filter(|_| is_reached).map(|(role, process)| {
-                    let cluster = process.applier.cluster().clone();
-                    Sighting { cluster, successor: role.lookout.successor_id() }
-                });
+            let responder = if is_reached { self.sites[other].role() } else { None };
+            let sighting = responder.map(|(role, process)| {
+                let cluster = process.applier.cluster().clone();
+                Sighting { cluster, successor: role.lookout.successor_id() }
+            });
             let limit = question.limit.as_nanos() as u64;
             let delay = if is_reached { self.net.quality.delay.1.min(limit) } else { limit };
             self.after(delay, Action::Sighted(site, life, Box::new((question, sighting))));
@@ -222,7 +223,8 @@ impl World {
         }
     }
 
-    /// Notes when the member has started. With `--standby`, reads at intervals, and forgets a leader that is silent.
+    /// Records when the member has started. With `--standby`, reads at intervals, and forgets a
+    /// leader that is silent.
     fn measure_lag(&mut self, site: usize) {
         let now = self.clock(site);
         let serves = self.sites[site].serves();
@@ -235,12 +237,12 @@ impl World {
         }
         let Some(lag) = role.lag else { return };
         let follows = process.leadership.leader != raft::NONE && own.is_local_learner();
-        let forget = lag.forget_leader(process.id, now - role.launched).filter(|_| follows);
+        let forget = lag.forget_leader(process.id, now - role.launched);
         if role.hears_leader(process) && role.read_due <= now {
             role.read_due = now + lag.interval();
             self.begin_read(site);
         }
-        if let Some(message) = forget {
+        if follows && let Some(message) = forget {
             self.count_fault("leader forgotten");
             self.send_event(site, Event::Peer(message));
         }
@@ -268,7 +270,8 @@ impl World {
         self.now >= read.until || self.has_succeeded(read)
     }
 
-    /// Notes a finished read if it is one of [`World::begin_read`]. The time of the first is noted on the disk.
+    /// Records a finished read if it is one of [`World::begin_read`]. The time of the first is
+    /// recorded on the disk.
     pub(crate) fn note_own_read(&mut self, site: usize, id: u64) {
         let Some((role, process)) = self.sites[site].role_mut() else { return };
         if id >> 44 != READ_MARK >> 44 {
@@ -285,7 +288,7 @@ impl World {
         self.schedule(site);
     }
 
-    /// Takes the answer to a command for the apply stage.
+    /// Takes the response to a command for the apply stage.
     pub(crate) fn note_written(&mut self, site: usize, token: u64) {
         let uptime = self.clock(site);
         let Some((role, _)) = self.sites[site].role_mut() else { return };
@@ -300,7 +303,7 @@ impl World {
         }
     }
 
-    /// What decides which calls a member serves; `None` in runs without standbys.
+    /// What decides which requests a member serves; `None` in runs without standbys.
     pub(crate) fn gate(&self, site: usize) -> Option<Gate> {
         let (role, process) = self.sites[site].role()?;
         Some(Gate {
@@ -313,11 +316,13 @@ impl World {
         })
     }
 
-    /// Decides about a call, and checks the decision.
+    /// Decides about a request, and checks the decision.
     pub(crate) fn pass_gate(&mut self, site: usize, need: Need) -> Passage {
         let Some(gate) = self.gate(site) else { return Passage::Now };
         let passage = gate.judge(need);
-        if let Some(lag) = gate.lag.filter(|_| gate.is_learner) {
+        if let Some(lag) = gate.lag
+            && gate.is_learner
+        {
             self.check_passage(site, lag.bound(), passage);
         }
         passage

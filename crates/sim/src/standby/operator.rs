@@ -18,12 +18,12 @@ use crate::world::{Action, World};
 /// How long something is tried without faults before the run counts as stuck. A stage that was stalled may take half a minute to go on.
 const INSIST_FOR: u64 = 90 * SECOND;
 /// How long a member that has lost data may take to recover before the operator gives it up.
-const PATIENCE: u64 = 3 * SECOND;
+const RECOVERY_TIMEOUT: u64 = 3 * SECOND;
 /// The values of `--standby-max-staleness`, in seconds.
 const BOUNDS: [u64; 3] = [1, 2, 60];
 
 impl World {
-    /// The site of the leader, and the id that it lists at the URL of a site.
+    /// The site of the leader, and the ID that it lists at the URL of a site.
     fn listed(&self, site: usize) -> Option<(usize, Option<u64>)> {
         let leader = self.leader()?;
         let cluster = self.sites[leader].process.as_ref()?.applier.cluster();
@@ -50,7 +50,7 @@ impl World {
     fn try_removal(&mut self, site: usize) -> bool {
         let Some((leader, listed)) = self.listed(site) else { return false };
         if let Some(id) = listed {
-            // This removal is not for good, and may overtake that of a move.
+            // This removal is not for good, and may overtake that of a switchover.
             self.two_sites.barred.remove(&(self.cluster_id, site));
             self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
         }
@@ -83,7 +83,7 @@ impl World {
 }
 
 impl Run<'_> {
-    /// Repeats an attempt until it succeeds.
+    /// Retries an attempt until it succeeds.
     pub(super) fn insist(&mut self, goal: &str, mut attempt: impl FnMut(&mut Self) -> bool) {
         let end = self.world.now + INSIST_FOR;
         while self.world.observer.violations.is_empty() && !attempt(self) {
@@ -124,7 +124,7 @@ impl Run<'_> {
     /// Removes the members that are stopped, or have lost data and do not recover. Adds those of them anew that are endpoints.
     pub(super) fn enlist(&mut self) {
         self.world.stop_strays();
-        self.world.wait_for(PATIENCE, |world| {
+        self.world.wait_for(RECOVERY_TIMEOUT, |world| {
             let mut places = world.sites.iter().enumerate();
             places.all(|(site, it)| it.is_gone || it.host.loss.is_none() || world.is_in_order(site))
         });
@@ -146,8 +146,8 @@ impl Run<'_> {
         }
     }
 
-    /// Moves the data directory of a stopped site away, and adds it. The leader is not asked whether all members have room for another
-    /// learner, as if it ran etcd.
+    /// Moves the data directory of a stopped site away, and adds it. The leader is not asked
+    /// whether all members accept another learner, as if it ran etcd.
     fn add_standby(&mut self, site: usize) {
         let world = &mut *self.world;
         world.trace.say(world.now, || format!("m{site} becomes a standby"));
@@ -220,11 +220,12 @@ impl Run<'_> {
         }
     }
 
-    /// Repeats the takeover, and does what its refusals say. The first site must be out.
+    /// Retries the failover, and follows the advice in its errors. The primary site must be
+    /// unavailable.
     pub(super) fn finish_takeover(&mut self) {
         self.end_faults();
         self.insist("take over", |run| {
-            run.world.wait_for(PATIENCE, |world| {
+            run.world.wait_for(RECOVERY_TIMEOUT, |world| {
                 run.flags.endpoints.iter().all(|it| world.has_page(*it))
             });
             run.leave_out(|world, site| {
@@ -240,7 +241,7 @@ impl Run<'_> {
                     run.leave_out(|world, site| {
                         world.sites[site].host.loss.is_some() && !world.is_voter(site)
                     });
-                    // The first site cannot end its alarms.
+                    // The primary site cannot clear its alarms.
                     run.world.disarm();
                     let result = run.world.run_move(&run.flags, 20);
                     return run.follow_advice(result);
@@ -269,7 +270,8 @@ impl Run<'_> {
         });
     }
 
-    /// Starts the source of the last takeover again if it was left out, so that the others learn what has become of it.
+    /// Starts the source of the last failover again if it was left out, so that the others learn
+    /// what has become of it.
     fn start_last_source(&mut self) {
         let world = &mut *self.world;
         let source = world.two_sites.founded.last().and_then(|plan| world.site_of_id(plan.source));
@@ -278,11 +280,11 @@ impl Run<'_> {
             self.flags.endpoints.push(site);
             world.record("abandoned source started");
             world.switch_on(site);
-            world.run_until(world.now + PATIENCE);
+            world.run_until(world.now + RECOVERY_TIMEOUT);
         }
     }
 
-    /// Corrects `--without` as a refusal says. Returns whether the command is complete.
+    /// Corrects `--without` as a rejection says. Returns whether the command is complete.
     fn follow_advice(&mut self, result: Result<bool, Refusal>) -> bool {
         match &result {
             Err(Refusal::Forgotten(name)) => self.flags.without.push(name.clone()),

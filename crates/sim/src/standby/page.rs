@@ -1,4 +1,5 @@
-//! The page `/standby` of a member: its report, the announcement of a move, and its decision about a plan.
+//! A member's `/standby` HTTP endpoint: its status report, switchover announcements, and its
+//! decision on a failover plan.
 
 use cluster::standby::takeover::Plan;
 use cluster::standby::{Announcement, Contact, Listing, Report, Seat};
@@ -10,7 +11,7 @@ use crate::plan::MS;
 use crate::process::Death;
 use crate::world::{Action, World};
 
-/// The number of disk operations among which a takeover may be interrupted. It has about as many.
+/// The number of disk operations among which a failover may be interrupted. It has about as many.
 const TAKEOVER_OPERATIONS: u64 = 80;
 
 /// A report that waits for its read.
@@ -24,14 +25,14 @@ pub(super) struct Draft {
 #[derive(Debug)]
 pub(super) enum Decision {
     Asking(Draft),
-    /// It waits until the database's file has everything.
+    /// It waits until the backend is flushed.
     Writing,
     Written,
     Recorded,
 }
 
 impl World {
-    /// Whether the operator gets an answer at the client port of a site.
+    /// Whether the operator gets a response at the client port of a site.
     pub(super) fn answers_operator(&self, site: usize) -> bool {
         let place = &self.sites[site];
         let is_open = place.serves() || (place.process.is_some() && place.host.bound.is_some());
@@ -61,7 +62,7 @@ impl World {
         for seat in report.members.iter_mut().filter(is_due) {
             let other = home(seat);
             let Some((role, process)) = self.sites[other].role() else {
-                // A clearance declines the request, which is an answer, too.
+                // Startup recovery declines the request, which is a response, too.
                 if self.sites[other].is_applying() {
                     seat.contact = Contact::Ordinary;
                 }
@@ -78,10 +79,13 @@ impl World {
         }
     }
 
-    /// Completes a report, unless its process has ended.
+    /// Completes a report, unless its process has exited.
     pub(super) fn finish_report(&self, Draft { read, mut report }: Draft) -> Option<Report> {
         let place = &self.sites[read.site];
-        let (role, process) = place.role().filter(|_| place.life == read.life)?;
+        if place.life != read.life {
+            return None;
+        }
+        let (role, process) = place.role()?;
         self.ask_members(read.site, &mut report);
         let has_quorum = role.has_started && self.has_succeeded(&read);
         let room = if has_quorum { Ok(()) } else { StandbyFiles(place.files()).check_room() };
@@ -101,7 +105,7 @@ impl World {
         })
     }
 
-    /// Tells a member of a move. If its disk fails, the command's next step tries again.
+    /// Tells a member of a switchover. If its disk fails, the command's next step tries again.
     pub(super) fn announce(&mut self, site: usize, announcement: &Announcement) {
         if self.has_page(site)
             && StandbyFiles(self.sites[site].files()).note_announcement(announcement).is_ok()
@@ -114,9 +118,10 @@ impl World {
     /// Gives a plan to a member, which decides about it in its next turns.
     pub(super) fn offer(&mut self, site: usize, plan: &Plan) {
         self.sites[site].host.refusal = None;
-        let Some((_, process)) = self.sites[site].role().filter(|_| self.has_page(site)) else {
+        let Some((_, process)) = self.sites[site].role() else { return };
+        if !self.has_page(site) {
             return;
-        };
+        }
         let members = plan.members_to_ask(process.applier.cluster());
         self.trace.say(self.now, || {
             format!(

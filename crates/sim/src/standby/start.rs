@@ -17,7 +17,7 @@ impl World {
         self.sites[site].host.max_learners.unwrap_or(self.plan.settings.max_learners)
     }
 
-    /// Carries out a takeover that the member has accepted. Every start begins with this.
+    /// Executes a failover that the member has accepted. Every start begins with this.
     pub(crate) fn complete_takeover(&mut self, site: usize) -> Result<(), Death> {
         if self.has_standbys() {
             let segment_bytes = self.plan.settings.segment_bytes;
@@ -28,7 +28,8 @@ impl World {
         Ok(())
     }
 
-    /// Gives a standby without a log the ids that the first answer to `--initial-cluster` has, as the server's `join` does.
+    /// Gives a standby without a WAL the IDs that the first response to `--initial-cluster` has, as
+    /// the server's `join` does.
     pub(crate) fn ask_for_ids(&mut self, site: usize, start: &Start) -> Result<(), Death> {
         let place = &self.sites[site];
         let Some(named) = &place.machine.initial_sites else { return Ok(()) };
@@ -54,7 +55,7 @@ impl World {
         Ok(())
     }
 
-    /// Notes the ids under which a process is about to run, and puts its cluster in focus.
+    /// Records the IDs under which a process is about to run, and puts its cluster in focus.
     pub(crate) fn note_boot(&mut self, site: usize, process: &Process) {
         let cluster_id = process.applier.cluster().id();
         let place = &mut self.sites[site];
@@ -68,11 +69,13 @@ impl World {
             self.check_takeover(site, process, &plan);
         }
         self.focus_on(site);
-        self.observer.short_listed.extend(is_short_listed.then_some(process.id));
+        if is_short_listed {
+            self.observer.short_listed.insert(process.id);
+        }
         self.check_return(site);
     }
 
-    /// Whether a process ends because of what the operator of a run with standbys has done.
+    /// Whether a process exits because of what the operator of a run with standbys has done.
     pub(crate) fn is_caused_by_operator(&self, site: usize, death: &Death) -> bool {
         match death {
             Death::Removed => self.has_standbys(),

@@ -12,7 +12,7 @@ use crate::plan::{MS, SECOND};
 use crate::rng::Rng;
 use crate::world::{Action, World};
 
-/// The state of the first site.
+/// The state of the primary site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FirstSite {
     Up,
@@ -28,14 +28,14 @@ const OUTAGES: [FirstSite; 2] = [FirstSite::Down, FirstSite::Cut];
 
 pub(super) struct Run<'a> {
     pub(super) world: &'a mut World,
-    /// The generator for the story, so that leaving out a fault changes little of it.
+    /// The generator for the scenario, so that leaving out a fault changes little of it.
     pub(super) rng: Rng,
     /// The right flags for the commands.
     pub(super) flags: Flags,
 }
 
 impl World {
-    /// Plays a plan with standbys, until only the endpoints of the clients are left.
+    /// Runs a plan with standbys, until only the endpoints of the clients are left.
     pub(crate) fn live_with_two_sites(&mut self) {
         let rng = self.rng.fork();
         let flags = Flags { endpoints: self.second_site().collect(), without: Vec::new() };
@@ -76,7 +76,7 @@ impl Run<'_> {
         });
     }
 
-    /// Notes the data directories with which the standbys may return.
+    /// Records the data directories with which the standbys may return.
     fn take_images(&mut self) {
         for &site in &self.flags.endpoints {
             let place = &mut self.world.sites[site];
@@ -104,13 +104,13 @@ impl Run<'_> {
     /// Restarts a site with its earlier data directory, if it has one and `keeps_earlier` is set, or else with an empty one.
     fn lose_directory(&mut self, site: usize, keeps_earlier: bool) {
         let world = &mut *self.world;
-        let loss = match world.sites[site].host.earlier.take().filter(|_| keeps_earlier) {
-            Some((_, disk)) => {
+        let loss = match world.sites[site].host.earlier.take() {
+            Some((_, disk)) if keeps_earlier => {
                 world.kill(site);
                 world.sites[site].disk = disk;
                 Loss::Earlier
             }
-            None => {
+            _ => {
                 world.with_focus(world.cluster_of(site), |world| world.empty_disk(site));
                 Loss::Emptied
             }
@@ -118,13 +118,15 @@ impl Run<'_> {
         world.trace.say(world.now, || format!("m{site} loses its directory: {loss:?}"));
         world.count_fault(if loss == Loss::Earlier { "earlier directory" } else { "emptied disk" });
         world.sites[site].host.loss = Some(loss);
-        // Its messages that are still under way in an earlier cluster were not sent with the history of a later one.
+        // Its messages that are still in flight in an earlier cluster were not sent with the
+        // history of a later one.
         world.sites[site].healer.introduction.clear();
         world.mend_disk(site);
         world.switch_on(site);
     }
 
-    /// Whether a founder may lose its disk. Without self-healing or other founders, it would found an empty cluster.
+    /// Whether an initial member may lose its disk. Without self-healing or other initial members,
+    /// it would bootstrap an empty cluster.
     fn may_empty_founder(&self, site: usize) -> bool {
         self.world.heals(site) && self.world.plan.members > 1
     }
@@ -247,15 +249,20 @@ impl Run<'_> {
         }
     }
 
-    /// Begins a takeover without the last standby, and interrupts it before any member has the plan.
+    /// Begins a failover without the last standby, and interrupts it before any member has the
+    /// plan.
     fn forget_standby(&mut self) {
         let mut flags = self.flags.clone();
-        let forgotten = flags.endpoints.pop().filter(|_| self.rng.chance(500_000));
-        flags.without.extend(forgotten.map(|site| format!("m{site}")));
+        if let Some(site) = flags.endpoints.pop()
+            && self.rng.chance(500_000)
+        {
+            flags.without.push(format!("m{site}"));
+        }
         let _ = self.world.run_takeover(&flags, 1);
     }
 
-    /// Suspends a command that has chosen its source. The first site returns for a moment, so that a second command chooses another.
+    /// Suspends a command that has chosen its source. The primary site returns for a moment, so
+    /// that a second command chooses another.
     fn take_over_twice(&mut self) {
         let mut first = Command::new(&self.flags);
         let _ = self.world.step_takeover(&mut first);
@@ -314,8 +321,8 @@ impl Run<'_> {
         self.tidy_up();
     }
 
-    /// Runs `standby lost` at an old member that was started with `--force-new-cluster`, and then empties it. The flag starts another history, so
-    /// the old cluster is not judged any further.
+    /// Runs `standby lost` at an old member that was started with `--force-new-cluster`, and then
+    /// empties it. The flag starts another history, so the old cluster is not checked any further.
     fn force_old_member(&mut self) {
         self.end_faults();
         let world = &mut *self.world;
@@ -330,7 +337,7 @@ impl Run<'_> {
         world.sites[0].disk = MemDisk::new();
     }
 
-    /// Sometimes adds the machines of the first site as standbys, and moves back to them.
+    /// Sometimes adds the machines of the primary site as standbys, and fails back to them.
     fn fail_back(&mut self) {
         if !self.rng.chance(200_000) || self.world.plan.members > self.world.plan.learner_limit() {
             return;
@@ -351,7 +358,7 @@ impl Run<'_> {
     }
 }
 
-/// Stories that few seeds draw.
+/// Scenarios that few seeds draw.
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -359,7 +366,7 @@ mod tests {
     use crate::plan::Plan;
     use crate::trace::Trace;
 
-    /// Plays a story with the voters 0 to 2 and the standbys 3 to 5, without random faults.
+    /// Runs a scenario with the voters 0 to 2 and the standbys 3 to 5, without random faults.
     fn play(features: &str, story: impl FnOnce(&mut Run<'_>)) {
         let mut rng = Rng::new(1);
         let features = Features::parse(features).expect("a list of features");

@@ -34,7 +34,7 @@ impl World {
         let Some(to) = self.site_of(from, message.to) else {
             return self.report_some_losses(from, message.to);
         };
-        // A doubled proposal would be applied twice, so the transport must not double it.
+        // A duplicated proposal would be applied twice, so the transport must not duplicate it.
         let is_once = message.msg_type == raft::MessageType::Prop;
         let receiver = message.to;
         let parcel = Box::new(Parcel { cluster_id: self.cluster_of(from), message });
@@ -131,7 +131,10 @@ impl World {
 
     pub(super) fn notice_gone(&mut self, site: usize, life: u64, id: u64) {
         let place = &mut self.sites[site];
-        let Some(process) = place.process.as_mut().filter(|_| place.life == life) else { return };
+        if place.life != life {
+            return;
+        }
+        let Some(process) = place.process.as_mut() else { return };
         process.send(Event::Gone(id));
         if process.leadership.leader == id {
             self.count_fault("leader taken for gone");
@@ -141,7 +144,7 @@ impl World {
 
     pub(super) fn deliver(&mut self, from: usize, to: usize, parcel: Box<Parcel>) {
         let life = self.sites[to].life;
-        let wait = self.wait_of(to, life).filter(|_| !self.net.is_blocked(from, to));
+        let wait = if self.net.is_blocked(from, to) { None } else { self.wait_of(to, life) };
         if let Some(wait) = wait.filter(|wait| *wait > 0) {
             return self.after(wait, Action::Deliver(from, to, parcel));
         }
@@ -172,10 +175,13 @@ impl World {
         self.schedule(to);
     }
 
-    /// Whether the transport refuses a message, because a successor has taken the place of its sender or its receiver.
+    /// Whether the transport rejects a message, because a successor has taken the place of its
+    /// sender or its receiver.
     fn is_refused(&self, to: usize, message: &Message) -> bool {
-        let receiver =
-            self.sites[to].process.as_ref().filter(|_| self.plan.heals() || self.has_operator());
+        if !self.plan.heals() && !self.has_operator() {
+            return false;
+        }
+        let receiver = self.sites[to].process.as_ref();
         receiver
             .is_some_and(|it| it.id != message.to || it.applier.cluster().is_removed(message.from))
     }
@@ -244,7 +250,8 @@ impl World {
     }
 
     /// Delivers a message without encoding it, and without a delay for the stage that handles it.
-    /// This saves time, because a long rest has a great many messages, all of them heartbeats.
+    /// This saves time, because a long idle period has a great many messages, all of them
+    /// heartbeats.
     fn deliver_at_rest(&mut self, to: usize, message: Message) {
         let now = self.clock(to);
         let mut out = Vec::new();

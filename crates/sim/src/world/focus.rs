@@ -1,4 +1,4 @@
-//! Lets one world judge several clusters, of which takeovers make all but the first.
+//! Lets one simulation check several clusters. Each failover creates a new one.
 //!
 //! Each cluster has its own [`Observer`], and the clients have their own [`Knowledge`] of it. Those of the cluster *in focus* are in the
 //! world's fields, so the checks are written as if there were no other. Each action first puts the cluster of its site in focus.
@@ -17,7 +17,7 @@ pub(super) struct Records {
 }
 
 impl World {
-    /// The id of the cluster in which a site runs, or has last run.
+    /// The ID of the cluster in which a site runs, or has last run.
     pub(crate) fn cluster_of(&self, site: usize) -> u64 {
         self.sites[site].identity.metadata.cluster_id
     }

@@ -1,4 +1,4 @@
-//! The start and the end of a member's process, with or without a power failure.
+//! The startup and exit of a member's process, with or without a power failure.
 
 use apply::LearnerSpace;
 use platform::Survival;
@@ -20,7 +20,7 @@ impl World {
         if (self.has_mistakes() && has_sound_disk) || self.is_caused_by_operator(site, death) {
             return self.supervise(site, death);
         }
-        // A process may end by itself only after an error of its disk.
+        // A process may exit by itself only after an error of its disk.
         if let Death::Disk(why) = death
             && has_sound_disk
         {
@@ -28,8 +28,8 @@ impl World {
                 .violation(format!("m{site} ends, with nothing wrong with its disk: {why}"));
         }
         let is_killed_on_disk_error = self.repair_disk_after_kill(site);
-        // A process that ends at a failed sync leaves much that is not on disk, so the power often
-        // fails, too.
+        // A process that exits after a failed fsync leaves much that is not on disk, so the power
+        // often fails, too.
         let is_crash = matches!(death, Death::Disk(_))
             && (self.sites[site].loses_power_on_disk_error
                 || (!is_killed_on_disk_error && self.rng.chance(500_000)));
@@ -70,7 +70,7 @@ impl World {
         is_killed_on_disk_error
     }
 
-    /// Kills a process. What it has written stays in the system's cache.
+    /// Kills a process. What it has written stays in the page cache.
     pub fn kill(&mut self, site: usize) {
         if self.sites[site].process.is_some() && !self.has_mistakes() {
             self.report_gone(site);
@@ -187,7 +187,8 @@ impl World {
                 if self.has_standbys() {
                     self.note_boot(site, &process);
                 }
-                // The member is not to blame for damaged files, or for volumes and flags that an operator has mixed up.
+                // The member is not to blame for corrupted files, or for volumes and flags that an
+                // operator has mixed up.
                 if self.sites[site].has_flipped_bit
                     || self.has_mistakes()
                     || self.observer.short_listed.contains(&process.id)

@@ -44,12 +44,12 @@ pub struct Site {
     pub process: Option<Box<Process>>,
     /// The writes that the process has taken from its clients.
     pub door: FrontDoor,
-    /// The renewals that its process relays.
+    /// The keep-alives that its process relays.
     pub relaying: Relaying,
     /// The time that its apply stage spends on entries.
     pub applying: Applying,
-    /// The number of the current life, which changes with each start and end of the process.
-    /// Actions for an earlier life are ignored.
+    /// The process generation ("life"), which changes at each start and exit. Actions for an
+    /// earlier generation are ignored.
     pub life: u64,
     /// The process is suspended until this time.
     pub paused_until: u64,
@@ -67,13 +67,14 @@ pub struct Site {
     pub(super) clock_set: (u64, u64),
     /// The factor by which a slow disk delays its stages.
     pub slow: u64,
-    /// How many inputs the disk stage had when its turn was scheduled. At a distance, later ones wait for the next sync.
+    /// How many inputs the disk stage had when its turn was scheduled. In the high-latency phase,
+    /// later ones wait for the next fsync.
     pub(super) syncing: usize,
     /// Whether its member was removed or given up, and does not start again.
     pub is_gone: bool,
-    /// Whether its disk was damaged and the member has not started since.
+    /// Whether its disk was corrupted and the member has not started since.
     pub is_corrupted: bool,
-    /// Whether a bit has ever flipped on its disk. A `.snap` file stays damaged after a start.
+    /// Whether a bit has ever flipped on its disk. A `.snap` file stays corrupted after a start.
     pub has_flipped_bit: bool,
     /// Its self-healing, in runs that have it.
     pub healer: Healer,
@@ -93,7 +94,7 @@ pub struct Site {
     pub copy_of: Option<usize>,
     /// Whether each stage is scheduled for its next turn.
     pub(super) scheduled: [bool; STAGES.len()],
-    /// The outputs on their way to its front door.
+    /// The outputs in flight to its RPC layer.
     pub outputs: VecDeque<Output>,
     /// How many starts have failed in a row.
     pub(super) failed_boots: u64,

@@ -6,7 +6,7 @@ use super::{Action, Site, Timer, World};
 use crate::plan::{MS, SECOND};
 use crate::process::{Death, Output, Process, STAGES, Stage, guarded};
 
-/// The most time that a slow disk takes for one turn: longer than an election.
+/// The maximum time that a slow disk takes for one turn: longer than an election.
 const STALL_MAX: u64 = 4 * SECOND;
 
 /// A starved process runs for the first tenth of each period of this length.
@@ -140,7 +140,7 @@ impl World {
             return self.after(wait, Action::Timer(site, life, timer));
         }
         if timer == Timer::Apply {
-            self.ask_for_room(site);
+            self.query_free_space(site);
         }
         let now = self.clock(site);
         let mut out = Vec::new();
@@ -207,7 +207,7 @@ impl World {
         self.schedule(site);
     }
 
-    /// Passes an output to the member's front door, which handles them in order, also after a pause.
+    /// Passes an output to the member's RPC layer, which handles them in order, also after a pause.
     pub(crate) fn pass_to_front_door(&mut self, site: usize, delay: u64, output: Output) {
         self.sites[site].outputs.push_back(output);
         self.after(delay, Action::Front(site, self.sites[site].life));

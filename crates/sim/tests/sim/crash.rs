@@ -35,7 +35,7 @@ fn an_image_is_found_again_by_its_name() {
     let id: ImageId = id.to_string().parse().expect("its own name");
     let (told, outcome) = repeat(&id).expect("it is there");
     assert!(told.contains("kept"), "{told}");
-    // Judged without the foresight, the image is sound.
+    // Without `foresight`, the image passes the check.
     assert_eq!(outcome, Ok(()), "{why}");
     assert!("puts:1:0.9999.0".parse().is_ok_and(|id| repeat(&id).is_err()));
     assert!("puts".parse::<ImageId>().is_err());

@@ -17,7 +17,8 @@ fn members_heal_in_the_same_way_each_time() {
     assert_eq!(reports[0].trace, reports[4].trace);
 }
 
-/// Three members acknowledge writes. Then one is down, and two start under their old ids with empty disks.
+/// Three members acknowledge writes. Then one is down, and two start under their old IDs with empty
+/// disks.
 fn naive_return() -> World {
     let mut rng = Rng::new(1);
     let mut world = World::new(Plan::quiet(&mut rng), rng, Trace::default());
@@ -42,7 +43,7 @@ fn a_quorum_with_a_forgetful_member_is_rejected() {
 #[test]
 fn lost_acknowledged_writes_are_rejected() {
     let mut world = naive_return();
-    // The checks of raft would end the run before a client could notice.
+    // The checks of Raft would end the run before a client could notice.
     for step in 4_000..12_000 {
         world.observer.forgetful.clear();
         world.observer.violations.retain(|found| found.contains("was known before it began"));

@@ -9,7 +9,7 @@ use sim::plan::{Distance, MS, Plan, SECOND};
 use sim::rng::Rng;
 use sim::run;
 
-/// Leaves out the rest at the end, which takes long without optimization.
+/// Leaves out the final idle period, which takes long without optimization.
 fn options() -> run::Options {
     run::Options { has_rest: false, is_long: true, ..crate::options_with("none") }
 }

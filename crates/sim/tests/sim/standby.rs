@@ -1,4 +1,4 @@
-//! Runs some seeds with a second site.
+//! Runs some seeds with a standby site.
 
 use sim::run;
 

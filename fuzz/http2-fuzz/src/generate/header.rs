@@ -123,7 +123,7 @@ impl Headers {
         Self { half: reader, entries: 0 }
     }
 
-    /// Writes a block for a head, or otherwise for trailers.
+    /// Writes a block for headers, or otherwise for trailers.
     pub(super) fn block(&mut self, rng: &mut Rng, is_head: bool) -> Vec<u8> {
         let mut out = Vec::with_capacity(64);
         let list = self.list(rng, is_head);

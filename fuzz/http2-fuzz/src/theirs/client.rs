@@ -120,7 +120,7 @@ impl TheirClient {
 }
 
 impl Call {
-    /// Records what has arrived. Returns whether the answer is complete.
+    /// Records what has arrived. Returns whether the response is complete.
     fn read(&mut self, holds: bool, result: &mut FrameResult) -> Result<bool, Broken> {
         if let Answer::Head(answer) = &mut self.answer {
             let Poll::Ready(answer) = Pin::new(answer).poll(&mut context()) else {

@@ -15,7 +15,7 @@ struct Pipe {
     output: Vec<u8>,
 }
 
-/// The pipe, shared by h2 and the judge.
+/// The pipe, shared by h2 and the checker.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wire(Rc<RefCell<Pipe>>);
 

@@ -32,7 +32,7 @@ pub(crate) struct TheirServer {
 struct Stream {
     id: u32,
     respond: SendResponse<Bytes>,
-    /// Keeps h2 from resetting the stream although the answer is complete.
+    /// Keeps h2 from resetting the stream although the response is complete.
     _sent: Option<SendStream<Bytes>>,
     body: Body,
     /// Whether the request is answered: what still arrives is checked, but not reported.
@@ -42,7 +42,7 @@ struct Stream {
 fn builder(plan: &Plan) -> Builder {
     let config = plan.config();
     let mut builder = Builder::new();
-    // Limits against floods do not matter here, and no time passes.
+    // Flood protection limits do not matter here, and no time passes.
     builder
         .initial_window_size(config.initial_window)
         .max_concurrent_streams(config.max_concurrent_streams)
@@ -145,7 +145,7 @@ impl TheirServer {
         }
     }
 
-    /// Acts as the application: answers a request, or resets its stream.
+    /// Acts as the application: responds to a request, or resets its stream.
     pub(crate) fn act(&mut self, id: u32) {
         let Some(at) = self.streams.iter().position(|stream| stream.id == id) else { return };
         match self.plan.policy {

@@ -91,7 +91,8 @@ impl Side for OurClient {
                     (stream, true)
                 }
                 Some(Event::Reset { stream, code, .. }) => {
-                    // h2 refuses a stream beyond its limit, and counts a stream until its answer is sent.
+                    // h2 rejects a stream beyond its limit, and counts a stream until its response
+                    // is sent.
                     let (number, _, _) = self.open.remove(&stream).ok_or("no such call")?;
                     return Err(format!("call {number} was reset with {}", code.0));
                 }

@@ -186,7 +186,7 @@ impl Side for TheirServer {
     fn work(&mut self) -> Result<(), String> {
         self.accept()?;
         self.answer()?;
-        // This also writes what the answers have just queued.
+        // This also writes what the responses have just queued.
         self.accept()
     }
 
@@ -262,7 +262,7 @@ impl TheirClient {
 }
 
 impl Asked {
-    /// Continues a call. Returns whether its answer is complete.
+    /// Continues a call. Returns whether its response is complete.
     fn go_on(&mut self) -> Result<bool, String> {
         if !self.request.done {
             self.request.write()?;

@@ -38,7 +38,7 @@ pub(super) struct Situation {
     pub(super) alerts: Vec<Alert>,
 }
 
-/// Plays all situations with one server. `metrics` are the names of those to record.
+/// Runs all situations with one server. `metrics` are the names of those to record.
 pub(super) fn tell(
     binary: &Path,
     folder: &Path,
@@ -213,7 +213,7 @@ impl Story {
         })
     }
 
-    /// Repeats a call until it succeeds.
+    /// Retries a call until it succeeds.
     fn insist<A: Message + Default>(
         &self,
         member: usize,

@@ -88,7 +88,8 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// Follows a member through two bases and a segment for each write. Returns the member's keys at the end.
+    /// Follows a member through two base snapshots and a segment for each write. Returns the
+    /// member's keys at the end.
     fn record(&self, member: &Member) -> Result<serde_json::Value> {
         let mut follow =
             self.backup("follow --recipients-file recipients --flush-interval 100ms --work-dir .");
@@ -109,7 +110,7 @@ impl Trial<'_> {
         self.keys(member)
     }
 
-    /// Waits until the base with this index restores a revision.
+    /// Waits until the base snapshot with this index restores a revision.
     fn wait_for(&self, base: usize, revision: i64) -> Result {
         let is_stored = || {
             let timeline = json(&mut self.backup("list")).ok()?;

@@ -20,7 +20,7 @@ const OWN_COMMANDS: [&str; 10] = [
 const LIST_TITLE: &str = "Additional Commands:\n";
 const SUGGESTIONS_TITLE: &str = "\n\nDid you mean this?\n";
 
-/// Our answer to a step, without the additions.
+/// Our response to a step, without the additions.
 pub(super) fn remove(step: &Step, mut answer: Answer) -> Answer {
     if step.words.iter().any(|word| word.starts_with("__complete")) {
         answer.stdout = without_lines(&answer.stdout, names_own_command);

@@ -1,4 +1,5 @@
-//! Compares the verdicts of `etcdctl doctor config` with what our server does with the same settings.
+//! Compares the results of `etcdctl doctor config` with what our server does with the same
+//! settings.
 
 use std::fs;
 use std::path::Path;

@@ -119,7 +119,7 @@ impl Lab {
         self.cluster.flags = flags;
     }
 
-    /// Repeats calls to a member without TLS until they succeed.
+    /// Retries calls to a member without TLS until they succeed.
     pub(super) fn call<T>(
         &self,
         number: usize,
@@ -150,7 +150,7 @@ impl Lab {
         process::run(command.args(words), b"", PATIENCE)
     }
 
-    /// Repeats a command of `etcdctl` until it succeeds.
+    /// Retries a command of `etcdctl` until it succeeds.
     pub(super) fn insist(&self, line: &str) -> Result<String> {
         let words: Vec<&str> = line.split(' ').collect();
         WAIT.until(line, || self.etcdctl(&words)?.success(line))

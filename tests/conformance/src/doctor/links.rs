@@ -13,7 +13,7 @@ use super::Result;
 use super::lab::Lab;
 
 const DELAY: Duration = Duration::from_millis(900);
-/// The path at which members measure round trips.
+/// The path at which members measure RTTs.
 const PROBE: &str = "/raft/probing";
 /// The member that is cut off.
 const VICTIM: usize = 2;
@@ -33,7 +33,7 @@ pub(super) fn slow_and_cut(lab: &mut Lab) -> Result {
     lab.cluster.wait_all_healthy()?;
     lab.finds("network", "warning", "round trips between members are slow")?;
 
-    // A member that is cut off makes the cluster refuse additions, but not removals.
+    // A member that is cut off makes the cluster reject additions, but not removals.
     let add = format!("member add d --learner --peer-urls={} -w=json", lab.member("d").peer_url());
     let added: serde_json::Value =
         serde_json::from_str(&lab.insist(&add)?).map_err(|e| e.to_string())?;
@@ -55,7 +55,8 @@ pub(super) fn slow_and_cut(lab: &mut Lab) -> Result {
     lab.expect("the link is back", |it| checks.iter().all(|check| it.has_passed(check))).map(drop)
 }
 
-/// Passes connections on to the member `number`. `victim` has the id of the victim while it is cut off.
+/// Passes connections on to the member `number`. `victim` has the ID of the victim while it is cut
+/// off.
 async fn serve(
     listener: TcpListener,
     port: u16,
@@ -85,7 +86,7 @@ async fn pass_on(
         let mut to = TcpStream::connect(("127.0.0.1", port)).await?;
         to.set_nodelay(true).and(from.set_nodelay(true))?;
         to.write_all(&head).await?;
-        // Raft's own messages are not delayed, which keeps the story short.
+        // Raft's own messages are not delayed, which keeps the scenario short.
         let delay = if text.contains(PROBE) { DELAY } else { Duration::ZERO };
         let (requests, back) = from.split();
         let (responses, forth) = to.split();

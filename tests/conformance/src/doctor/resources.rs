@@ -1,4 +1,4 @@
-//! Members that run out of space, of time for their disk, or of descriptors.
+//! Members that run out of disk space or file descriptors, or have a slow disk.
 
 use std::process::{Command, Stdio};
 
@@ -55,7 +55,7 @@ pub(super) fn space(lab: &mut Lab) -> Result {
     lab.cures(&finding)
 }
 
-/// Overwrites a key until the quota refuses it.
+/// Overwrites a key until the quota rejects it.
 fn fill(lab: &Lab) -> Result {
     lab.call(0, async |client| {
         loop {
@@ -83,7 +83,7 @@ pub(super) fn host(lab: &mut Lab) -> Result {
     let leaked: Vec<_> =
         (0..200).map(connect).collect::<std::io::Result<_>>().map_err(|e| e.to_string())?;
     let limit = WAIT.until("the connections", || {
-        // A member accepts in order, so an answer shows that it has all earlier connections.
+        // A member accepts in order, so a response shows that it has all earlier connections.
         harness::server::http_get(lab.cluster.member(0).client_port, "/version")
             .map_err(|e| e.to_string())?;
         let open = std::fs::read_dir(format!("/proc/{pid}/fd")).map_err(|e| e.to_string())?.count();

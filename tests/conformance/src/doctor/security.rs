@@ -13,7 +13,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_tim
 use super::Result;
 use super::lab::{Lab, Report};
 
-/// Makes certificates whose end depends on today's date.
+/// Makes certificates whose expiry depends on today's date.
 struct Authority {
     folder: PathBuf,
     ca: authority::Authority,

@@ -44,7 +44,7 @@ fn names_upgrade(finding: &Value, severity: &str) -> bool {
 
 fn nothing_is_found(lab: &mut Lab) -> Result {
     lab.insist("put key value")?;
-    // The first round trip is measured some seconds after the start.
+    // The first RTT is measured some seconds after the start.
     let report = lab.expect("all checks run", |report| report.list("not_checked").len() == 2)?;
     let checks = report.list("passed").len() + report.list("findings").len();
     lab.case("at rest", report.require(is_clean(lab, &report) && checks == CHECKS_WITHOUT_TLS))?;
@@ -86,7 +86,7 @@ pub(super) fn while_writing<T>(url: &str, bytes: usize, work: impl FnOnce() -> T
         let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
         while !is_done.load(Ordering::Relaxed) {
             pace.tick().await;
-            // The story notices if too few writes succeed.
+            // The scenario notices if too few writes succeed.
             let _ = client.put("written", vec![b'x'; bytes]).await;
         }
     };
@@ -138,7 +138,7 @@ pub(super) fn different_data(lab: &mut Lab) -> Result {
     lab.cluster.stop(2)?;
     std::fs::remove_dir_all(&lab.cluster.member(2).dir).map_err(|e| e.to_string())?;
     for line in commands {
-        // The cluster refuses changes for some seconds after a member has connected.
+        // The cluster rejects changes for some seconds after a member has connected.
         WAIT.until(line, || lab.follow(&serde_json::json!({ "remedy": line })))?;
     }
     lab.cluster.launch(2, &["--initial-cluster-state=existing"])?;

@@ -1,13 +1,14 @@
-//! The kinds of damage that part `files` does to a data directory.
+//! The kinds of corruption that part `files` injects into a data directory.
 //!
-//! The bytes of a log differ from run to run, and what a server does depends on the part of a record that is hit. So damage in
-//! the middle of the log aims at such a part, and not at an offset.
+//! The bytes of a WAL differ from run to run, and what a server does depends on the part of a
+//! record that is hit. So corruption in the middle of the WAL aims at such a part, and not at an
+//! offset.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-/// The size of the length that precedes each record of the log.
+/// The size of the length that precedes each record of the WAL.
 const FRAME_BYTES: u64 = 8;
 /// A record of this size is an entry whose middle belongs to the data that the checksum covers.
 const ENTRY_BYTES_MIN: u64 = 64;
@@ -16,7 +17,7 @@ const SECTOR_BYTES: u64 = 512;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Target {
-    /// The newest segment of the log.
+    /// The newest WAL segment.
     Wal,
     /// The newest `.snap` file.
     Snap,
@@ -44,9 +45,11 @@ pub(super) enum Harm {
     Truncate(u64),
     /// One bit changes, this many bytes before the end of the data.
     FlipBeforeEnd(u64),
-    /// One bit changes in the data of the last entry that begins at least this many bytes before the end of the log.
+    /// One bit changes in the data of the last entry that begins at least this many bytes before
+    /// the end of the WAL.
     FlipEntryData(u64),
-    /// One bit changes in the length of that entry, so that it reaches a mebibyte further, into the zeros after the log.
+    /// One bit changes in the length of that entry, so that it reaches a mebibyte further, into the
+    /// zeros after the WAL.
     FlipEntryLength(u64),
     /// One bit changes at an offset.
     Flip(u64),
@@ -82,13 +85,14 @@ pub(super) const DAMAGES: &[(&str, Target, Harm)] = &[
 ];
 
 impl Harm {
-    /// Whether etcd takes the damage for a torn write, and starts without the records after it. See docs/reference/differences.md.
+    /// Whether etcd takes the corruption for a torn write, and starts without the records after it.
+    /// See docs/reference/differences.md.
     pub(super) fn is_missed_by_etcd(self) -> bool {
         matches!(self, Self::FlipEntryLength(_))
     }
 
     /// Whether one meta page is lost, so that the database is at most one commit older. etcd
-    /// refuses it if that is before the newest snapshot. See docs/reference/differences.md.
+    /// rejects it if that is before the newest snapshot. See docs/reference/differences.md.
     pub(super) fn is_repaired_by_replay(self) -> bool {
         matches!(self, Self::Zero(_, 4096))
     }

@@ -12,7 +12,7 @@ use harness::server::{Member, Server};
 
 use crate::Setup;
 
-/// How long h2spec waits for an answer, in seconds. A case that fails waits this long.
+/// How long h2spec waits for a response, in seconds. A case that fails waits this long.
 const ANSWER_SECONDS: &str = "2";
 /// How long it waits when a case is tried again, because the machine may have been slow.
 const PATIENT_SECONDS: &str = "20";
@@ -80,7 +80,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     server.stop()
 }
 
-/// The ids in the list of dropped cases, each of which must have a reason.
+/// The IDs in the list of dropped cases, each of which must have a reason.
 fn parse_dropped(text: &str) -> Result<BTreeSet<&str>, String> {
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines

@@ -10,7 +10,7 @@ use harness::server::{Member, Server};
 
 use crate::Setup;
 
-/// The time limit of a case, which itself may take a minute.
+/// The timeout of a case, which itself may take a minute.
 const LIMIT: Duration = Duration::from_secs(90);
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {

@@ -133,7 +133,7 @@ impl Bench<'_> {
         process::run(&mut command, b"", LIMIT)
     }
 
-    /// The number of bytes in all answers, if all requests have succeeded.
+    /// The number of bytes in all responses, if all requests have succeeded.
     fn h2load(
         &self,
         path: &str,
@@ -171,7 +171,7 @@ impl Bench<'_> {
             LIMIT,
         )?;
         let words = output.text().matches("invalid gRPC request content-type \"\"\n").count();
-        // The text is in a field of the head and in the body.
+        // The text is in a header and in the body.
         if (count(&output, ":status: 415"), words) == (10, 20) {
             Ok(())
         } else {
@@ -180,7 +180,7 @@ impl Bench<'_> {
     }
 }
 
-/// The number of heads or trailers with this field that nghttp has received.
+/// The number of headers or trailers with this field that nghttp has received.
 fn count(output: &Output, field: &str) -> usize {
     let text = output.text();
     text.lines().filter(|line| line.contains("recv (stream_id=") && line.ends_with(field)).count()
@@ -195,7 +195,7 @@ fn all_ok(output: &Output, requests: usize) -> Result<(), String> {
     Err(format!("{heads} answers and {codes} good ends of {requests}: {}", tail(output)))
 }
 
-/// Checks that all answers contain the value. nghttp prints them as they arrive, so this works
+/// Checks that all responses contain the value. nghttp prints them as they arrive, so this works
 /// unless they are compressed.
 fn has_values(output: &Output, requests: usize) -> Result<(), String> {
     let is_compressed = count(output, "grpc-encoding: gzip") == requests;

@@ -9,7 +9,7 @@ pub(super) struct About {
     pub(super) kind: String,
 }
 
-/// The metrics page of one member at one time.
+/// One scrape of a member's metrics endpoint.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Scrape {
     pub(super) families: BTreeMap<String, About>,
@@ -53,7 +53,7 @@ fn is_bucket(sample: &str) -> bool {
     sample.contains("_bucket{")
 }
 
-/// The series to which samples belong. Parts of a histogram are one series, and ids of members are
+/// The series to which samples belong. Parts of a histogram are one series, and IDs of members are
 /// replaced by `member`, because the leader differs between runs.
 pub(super) fn series<'a>(
     samples: impl IntoIterator<Item = &'a str>,

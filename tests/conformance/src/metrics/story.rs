@@ -1,4 +1,4 @@
-//! The story that is played with etcd and with ours, divided into chapters.
+//! The scenario that is run with etcd and with ours, divided into chapters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -18,10 +18,10 @@ use prost::Message;
 use super::scrape::{About, series};
 use super::watch::Watch;
 
-/// The longest wait for something that takes a while.
+/// The timeout for slow operations.
 const PATIENCE: Duration = Duration::from_secs(40);
 const WAIT: Wait = Wait::new(PATIENCE).every(Duration::from_millis(20));
-/// The logs are small, so that snapshots are sent.
+/// The Raft logs are kept short, so that snapshots are sent.
 const FLAGS: [&str; 3] =
     ["--metrics=extensive", "--snapshot-count=50", "--snapshot-catchup-entries=5"];
 const LIST: pb::MemberListRequest = pb::MemberListRequest { linearizable: true };
@@ -34,7 +34,7 @@ pub(super) struct Told {
     pub(super) chapters: Vec<(&'static str, BTreeSet<String>)>,
 }
 
-/// Plays the whole story with one server.
+/// Runs the whole scenario with one server.
 pub(super) fn tell(binary: &Path, folder: &Path) -> Result<Told, String> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
@@ -60,17 +60,17 @@ struct Story {
     folder: PathBuf,
     watch: Watch,
     cluster: Cluster,
-    /// The ids of the members, as they appear in labels.
+    /// The IDs of the members, as they appear in labels.
     ids: BTreeSet<String>,
     told: Told,
 }
 
-/// The text of a failed call.
+/// The error message of a failed RPC.
 fn failed(what: &str) -> impl FnOnce(Failure) -> String {
     move |failure| format!("{what}: {failure}")
 }
 
-/// Opens a call with any number of messages.
+/// Opens a streaming RPC.
 async fn open<Q: Message, A: Message + Default>(
     channel: &Channel,
     method: &str,
@@ -94,7 +94,7 @@ impl Story {
         self.cluster.member(number).client_port
     }
 
-    /// Starts members of one cluster at the same time, and notes their ids.
+    /// Starts members of one cluster at the same time, and records their IDs.
     async fn start(&mut self, numbers: &[usize], state: &str) -> Result<(), String> {
         for &number in numbers {
             self.cluster.launch(number, &["--initial-cluster-state", state])?;
@@ -135,7 +135,8 @@ impl Story {
         answer.map_err(failed(method))
     }
 
-    /// Repeats a call until it succeeds. A slow disk or a busy machine can cause an election at any time.
+    /// Retries a call until it succeeds. A slow disk or a busy machine can cause an election at any
+    /// time.
     async fn insist<A: Message + Default>(
         &self,
         number: usize,
@@ -145,7 +146,7 @@ impl Story {
         WAIT.until_async(method, async || self.call(number, method, request).await.ok()).await
     }
 
-    /// Makes a call that must be refused.
+    /// Makes a call that must be rejected.
     async fn refused(
         &self,
         number: usize,
@@ -158,7 +159,7 @@ impl Story {
         }
     }
 
-    /// The ids of a member and of its leader.
+    /// The IDs of a member and of its leader.
     async fn status(&self, number: usize) -> Result<(u64, u64), String> {
         let status: pb::StatusResponse =
             self.call(number, "Maintenance/Status", &pb::StatusRequest::default()).await?;
@@ -415,7 +416,7 @@ impl Story {
             let leader = self.leader().await.ok()?;
             let reader = (leader + 1) % 3;
             self.signal(leader, Signal::STOP).ok()?;
-            // At the change of leader etcd refuses the read, while ours asks the new leader.
+            // At the change of leader etcd rejects the read, while ours asks the new leader.
             drop(self.call::<pb::RangeResponse>(reader, "KV/Range", &range("a")).await);
             self.watch.refresh();
             if self.watch.has(self.port(reader), failed) {
@@ -510,8 +511,8 @@ impl Story {
         self.leader().await.map(drop)
     }
 
-    /// Repeats a change until `effect` finds it in the list of members. A call that has timed out may have made the change, and
-    /// then all further ones are refused.
+    /// Retries a change until `effect` finds it in the list of members. A call that has timed out
+    /// may have made the change, and then all further ones are refused.
     async fn change_members<T>(
         &self,
         number: usize,

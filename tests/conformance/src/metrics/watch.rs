@@ -1,5 +1,5 @@
-//! Reads the metrics of all running members again and again, so that values which rise and fall
-//! within a chapter are seen, too.
+//! Reads the metrics of all running members repeatedly, so that values which rise and fall within a
+//! chapter are seen, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,9 +11,9 @@ use harness::server::http_page;
 
 use super::scrape::{About, Scrape};
 
-/// The pause between two rounds of reading.
+/// The interval between two rounds of reading.
 const PAUSE: Duration = Duration::from_millis(25);
-/// The time limit for a scrape, so that a suspended member does not hold up the others.
+/// The timeout for a scrape, so that a suspended member does not hold up the others.
 const TIMEOUT: Duration = Duration::from_millis(300);
 /// The same at the end of a chapter, when no member is suspended, and a missed change would count for the next chapter.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(20);

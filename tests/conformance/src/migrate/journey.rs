@@ -1,4 +1,4 @@
-//! The whole move, in the order that `etcdctl migrate plan` gives.
+//! The whole migration, in the order that `etcdctl migrate plan` gives.
 
 use std::path::Path;
 use std::process::Command;
@@ -39,7 +39,7 @@ pub(super) fn there_and_back(trial: &mut Trial<'_>) -> Result<(), String> {
     trial.case("the shadow agrees under writes", result);
     follow_plan(trial, &[], Kind::Ours, &ours, Some(&writers))?;
 
-    // etcd will read these changes from our snapshots, and the last one probably from our log.
+    // etcd will read these changes from our snapshots, and the last one probably from our WAL.
     let result = exchange_member(trial, 0, "n4", Kind::Ours, &ours);
     trial.case("all are ours: a member is exchanged", result);
     writers.wait_for_more()?;
@@ -114,7 +114,7 @@ pub(super) fn exchange_member(
     WAIT.until("addition", || trial.succeed(&["member", "add", name, "--learner", &url]))?;
     let number = trial.number(name)?;
     let flags = [flags, &["--initial-cluster-state=existing"]].concat();
-    // etcd ends if the member that it asks has not applied the addition yet.
+    // etcd exits if the member that it asks has not applied the addition yet.
     WAIT.until("learner", || trial.start(number, kind, &flags))?;
     let new = WAIT.until("its name", || trial.id(&format!(", {name}, ")))?;
     let old = trial.id(&format!(", {}, ", trial.cluster.member(leaving).name))?;
@@ -124,7 +124,7 @@ pub(super) fn exchange_member(
     WAIT.until("removal", || trial.succeed(&["member", "remove", &old])).map(drop)
 }
 
-/// Takes the first step back after so many writes that the leader no longer has the entries.
+/// Begins the rollback after so many writes that the leader no longer has the entries.
 fn return_by_snapshot(trial: &mut Trial<'_>, back: &str, writers: &Writers) -> Result<(), String> {
     let plan = plan(trial, &[back])?;
     let number = trial.number(plan["next"].as_str().ok_or("no next member")?)?;
@@ -136,7 +136,8 @@ fn return_by_snapshot(trial: &mut Trial<'_>, back: &str, writers: &Writers) -> R
     server.wait_for_log("applied snapshot")
 }
 
-/// The plan notices a member that does not hold the version, and the version rises only with the last of them.
+/// The plan notices a member that does not pin the cluster version, and the version rises only with
+/// the last of them.
 pub(super) fn close_the_way_back(trial: &mut Trial<'_>) -> Result<(), String> {
     const HOLD: &str = "--max-cluster-version=3.6";
     trial.found(3)?;

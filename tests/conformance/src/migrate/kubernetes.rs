@@ -1,4 +1,4 @@
-//! The move and the way back, beside a release that is safe only for what Kubernetes does.
+//! Migration and rollback, beside a release that is safe only for what Kubernetes does.
 //!
 //! Each plan compares the hashes of all voters, so each step proves that the members are still equal.
 
@@ -42,7 +42,7 @@ pub(super) fn there_and_back(trial: &mut Trial<'_>) -> Result<(), String> {
     step(trial, &back, old, &[])?;
     alarm(trial, &back, Kind::Ours)?;
     nested_transactions(trial, &back)?;
-    // The plan refuses this step now, but no alarm has met the transaction.
+    // The plan rejects this step now, but no alarm has met the transaction.
     let last = running(trial, Kind::Ours)?;
     trial.replace(last, old, &[])?;
     is_done(trial, &back)
@@ -94,7 +94,7 @@ fn alarm(trial: &mut Trial<'_>, goal: &[&str], through: Kind) -> Result<(), Stri
     let raiser = url(trial, through)?;
     call(&raiser, async |client| client.alarm_activate(raised).await).map_err(|e| e.to_string())?;
     load.wait_for_refusals()?;
-    // If this entered the log as it is, the members of etcd would apply it.
+    // If this entered the Raft log as it is, the members of etcd would apply it.
     let nested = call(&url(trial, Kind::Ours)?, nested_put);
     let is_refused = nested.as_ref().is_err_and(|error| error.is(EtcdError::NoSpace));
     let result = ensure(is_refused, || format!("{nested:?}"));

@@ -1,4 +1,5 @@
-//! A cluster with a release of etcd that is not safe beside ours: the refusals, the ways on, and the differences that follow.
+//! A cluster with a release of etcd that is not safe beside ours: the rejections, the remedies, and
+//! the differences that follow.
 
 use harness::process;
 use harness::server::{free_port, http_page};
@@ -118,7 +119,7 @@ pub(super) fn only_joined_members(trial: &mut Trial<'_>) -> Result<(), String> {
     trial.launch(1, trial.kind, &["--initial-cluster-state=existing"])?;
     let id = WAIT.until("learner", || trial.id("n2"))?;
     WAIT.until("promotion", || trial.succeed(&["member", "promote", &id]))?;
-    // The answer may be lost, because the founder ends.
+    // The response may be lost, because the initial member exits.
     WAIT.until("removal", || {
         let removal = through_n2(trial, &["member", "remove", &founder]);
         ensure(trial.members()?.lines().count() == 1, || format!("{removal:?}"))

@@ -9,7 +9,8 @@ use super::trial::{SHORT, Trial, WAIT, expect};
 use crate::database;
 use crate::story::{Kind, ensure};
 
-/// The value is changed in the databases, but not in the log, from which the shadow gets its data.
+/// The value is changed in the databases, but not in the Raft log, from which the shadow gets its
+/// data.
 pub(super) fn planted_difference(trial: &mut Trial<'_>) -> Result<(), String> {
     trial.found(3)?;
     trial.succeed(&["put", "planted", "secret-1"])?;

@@ -1,4 +1,5 @@
-//! The move with all members stopped, as docs/tasks/move-stopped.md describes it, from releases that are never safe beside ours.
+//! Offline migration with all members stopped, as docs/tasks/move-stopped.md describes it, from
+//! releases that are never safe beside ours.
 
 use std::fs;
 use std::path::Path;
@@ -31,7 +32,8 @@ pub(super) fn run(trial: &mut Trial<'_>) -> Result<(), String> {
     let record = trial.folder.join("record");
     write(trial, &record, "1")?;
     trial.succeed(&["compaction", "--physical", "200"])?;
-    // These releases go on storing a promoted learner as a learner, or keep members only in their log.
+    // These releases go on storing a promoted learner as a learner, or keep members only in their
+    // WAL.
     exchange_member(trial, 0, "n4", old, &[])?;
     write(trial, &record, "2")?;
     let members = trial.members()?;

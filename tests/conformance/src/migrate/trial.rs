@@ -13,20 +13,20 @@ use serde_json::Value;
 use crate::Setup;
 use crate::story::{Cases, Kind, ensure};
 
-/// The time limit of each command, and of everything that takes a while.
+/// The timeout of each command, and of everything that takes a while.
 pub(super) const PATIENCE: Duration = Duration::from_secs(180);
 pub(super) const WAIT: Wait = Wait::new(PATIENCE);
 /// The flags of a shadow that compares three times.
 pub(super) const SHORT: [&str; 2] = ["--duration=1s", "--interval=500ms"];
 pub(super) const ALLOW: &str = "--allow-unsafe-release";
 
-/// The cluster of one story, and its cases.
+/// The cluster of one scenario, and its cases.
 pub(super) struct Trial<'a> {
     pub(super) setup: &'a Setup<'a>,
     etcdctl: &'a Path,
     pub(super) cluster: Cluster,
     pub(super) folder: PathBuf,
-    /// The server of the founders.
+    /// The server of the initial members.
     pub(super) kind: Kind,
     /// Whether the doctor, the shadow and the plan always get [`ALLOW`].
     pub(super) allows_unsafe_release: bool,
@@ -73,7 +73,7 @@ impl<'a> Trial<'a> {
         self.start_all()
     }
 
-    /// Starts all members with the founders' server.
+    /// Starts all members with the initial members' server.
     pub(super) fn start_all(&mut self) -> Result<(), String> {
         for node in &mut self.cluster.nodes {
             node.binary = self.kind.binary(self.setup);
@@ -121,7 +121,7 @@ impl<'a> Trial<'a> {
         self.cluster.servers().map(|it| it.member.client_url()).collect::<Vec<_>>().join(",")
     }
 
-    /// Our `etcdctl` for the running members, in the cluster's folder.
+    /// Our `etcdctl` for the running members, in the cluster's directory.
     pub(super) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(self.etcdctl);
         command.current_dir(&self.folder).envs(self.variables.iter().cloned());
@@ -157,7 +157,7 @@ impl<'a> Trial<'a> {
         Ok(lines.join("\n"))
     }
 
-    /// The id of the member whose line in the list contains `text`.
+    /// The ID of the member whose line in the list contains `text`.
     pub(super) fn id(&self, text: &str) -> Result<String, String> {
         let members = self.members()?;
         let id =
@@ -165,7 +165,7 @@ impl<'a> Trial<'a> {
         id.map(str::to_owned).ok_or_else(|| format!("no {text} among {members}"))
     }
 
-    /// Whether the cluster has these members, and no shadow has left its folder.
+    /// Whether the cluster has these members, and no shadow has left its directory.
     pub(super) fn is_as_before(&self, members: &str) -> Result<(), String> {
         let now = self.members()?;
         ensure(now == members, || format!("the members were\n{members}\nand are\n{now}"))?;
@@ -246,7 +246,7 @@ impl Shadow {
         WAIT.until("comparison", || ensure(count() >= wanted, || self.text()))
     }
 
-    /// The process id of its server.
+    /// The process ID of its server.
     pub(super) fn server_id(&self) -> Result<u32, String> {
         let text = self.text();
         let id = text.split("as process ").nth(1).and_then(|rest| rest.split('.').next());

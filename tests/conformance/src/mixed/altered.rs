@@ -67,7 +67,8 @@ impl Trial<'_> {
         let result = self.refuses_to_start(altered, id);
         self.cases.add(&format!("{title}: it does not start if it compares"), result);
 
-        // The sound members finish first. With only two hashes there is no majority, and the alarm names no member.
+        // The healthy members finish first. With only two hashes there is no majority, and the
+        // alarm names no member.
         if check == Check::Compaction {
             self.compact(leader)?;
         }

@@ -1,4 +1,4 @@
-//! Moves a cluster from etcd 3.6 to ours and back, while writers run.
+//! Migrates a cluster from etcd 3.6 to ours and back, while writers run.
 
 use super::{Kind, Trial, WAIT};
 

@@ -22,7 +22,7 @@ const DOCUMENTS: usize = 620;
 const DOCUMENT_BYTES: usize = 1500;
 /// The documents take more entries than a member keeps in its log.
 const PUTS_PER_TXN: usize = 20;
-/// The stories of a run without `--all`.
+/// The scenarios of a run without `--all`.
 const SAMPLE: [(Kind, Way); 3] =
     [(Kind::Etcd35, Way::Directory), (Kind::Etcd36, Way::Sent), (Kind::Etcd37, Way::OurRestore)];
 
@@ -92,7 +92,7 @@ impl Trial<'_> {
         self.step(etcd, "it restarts, writes and compacts", keys.change_setting())
     }
 
-    /// Adds a case, or ends the story with the panic of the member, if it has one.
+    /// Adds a case, or ends the scenario with the panic of the member, if it has one.
     fn step(&mut self, number: usize, name: &str, result: Result) -> Result {
         if let Err(why) = result {
             let log = self.cluster.server(number)?.log();

@@ -1,5 +1,5 @@
 //! Tests etcd 3.5.1 in a cluster with ours. As long as it has a member of 3.5.1, the cluster and
-//! its data must stay at version 3.5, so that members can move back.
+//! its data must stay at version 3.5, so that members can roll back.
 
 use harness::server::http_get;
 
@@ -7,8 +7,8 @@ use super::{Kind, Trial, ensure};
 use crate::database;
 
 impl Trial<'_> {
-    /// Moves a cluster from 3.5.1 to ours, one member at a time, while writers run. The first
-    /// member moves back once.
+    /// Migrates a cluster from 3.5.1 to ours, one member at a time, while writers run. The first
+    /// member rolls back once.
     pub(super) fn move_from_old(&mut self) -> Result<(), String> {
         self.found(&[Kind::Etcd351; 3])?;
         let record = self.folder.join("record");

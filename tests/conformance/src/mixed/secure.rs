@@ -1,4 +1,4 @@
-//! Tests a cluster of both kinds whose members use TLS with each other.
+//! Tests a mixed cluster with peer TLS.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,10 +9,10 @@ use transport::{Call, PeerUrl, Tls, TlsFiles, TlsVersion};
 
 use super::{Kind, Trial};
 
-/// The time limit for an answer of a running member.
+/// The timeout for a response of a running member.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// A certificate authority. Its folder contains its own certificate in `ca.crt`, and one for all
+/// A certificate authority. Its directory contains its own certificate in `ca.crt`, and one for all
 /// members in `peer.crt` and `peer.key`.
 struct Authority {
     folder: PathBuf,
@@ -41,7 +41,7 @@ impl Authority {
         files.into_iter().chain(["--peer-client-cert-auth".to_owned()]).collect()
     }
 
-    /// A client with a certificate of this authority, which trusts certificates of `theirs`.
+    /// A client with a certificate from this CA, which trusts certificates of `theirs`.
     fn client(&self, theirs: &Self) -> Result<Tls, String> {
         let files = TlsFiles {
             cert: self.file("peer.crt"),
@@ -54,7 +54,7 @@ impl Authority {
     }
 }
 
-/// Requests `/version` at the peer port, and returns the status of the answer.
+/// Requests `/version` at the peer port, and returns the status of the response.
 fn ask(url: &str, tls: Option<&Tls>) -> Result<u16, String> {
     let url = PeerUrl::parse_all(&[url.to_owned()]).map_err(|e| e.to_string())?;
     let url = url.into_iter().next().ok_or("no URL")?;
@@ -63,7 +63,8 @@ fn ask(url: &str, tls: Option<&Tls>) -> Result<u16, String> {
 }
 
 impl Trial<'_> {
-    /// Lets each kind lead, refuse clients with foreign certificates, and send a snapshot to the other.
+    /// Lets each kind lead, reject clients with foreign certificates, and send a snapshot to the
+    /// other.
     pub(super) fn live_secured(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
         let authority = Authority::new(self.folder.join("authority"))?;
         let stranger = Authority::new(self.folder.join("stranger"))?;
@@ -88,7 +89,7 @@ impl Trial<'_> {
     }
 }
 
-/// Checks that a member answers only clients with a certificate of its own authority.
+/// Checks that a member answers only clients with a certificate from its own CA.
 fn refuses_strangers(url: &str, [member, stranger]: &[Tls; 2]) -> Result<(), String> {
     match ask(url, Some(member))? {
         200 => {}

@@ -1,5 +1,5 @@
-//! Tests users and roles in a cluster of both kinds. Whichever member is asked and whichever leads, all must
-//! have the same users, give the same permissions, accept each other's tokens, and store the same bytes.
+//! Tests RBAC in a mixed cluster. Whichever member is asked and whichever leads, all must have the
+//! same users, give the same permissions, accept each other's tokens, and store the same bytes.
 
 use harness::server::http_post;
 
@@ -7,7 +7,7 @@ use super::{Kind, Trial, WAIT, ensure, finish};
 use crate::database;
 
 const ROOT: &str = "root:root";
-/// Makes hashing cheap, because it is not what these stories test.
+/// Makes hashing cheap, because it is not what these scenarios test.
 const CHEAP: &str = "--bcrypt-cost=4";
 /// The buckets in which etcd keeps users and roles.
 const BUCKETS: [&[u8]; 3] = [b"auth", b"authRoles", b"authUsers"];
@@ -61,7 +61,7 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// Moves a cluster with users from etcd to ours and back, while clients write.
+    /// Migrates a cluster with users from etcd to ours and back, while clients write.
     pub(super) fn move_with_users(&mut self) -> Result<(), String> {
         self.cluster.flags.push(CHEAP.to_owned());
         let kinds = [Kind::Etcd37; 3];
@@ -101,7 +101,7 @@ impl Trial<'_> {
         questions.into_iter().try_for_each(|words| self.same_answer(&words))
     }
 
-    /// Checks that all running members give the same answer.
+    /// Checks that all running members give the same response.
     fn same_answer(&self, words: &[&str]) -> Result<(), String> {
         WAIT.until("common answer", || {
             let asked =

@@ -26,9 +26,9 @@ const GONE_WITHIN: Duration = Duration::from_secs(30);
 /// What both nodes share.
 #[derive(Debug)]
 pub(super) struct Place {
-    /// The folder with PostgreSQL's programs.
+    /// The directory with PostgreSQL's programs.
     postgresql: PathBuf,
-    /// The folder with Patroni and its libraries.
+    /// The directory with Patroni and its libraries.
     library: PathBuf,
     pub(super) work: PathBuf,
     /// The words that each command begins with, to run it as the right user.
@@ -58,7 +58,7 @@ impl Place {
         Err(format!("PostgreSQL does not run as root, and: {}", reasons.join("; ")))
     }
 
-    /// Checks that the user can run Patroni and write to the work folder.
+    /// Checks that the user can run Patroni and write to the work directory.
     fn works(&self) -> Result<(), String> {
         let test =
             "import os, sys, patroni, psycopg2; os.mkdir(sys.argv[1]); os.rmdir(sys.argv[1])";
@@ -203,7 +203,7 @@ postgresql:
         if line.contains(" 200 ") { Ok(()) } else { Err(format!("{path}: {answer}")) }
     }
 
-    /// Runs a query, and returns PostgreSQL's answer.
+    /// Runs a query, and returns PostgreSQL's response.
     pub(super) fn query(&self, place: &Place, text: &str) -> Result<String, String> {
         let mut psql = place.command(place.postgresql.join("psql"));
         psql.args(["--no-psqlrc", "--tuples-only", "--no-align", "--host=127.0.0.1"]);
@@ -263,7 +263,7 @@ impl Drop for Node {
     }
 }
 
-/// The part of Patroni's configuration about TLS and its login.
+/// The part of Patroni's configuration about TLS and authentication.
 fn access(certificates: &Certificates) -> String {
     let ca = certificates.crt("ca");
     let cert = certificates.crt("alice");
@@ -277,7 +277,7 @@ fn access(certificates: &Certificates) -> String {
     )
 }
 
-/// The ids of the processes whose working directory is in this folder.
+/// The IDs of the processes whose working directory is in this directory.
 fn processes_in(folder: &Path) -> Vec<String> {
     let all = fs::read_dir("/proc").into_iter().flatten().filter_map(Result::ok);
     let inside = all.filter(|process| {

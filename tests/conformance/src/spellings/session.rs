@@ -1,4 +1,4 @@
-//! Sends requests to a member one by one, and finds the entries of each in the member's log.
+//! Sends requests to a member one by one, and finds the entries of each in the member's WAL.
 
 use std::path::Path;
 use std::time::Duration;
@@ -79,7 +79,8 @@ fn separator() -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: SEPARATOR.into(), range_end: vec![0].into(), prev_kv: false }
 }
 
-/// The data of the normal entries in the log of a stopped member, in the groups that the separators end.
+/// The data of the normal entries in the WAL of a stopped member, in the groups that the separators
+/// end.
 pub(super) fn read_groups(dir: &Path) -> Result<Vec<Vec<Bytes>>, String> {
     let log = wal::open_for_read(&OsDisk, &dir.join("member/wal"), &wal::SnapshotRecord::default());
     let entries = log.map_err(|error| error.to_string())?.entries.into_iter();

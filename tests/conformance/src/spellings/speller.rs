@@ -1,4 +1,4 @@
-//! Generates random messages from the schema, in spellings that no encoder of Go writes.
+//! Generates random messages from the schema, in encodings that no Go encoder produces.
 
 use api::schema::{Field, Kind, Message};
 use api::wire::append_varint;
@@ -95,7 +95,8 @@ pub(super) struct Spelling {
     pub(super) uses: Vec<(Way, usize)>,
 }
 
-/// Spells a message canonically, except for `way` and `others`. Returns `None` if the message has no place for `way`.
+/// Encodes a message canonically, except for `way` and `others`. Returns `None` if the message has
+/// no place for `way`.
 pub(super) fn spell(
     rng: &mut Rng,
     message: &Message,

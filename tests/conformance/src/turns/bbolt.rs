@@ -41,7 +41,7 @@ impl Bbolt {
         Ok(Self { release, input, output, log, _child: child })
     }
 
-    /// Opens or makes a file. Unless it does so as etcd does, bbolt writes a list of free pages.
+    /// Opens or makes a file. Unless it does so as etcd does, bbolt writes a freelist.
     pub(super) fn open(&mut self, path: &Path, page_bytes: u32, as_etcd: bool) -> Result {
         let options = if as_etcd { "etcd" } else { "default" };
         self.ask(&format!("open {options} {page_bytes} {}\n", path.display())).map(drop)
@@ -76,7 +76,8 @@ impl Bbolt {
         self.ask("close\n").map(drop)
     }
 
-    /// Sends commands, of which only the last has an answer. If the process ends instead, the error has its last words.
+    /// Sends commands, of which only the last has a response. If the process exits instead, the
+    /// error has its last output.
     fn ask(&mut self, lines: &str) -> Result<String> {
         let mut answer = String::new();
         if self.input.write_all(lines.as_bytes()).is_ok() {

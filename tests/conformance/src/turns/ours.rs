@@ -17,7 +17,7 @@ pub(super) struct State {
     pub(super) is_sealed: bool,
 }
 
-/// Whether there is a file with a list of free pages. Neither side may have it open.
+/// Whether there is a file with a freelist. Neither side may have it open.
 pub(super) fn has_free_list(path: &Path) -> bool {
     RawFile::open(&OsDisk, path).is_ok_and(|file| file.has_freelist())
 }
@@ -70,7 +70,7 @@ fn read(path: &Path) -> Result<ReadTx> {
     Ok(bolt::read_file(OsDisk.open(path, Open::Read)?, path)?)
 }
 
-/// Fails if the file is damaged, or if it has a page on which bbolt cannot go on writing.
+/// Fails if the file is corrupted, or if it has a page on which bbolt cannot go on writing.
 pub(super) fn inspect(path: &Path) -> Result<State> {
     let tx = read(path)?;
     if let Some(damage) = bolt::check(&tx).first() {

@@ -9,7 +9,7 @@ use harness::server::{Member, Server, http_post};
 
 use super::{Setup, finish, play, script};
 
-/// The commands of the script for the Go programs; `$TOOL` is their folder.
+/// The commands of the script for the Go programs; `$TOOL` is their directory.
 const OFFICIAL: &str = r#"
 bbolt() { "$TOOL/bbolt" "$@"; }
 dump_db() { "$TOOL/etcd-dump-db" "$@"; }

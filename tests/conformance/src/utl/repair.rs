@@ -16,7 +16,8 @@ const PAGE_BYTES: usize = 4096;
 /// A bit is chosen among this many of a page, in turn: those of its header, those of its first rows, and all.
 const SPANS: [usize; 3] = [8 * 16, 8 * 80, 8 * PAGE_BYTES];
 
-/// bbolt's repairs of the file `db`, in which `$PAGE` is damaged. Each leaves its result in `out`.
+/// bbolt's repairs of the file `db`, in which `$PAGE` is corrupted. Each leaves its result in
+/// `out`.
 const THEIRS: [&str; 3] = [
     r#""$TOOL" compact db -o out"#,
     r#""$TOOL" surgery revert-meta-page db --output step && "$TOOL" compact step -o out"#,
@@ -45,7 +46,7 @@ pub(super) fn compare(setup: &Setup<'_>, our_tool: &Path, server: &Path) -> Resu
             fs::create_dir(&folder).and_then(|()| fs::write(folder.join("db"), &bytes)).ok()?;
             let mut shell = Command::new("sh");
             shell.current_dir(&folder).env("TOOL", tool).env("PAGE", page.to_string());
-            // bbolt's tool can take all memory for a row whose length is damaged.
+            // bbolt's tool can take all memory for a row whose length is corrupted.
             shell.arg("-c").arg(format!("ulimit -d 2000000\n{script}"));
             process::run(&mut shell, b"", LIMIT).ok().filter(|output| output.code == 0)?;
             Some(read_rows(&folder.join("out"))?.intersection(&rows).count())

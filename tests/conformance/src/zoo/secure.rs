@@ -1,4 +1,4 @@
-//! Servers with TLS and users, to which the libraries log in.
+//! Servers with TLS and RBAC, against which the libraries authenticate.
 
 use std::path::Path;
 use std::process::Command;

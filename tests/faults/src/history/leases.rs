@@ -26,7 +26,8 @@ pub(crate) struct LeaseCall {
     pub(crate) begin: u64,
     pub(crate) lease: i64,
     pub(crate) operation: LeaseOperation,
-    /// When the answer came, and the time to live in it in seconds, or 0. `None` if the outcome is not known.
+    /// When the response came, and the TTL in it in seconds, or 0. `None` if the outcome is not
+    /// known.
     pub(crate) answer: Option<(u64, i64)>,
 }
 

@@ -1,7 +1,7 @@
 //! Checks the leases and locks of a history.
 //!
-//! A time to live counts from when its request was sent, and a lease has ended when a client first learned so. Both favour the
-//! server, so a slow machine causes no breach.
+//! A TTL counts from when its request was sent, and a lease has ended when a client first learned
+//! so. Both favour the server, so a slow machine causes no violation.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ struct Hold<'a> {
     until: u64,
 }
 
-/// Returns the breaches.
+/// Returns the violations.
 pub(super) fn judge(history: &CallHistory) -> Vec<String> {
     let leases = collect(history);
     let mut breaches = Vec::new();
@@ -86,7 +86,7 @@ impl<'a> Lease<'a> {
         call.map_or(u64::MAX, |call| call.begin)
     }
 
-    /// The latest end that a grant or a renewal has acknowledged, and that call.
+    /// The latest end that a grant or a keep-alive has acknowledged, and that call.
     fn promise(&self) -> Option<(u64, &'a LeaseCall)> {
         let promise = |call: &&'a LeaseCall| {
             let (_, ttl) = call.answer.filter(|(_, ttl)| *ttl > 0)?;
@@ -95,7 +95,8 @@ impl<'a> Lease<'a> {
         self.calls.iter().filter_map(promise).max_by_key(|(until, _)| *until)
     }
 
-    /// When a client first learned of the end: from a renewal, or from a revision at which the key was deleted.
+    /// When a client first learned of the end: from a keep-alive, or from a revision at which the
+    /// key was deleted.
     fn ended(&self, history: &CallHistory) -> Option<u64> {
         let renewals = self.calls.iter().filter(|call| call.operation == LeaseOperation::Renew);
         let refusals = renewals.filter_map(|call| call.answer).filter(|(_, ttl)| *ttl <= 0);
@@ -106,7 +107,7 @@ impl<'a> Lease<'a> {
         refusals.map(|(end, _)| end).chain(later_calls.map(|call| call.end)).min()
     }
 
-    /// Whether renewals were sent from `acknowledged` to `end` without a gap of half the time to live.
+    /// Whether keep-alives were sent from `acknowledged` to `end` without a gap of half the TTL.
     fn is_renewed_between(&self, acknowledged: &LeaseCall, end: u64) -> bool {
         let gap_max = acknowledged.answer.map_or(0, |(_, ttl)| ttl.unsigned_abs() * SECOND / 2);
         let renewals = self.calls.iter().filter(|call| call.operation == LeaseOperation::Renew);
@@ -134,7 +135,7 @@ impl<'a> Lease<'a> {
 impl Hold<'_> {
     /// Whether this lock was granted while `first` was held.
     fn intrudes_on(&self, first: &Self) -> bool {
-        // An answer that arrives after the end of its own lease may be about an earlier turn.
+        // A response that arrives after the end of its own lease may be about an earlier turn.
         let is_current = self.granted < self.until || self.call.begin > first.granted;
         self.name == first.name
             && self.call.lease != first.call.lease

@@ -13,7 +13,8 @@ fn text(name: &str) -> String {
     fs::read_to_string(folder().join(name)).expect("the history is there")
 }
 
-/// Small histories, each followed by the breaches that the judge must find. `UPDATE=1` writes these anew.
+/// Small histories, each followed by the violations that the checker must find. `UPDATE=1` writes
+/// these anew.
 #[test]
 fn small_histories_with_known_verdicts() {
     let before = text("small.txt");
@@ -41,7 +42,7 @@ fn small_histories_with_known_verdicts() {
     }
 }
 
-/// The beginnings of two recorded stories: one in which the leader is killed, and one in which it
+/// The beginnings of two recorded scenarios: one in which the leader is killed, and one in which it
 /// receives nothing.
 fn recorded() -> [CallHistory; 2] {
     ["kill-leader.txt", "deaf-leader.txt"].map(|name| {

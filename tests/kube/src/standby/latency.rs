@@ -1,7 +1,9 @@
-//! Measures what standbys add to the writes in the first site. Two clusters take turns, one with standbys and one without.
+//! Measures the write latency that standbys add in the primary site. Two clusters are measured
+//! alternately, one with standbys and one without.
 //!
-//! Real standbys have machines of their own. So these get the lowest priority, and do not sync the disk that all members share.
-//! The figures are only printed, since they depend on what else the machine does.
+//! Real standbys have machines of their own. So these get the lowest priority, and do not fsync the
+//! disk that all members share. The figures are only printed, since they depend on what else the
+//! machine does.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +20,7 @@ use crate::apiserver::PATIENCE;
 
 const ROUNDS: usize = 21;
 const PUTS: usize = 400;
-/// The pause after each put, so that the processors are not the limit.
+/// The pause after each put, so that the CPUs are not the limit.
 const PAUSE: Duration = Duration::from_millis(4);
 
 pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! Three voters and three standbys, with a round trip of 80 ms between the two sites.
+//! Three voters and three standbys, with an RTT of 80 ms between the two sites.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ pub(super) struct Sites {
 }
 
 impl Sites {
-    /// Starts the first site, whose members run the program `voter`.
+    /// Starts the primary site, whose members run the binary `voter`.
     pub(super) fn found(setup: &Setup, voter: &Path, work: &Path) -> Result<Self, String> {
         let names = ["a1", "a2", "a3", "b1", "b2", "b3"];
         let members = names.map(|name| (Member::named(name, work.join(name)), free_port()));

@@ -1,4 +1,5 @@
-//! Calls to the members of a cluster, whether they are processes or embedded. They block, so async tests can't make them.
+//! RPCs to the members of a cluster, whether they are processes or embedded. They block, so async
+//! tests can't make them.
 
 use api::etcdserverpb as pb;
 use prost::Message;
@@ -69,7 +70,8 @@ impl<M: Serves> Cluster<M> {
         response.members
     }
 
-    /// Changes the members through a server, as soon as that server considers the cluster healthy.
+    /// Changes the membership through a server, as soon as that server considers the cluster
+    /// healthy.
     pub fn change<A: Message + Default>(
         &self,
         through: usize,

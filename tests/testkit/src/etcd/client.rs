@@ -12,10 +12,10 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::grpc::{Call, Connection, Failure, Windows};
 
-/// The largest range answer that the tests expect.
+/// The largest range response that the tests expect.
 const WINDOW_BYTES: u32 = 64 << 20;
 
-/// A client with one connection. An answer that breaks the rules of gRPC fails the test.
+/// A client with one connection. A response that breaks the rules of gRPC fails the test.
 #[derive(Debug)]
 pub struct Client {
     runtime: Runtime,
@@ -24,7 +24,7 @@ pub struct Client {
     metadata: BTreeMap<&'static str, String>,
 }
 
-/// A call whose responses come one by one.
+/// An RPC with a stream of responses.
 #[derive(Debug)]
 pub struct Stream<'a> {
     client: &'a Client,
@@ -58,7 +58,7 @@ impl Client {
         }
     }
 
-    /// Sends a request that is not gRPC, and returns status and body of the answer.
+    /// Sends a request that is not gRPC, and returns status and body of the response.
     pub fn page(&self, request: http::Request<()>, body: &str) -> (u16, String) {
         let answer = self.wait(async {
             let mut call = self.connection.request(request).await?;
@@ -80,7 +80,7 @@ impl Client {
         self
     }
 
-    /// Makes a call with one request and one response.
+    /// Makes a unary RPC.
     pub fn call<A: Message + Default>(
         &self,
         method: &str,
@@ -112,7 +112,8 @@ impl Client {
     pub fn put_at_once(&self, count: usize, bytes: usize) -> Vec<Failure> {
         let value = vec![0; bytes].into();
         let put = pb::PutRequest { key: "key".into(), value, ..Default::default() };
-        // After a first answer the client knows the server's windows, which have room for all streams.
+        // After the first response, the client knows the server's flow-control windows, which are
+        // large enough for all streams.
         self.status();
         let sent: Vec<_> = (0..count).map(|_| self.send("KV/Put", &put, true)).collect();
         sent.into_iter().filter_map(|sent| sent.and_then(|it| self.receive(it)).err()).collect()

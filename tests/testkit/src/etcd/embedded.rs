@@ -34,7 +34,7 @@ pub fn run(test: impl Future<Output = ()>) {
     DROPPED.take().into_iter().for_each(Running::stop);
 }
 
-/// Repeats a question until there is an answer. [`run`] limits the wait.
+/// Polls until there is a result. [`run`] enforces the timeout.
 pub async fn eventually<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     loop {
         match ask().await {

@@ -1,4 +1,4 @@
-//! Members as processes of the program `etcd`.
+//! Members that run as `etcd` processes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,8 @@ use crate::files::scratch_root;
 use crate::process::Signal;
 use crate::{End, Member, Place, Process, http, must, program};
 
-/// The only `ETCD_` variable that servers inherit, so that all tests can run with any number of front-door threads.
+/// The only `ETCD_` variable that servers inherit, so that all tests can run with any number of
+/// client I/O threads.
 pub const THREADS_VARIABLE: &str = "ETCD_FRONT_DOOR_THREADS";
 
 /// What a member advertises if its port is not known in advance. It is not etcd's default, so that a tool which follows it leaves
@@ -93,7 +94,7 @@ impl Launch {
         must(Process::spawn(&mut command))
     }
 
-    /// Runs the server until it serves or has ended.
+    /// Runs the server until it serves or has exited.
     pub fn run(&self) -> Outcome {
         let mut process = self.spawn();
         let is_ready = |line: &Value| line["msg"] == "ready to serve client requests";
@@ -109,7 +110,7 @@ impl Launch {
         }
     }
 
-    /// Runs the server until it serves; panics if it ends before.
+    /// Runs the server until it serves; panics if it exits first.
     pub fn start(&self) -> Server {
         match self.run() {
             Outcome::Serving(server) => server,
@@ -163,17 +164,17 @@ impl Server {
         self.process.pid()
     }
 
-    /// Ends the server with SIGKILL. Its log may lack the last lines.
+    /// Kills the server with SIGKILL. Its log may lack the last lines.
     pub fn kill(self) -> End {
         self.signal(Signal::KILL)
     }
 
-    /// Ends the server with SIGQUIT. That is as abrupt as [`Server::kill`], but flushes the log.
+    /// Kills the server with SIGQUIT. That is as abrupt as [`Server::kill`], but flushes the log.
     pub fn quit(self) -> End {
         self.signal(Signal::QUIT)
     }
 
-    /// Ends the server with SIGTERM.
+    /// Stops the server with SIGTERM.
     pub fn terminate(self) -> End {
         self.signal(Signal::TERM)
     }
@@ -205,19 +206,19 @@ impl Server {
         assert!(found.is_some(), "ended without {text:?}:\n{}", self.process.log());
     }
 
-    /// The body of a page.
+    /// The response body of an HTTP endpoint.
     pub fn page(&self, path: &str) -> String {
         self.page_with(path, 200)
     }
 
-    /// The body of a page whose answer must have this status.
+    /// The response body of an HTTP endpoint, which must return this status.
     pub fn page_with(&self, path: &str, status: u16) -> String {
         let (found, body) = http(&self.address, &format!("GET {path}"));
         assert_eq!(found, status, "{body}");
         body
     }
 
-    /// All samples of the metrics page, by name and labels.
+    /// All samples of the metrics endpoint, by name and labels.
     pub fn metrics(&self) -> BTreeMap<String, f64> {
         let page = self.page("/metrics");
         let samples = page.lines().filter(|line| !line.starts_with('#'));
@@ -266,7 +267,7 @@ fn wait_for_entry(process: &mut Process, is_wanted: impl Fn(&Value) -> bool) -> 
 }
 
 impl End {
-    /// The texts of all `error` fields in the log.
+    /// The values of all `error` fields in the log.
     pub fn errors(&self) -> Vec<String> {
         let texts = self.lines.iter().filter_map(|line| {
             let line: Value = serde_json::from_str(line).ok()?;

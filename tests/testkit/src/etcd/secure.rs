@@ -62,8 +62,8 @@ impl Authority {
         self.folder.write_revoked(&list).expect("a file");
     }
 
-    /// The flags of a server that presents `server.crt` and trusts this authority. `prefix` is
-    /// `peer-` for members.
+    /// The flags of a server that presents `server.crt` and trusts this CA. `prefix` is `peer-` for
+    /// peer TLS.
     pub fn flags(&self, prefix: &str) -> Vec<String> {
         self.folder.flags(prefix)
     }
@@ -90,14 +90,14 @@ pub fn with(launch: Launch, flags: &[String]) -> Launch {
 pub struct TlsClient(pub Connector);
 
 impl TlsClient {
-    /// Opens a connection for calls and pages over HTTP/2.
+    /// Opens a connection for RPCs and plain requests over HTTP/2.
     pub fn connect(&self, address: &str) -> io::Result<Client> {
         Client::over(async {
             self.0.connect("127.0.0.1", TcpStream::connect(address).await?).await
         })
     }
 
-    /// The answer to a request over HTTP/1.1, or the error.
+    /// The response to a request over HTTP/1.1, or the error.
     pub fn get(&self, address: &str, path: &str) -> Result<String, String> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let answer = runtime.expect("a runtime").block_on(async {

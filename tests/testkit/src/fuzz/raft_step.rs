@@ -1,4 +1,5 @@
-//! Gives a member arbitrary messages of its peers, in any order, mixed with what its own program may do.
+//! Gives a member arbitrary messages of its peers, in any order, mixed with what its application
+//! may do.
 //!
 //! The first byte selects the member. Then come steps: a byte that selects the step and, for a
 //! message, a byte with its length, and its bytes.
@@ -52,7 +53,7 @@ fn take(data: &mut &[u8]) -> Option<u8> {
     Some(*first)
 }
 
-/// Member 1 of three, newly founded or from a snapshot, with or without a term.
+/// Member 1 of three, newly bootstrapped or from a snapshot, with or without a term.
 fn member(flags: u8) -> Node {
     let is = |bit: u8| flags & (1 << bit) != 0;
     let config = Config {

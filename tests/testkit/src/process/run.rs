@@ -1,4 +1,4 @@
-//! Runs commands with a time limit.
+//! Runs commands with a timeout.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
@@ -12,7 +12,7 @@ use super::{Signal, exit_code, signal, spawn, wait_within};
 pub struct Output {
     pub stdout: Vec<u8>,
     pub stderr: Vec<u8>,
-    /// The exit code, 128 + n after signal n, or -1 if the command was killed at its time limit.
+    /// The exit code, 128 + n after signal n, or -1 if the command was killed at its timeout.
     pub code: i32,
 }
 

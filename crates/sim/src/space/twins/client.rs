@@ -1,4 +1,5 @@
-//! The one client of the twins. It waits for each answer, and turns to another member if none comes.
+//! The one client of the twins. It waits for each response, and turns to another member if none
+//! comes.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +18,10 @@ use crate::plan::{MS, SECOND};
 use crate::process::Output;
 
 /// How long the client waits for one member, and how many it asks.
-const PATIENCE: u64 = SECOND;
+const REQUEST_TIMEOUT: u64 = SECOND;
 const ATTEMPTS: usize = 12;
 
-/// How a call has ended.
+/// How a request has ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Heard {
     Done,
@@ -29,12 +30,12 @@ pub(super) enum Heard {
     Nothing,
 }
 
-/// The calls for which the client waits, by their ids.
+/// The requests for which the client waits, by their IDs.
 #[derive(Debug, Default)]
 pub(crate) struct Calls(BTreeMap<u64, Option<Heard>>);
 
 impl Calls {
-    /// Looks at what reaches a front door.
+    /// Inspects the output that reaches the RPC layer.
     pub(crate) fn overhear(&mut self, output: &Output) {
         let (id, heard) = match output {
             _ if self.0.is_empty() => return,
@@ -108,7 +109,7 @@ impl Run<'_> {
         Heard::Nothing
     }
 
-    /// Takes a write through the steps of a member's front door.
+    /// Takes a write through the steps of a member's RPC layer.
     fn write(&mut self, site: usize, op: OpRef<'_>, cost: u64) -> Heard {
         let id = self.world.next_request_id(site);
         let Some(process) = &mut self.world.sites[site].process else { return Heard::Nothing };
@@ -143,7 +144,7 @@ impl Run<'_> {
     }
 
     fn listen(&mut self, id: u64) -> Heard {
-        let end = self.world.now + PATIENCE;
+        let end = self.world.now + REQUEST_TIMEOUT;
         self.world.calls.0.insert(id, None);
         while self.is_sound() && self.world.now < end && self.world.calls.0[&id].is_none() {
             self.pass(2 * MS);

@@ -1,4 +1,5 @@
-//! What both twins go through: their volumes and their quota, a client's puts, and another program that fills and frees disks in turns.
+//! What both twins go through: their volumes and their quota, a client's puts, and another
+//! application that fills and frees disks in turns.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::rng::Rng;
 /// largest requests are in production.
 pub(super) const SEGMENT: u64 = 256 << 10;
 const VALUE_BYTES_MAX: u64 = 8000;
-/// The puts end before a lone voter would stop for other files alone, which it does after 15 seconds although its twin goes on.
+/// The puts end before the only voter would stop for other files alone, which it does after 15
+/// seconds although its twin goes on.
 const PUTS_MAX: u64 = 280;
 /// The twin must serve so many more puts. The runs commit at other moments, so their files differ by a few pages.
 const SPARE_PUTS: u64 = 16;
@@ -27,7 +29,7 @@ pub(super) struct Volume {
 pub(super) enum Deed {
     /// The client puts the key with this number, and a value of this size.
     Put(u64, u64),
-    /// The other program wants so many bytes at this site, and takes what there is.
+    /// The other application wants so many bytes at this site, and takes what there is.
     Fill(usize, u64),
     /// It removes its files there.
     Free(usize),
@@ -61,7 +63,7 @@ impl Story {
         let mut deeds = Vec::new();
         for _ in 0..rng.between(40, PUTS_MAX) {
             let site = rng.below(members as u64) as usize;
-            // A member cannot see another program behind a hidden limit.
+            // A member cannot see another application behind a hidden limit.
             if rng.chance(turns) && !volumes[site].is_hidden {
                 is_filled[site] = !is_filled[site];
                 let fill = Deed::Fill(site, rng.below(volumes[site].bytes));

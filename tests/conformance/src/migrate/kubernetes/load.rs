@@ -14,10 +14,10 @@ use crate::migrate::trial::{PATIENCE, WAIT};
 use crate::story::ensure;
 
 const OBJECTS: usize = 20;
-/// How many writes, or refusals, are waited for. Each object and each member get several.
+/// How many writes, or rejections, are waited for. Each object and each member get several.
 const STEP: usize = 60;
 const PAUSE: Duration = Duration::from_millis(10);
-/// The time limit of a write, which passes while a member is replaced.
+/// The timeout of a write, which passes while a member is replaced.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const EVENT_TTL_S: i64 = 3;
 
@@ -89,7 +89,7 @@ async fn run(config: Config, counts: &Counts) {
             Err(error) if error.is(EtcdError::NoSpace) => {
                 counts.refusals.fetch_add(1, Ordering::Relaxed);
             }
-            // The story notices if too few writes succeed.
+            // The scenario notices if too few writes succeed.
             Ok(None) | Err(_) => {}
         }
     }

@@ -9,7 +9,7 @@ const EARLY: &str = "before the TTL";
 const RENEWED: &str = "although it was renewed";
 const TWICE: &str = "and again";
 
-/// Judges a whole history after [`GRANT`]. In its text, a time may be given in seconds, like `3s`.
+/// Checks a whole history after [`GRANT`]. In its text, a time may be given in seconds, like `3s`.
 #[track_caller]
 fn assert_breaches(lines: &[&str], expected: &[&str]) {
     let in_nanoseconds = |word: &str| match word.strip_suffix('s').map(str::parse::<u64>) {
