@@ -93,7 +93,7 @@ impl Connections {
             in_use.keep();
             let position = leases.len().saturating_sub(1);
             let lease = match answer.status {
-                200 => Some(read_lease(answer.body, leases.get(position))?),
+                200 => Some(read_lease(answer.body, leases.get(position).map(|(id, _)| *id))?),
                 404 => None,
                 status => return Err(io::Error::other(format!("status {status}"))),
             };
@@ -105,10 +105,10 @@ impl Connections {
 }
 
 /// Reads etcd's response to a query.
-fn read_lease(answer: Bytes, question: Option<&(i64, bool)>) -> io::Result<LeaseTtl> {
+fn read_lease(answer: Bytes, requested_id: Option<i64>) -> io::Result<LeaseTtl> {
     let lease = LeaseInternalResponse::decode(answer)?.lease_time_to_live_response;
     let Some(LeaseTimeToLiveResponse { ttl, granted_ttl, keys, .. }) =
-        lease.filter(|lease| question.is_some_and(|(id, _)| *id == lease.id))
+        lease.filter(|lease| requested_id == Some(lease.id))
     else {
         return Err(io::Error::other("the answer is about another lease"));
     };
