@@ -180,7 +180,7 @@ pub struct Applier {
 }
 
 /// The backoff before a compaction retries a corrupted page.
-const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
+const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
 /// The commit of a small batch grows the database file by less than this.
 const SMALL_GROWTH_MAX: u64 = 1 << 20;
 
@@ -308,7 +308,7 @@ impl Applier {
                 self.handle_disk_check(disk.is_blocked, out);
                 self.space.disk = self.options.settings.auto_free_retention.map(|_| disk);
             }
-            Input::OtherDisks(answers) => self.space.handle_answers(&answers),
+            Input::OtherDisks(answers) => self.space.handle_disk_reports(&answers),
             Input::Stop => self.complete_deletion(out),
         }
         self.settle(now, out);
@@ -427,7 +427,7 @@ impl Applier {
             // No response depends on a compaction's progress, so it can wait until the page is
             // repaired.
             Err(mvcc::Error::Backend(_)) => {
-                self.compaction_paused_until = now + DAMAGE_PAUSE;
+                self.compaction_paused_until = now + CORRUPTION_BACKOFF;
                 return false;
             }
             Err(err) => panic!("compacting: {err}"),

@@ -98,12 +98,12 @@ impl Commits {
 
     /// `compact_revision` is the latest requested compact revision.
     pub(crate) fn wait_for_defragment(&mut self, token: u64, compact_revision: i64) {
-        self.defragments.ask(token, self.is_compacting().then_some(compact_revision));
+        self.defragments.request(token, self.is_compacting().then_some(compact_revision));
     }
 
     /// Like [`Commits::wait_for_defragment`], for an automatic defragmentation.
     pub(crate) fn defragment_automatically(&mut self, token: u64, compact_revision: i64) {
-        self.defragments.ask_automatically(token, self.is_compacting().then_some(compact_revision));
+        self.defragments.request_automatic(token, self.is_compacting().then_some(compact_revision));
     }
 
     /// Whether a defragmentation request is pending.

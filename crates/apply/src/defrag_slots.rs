@@ -25,7 +25,7 @@ pub use self::report::SlotReport;
 use self::report::Stage;
 
 /// A member that has not responded for this long counts as down.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A defragmentation blocks the other members for at most this long, because its disk may hang.
 const SLOT_MAX: Duration = Duration::from_secs(15 * 60);
 /// The time that the leader gives followers to find their free space, which shows only at a commit after the compaction.
@@ -96,7 +96,7 @@ pub struct DefragSlots {
     own: SlotReport,
     need: DefragNeed,
     /// When the member requested its slot.
-    wished_at: Duration,
+    requested_at: Duration,
     /// When followers last had a reason not to want a slot yet.
     unsettled_at: Duration,
     /// When the running defragmentation began, whether automatic or requested by a client.
@@ -112,7 +112,7 @@ impl DefragSlots {
         Self {
             own: SlotReport::idle(id, seed),
             need: DefragNeed::Off,
-            wished_at: Duration::ZERO,
+            requested_at: Duration::ZERO,
             unsettled_at: Duration::ZERO,
             running_since: None,
             silent_since: BTreeMap::new(),
@@ -136,7 +136,7 @@ impl DefragSlots {
             DefragNeed::Due => {
                 self.own.stage = Stage::Waiting;
                 self.own.wish = self.own.wish.wrapping_add(1);
-                self.wished_at = now;
+                self.requested_at = now;
                 self.unsettled_at = now;
                 self.silent_since.clear();
             }
@@ -184,7 +184,7 @@ impl DefragSlots {
             return SlotStep::Wait(None);
         }
         let reports: Vec<&SlotReport> = answers.values().filter_map(SlotAnswer::report).collect();
-        let silent = self.note_silence(now, answers);
+        let silent = self.record_unresponsive(now, answers);
         self.own.passed.retain(|id, wish| {
             let is_open = |other: &SlotReport| other.wish == *wish && other.stage.has_wish();
             silent.contains(id) || answers.get(id).and_then(SlotAnswer::report).is_some_and(is_open)
@@ -215,11 +215,16 @@ impl DefragSlots {
     }
 
     /// Returns the unresponsive members that do not count as down yet.
-    fn note_silence(&mut self, now: Duration, answers: &BTreeMap<u64, SlotAnswer>) -> Vec<u64> {
+    fn record_unresponsive(
+        &mut self,
+        now: Duration,
+        answers: &BTreeMap<u64, SlotAnswer>,
+    ) -> Vec<u64> {
         let silent = answers.iter().filter(|(_, answer)| **answer == SlotAnswer::Silent);
         let since = |id: &u64| self.silent_since.get(id).copied().unwrap_or(now);
         self.silent_since = silent.map(|(id, _)| (*id, since(id))).collect();
-        let recent = self.silent_since.iter().filter(|(_, since)| now < **since + SILENCE_MAX);
+        let recent =
+            self.silent_since.iter().filter(|(_, since)| now < **since + UNRESPONSIVE_TIMEOUT);
         recent.map(|(id, _)| *id).collect()
     }
 
@@ -228,7 +233,7 @@ impl DefragSlots {
         let is_compacting = |other: &&SlotReport| {
             other.stage == Stage::Compacting || other.compact_revision < self.own.compact_revision
         };
-        if now < self.wished_at + COMPACTION_WAIT_MAX && reports.iter().any(is_compacting) {
+        if now < self.requested_at + COMPACTION_WAIT_MAX && reports.iter().any(is_compacting) {
             self.unsettled_at = now;
         }
         self.own.is_leader && !reports.is_empty() && now < self.unsettled_at + SETTLE_TIME

@@ -33,14 +33,14 @@ enum Stage {
 impl Defragments {
     /// Adds a request. `compaction` is the latest requested compact revision, if a compaction may
     /// be running.
-    pub(crate) fn ask(&mut self, token: u64, compaction: Option<i64>) {
+    pub(crate) fn request(&mut self, token: u64, compaction: Option<i64>) {
         self.requests.push((token, compaction.map_or(Stage::Open, Stage::Compacting)));
     }
 
-    /// Like [`Defragments::ask`], for an automatic defragmentation. Only one may be pending.
-    pub(crate) fn ask_automatically(&mut self, token: u64, compaction: Option<i64>) {
+    /// Like [`Defragments::request`], for an automatic defragmentation. Only one may be pending.
+    pub(crate) fn request_automatic(&mut self, token: u64, compaction: Option<i64>) {
         self.automatic = Some(token);
-        self.ask(token, compaction);
+        self.request(token, compaction);
     }
 
     pub(crate) fn is_empty(&self) -> bool {

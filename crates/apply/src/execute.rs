@@ -54,7 +54,7 @@ impl Applier {
         };
         // As in etcd, only the proposing member executes a read-only request; the others skip it.
         // All members skip a Range entry.
-        if is_question(op) && (!is_local || matches!(op, OpRef::Range(_))) {
+        if is_read_only(op) && (!is_local || matches!(op, OpRef::Range(_))) {
             return Ok(None);
         }
         // A request that is rejected here is not counted in the metrics.
@@ -67,7 +67,7 @@ impl Applier {
             Vec::new()
         };
         self.stats.hidden_puts += u64::from(precautions::hides_puts(&txns));
-        let permitted = match self.check_alarms(op, &txns, |alarm| self.heeds(alarm)) {
+        let permitted = match self.check_alarms(op, &txns, |alarm| self.is_alarm_enforced(alarm)) {
             Ok(()) => self.check_permissions(request, op, &txns)?,
             refused => refused,
         };
@@ -200,7 +200,7 @@ impl Applier {
         let notes = &mut out.notes;
         let answer = self.auth.apply(op, (id, index), &mut self.backend, tokens, notes);
         if state(&self.auth) != before {
-            self.note_tables_change();
+            self.record_tables_change();
         }
         let reader = self.auth.reader();
         if is_changed || state(&self.auth) != before {
@@ -213,12 +213,12 @@ impl Applier {
 
     /// Rejects requests that could make a raised alarm worse: CORRUPT rejects all changes of keys
     /// and leases, NOSPACE those that take space. `txns` is the decoded transaction, if the request
-    /// is one. `heeds` says whether the alarms of a type are enforced.
+    /// is one. `is_alarm_enforced` says whether the alarms of a type are enforced.
     pub(crate) fn check_alarms(
         &self,
         op: OpRef<'_>,
         txns: &[CommittedTxn<'_>],
-        heeds: impl Fn(i32) -> bool,
+        is_alarm_enforced: impl Fn(i32) -> bool,
     ) -> Result<(), api::Error> {
         if self.alarms.is_empty() {
             return Ok(());
@@ -232,10 +232,10 @@ impl Applier {
                 | OpRef::LeaseGrant(_)
                 | OpRef::LeaseRevoke(_)
         );
-        if changes && self.alarms.is_raised(CORRUPT) && heeds(CORRUPT) {
+        if changes && self.alarms.is_raised(CORRUPT) && is_alarm_enforced(CORRUPT) {
             return Err(api::Error::Corrupt);
         }
-        if self.alarms.is_raised(NOSPACE) && heeds(NOSPACE) {
+        if self.alarms.is_raised(NOSPACE) && is_alarm_enforced(NOSPACE) {
             let needs_space = match op {
                 OpRef::Put(_) | OpRef::LeaseGrant(_) => true,
                 OpRef::Txn(_) => quota::committed_txn_cost(txns) > 0,
@@ -249,7 +249,7 @@ impl Applier {
     }
 
     /// Whether committed entries are rejected for the alarms of this type.
-    fn heeds(&self, alarm: i32) -> bool {
+    fn is_alarm_enforced(&self, alarm: i32) -> bool {
         !(self.alarms.is_lapsed(alarm) && self.cluster.lets_alarms_lapse())
     }
 
@@ -384,7 +384,7 @@ impl Applier {
             lease::Error::NotFound => api::Error::LeaseNotFound,
         })?;
         self.stats.leases_granted += 1;
-        self.note_tables_change();
+        self.record_tables_change();
         out.granted_ttls.push(ttl);
         let outcome = Outcome::LeaseGrant { revision: self.store.revision(), id: request.id, ttl };
         if fits { Ok(outcome) } else { Err(self.over_quota(outcome, out)) }
@@ -396,7 +396,7 @@ impl Applier {
         let keys =
             self.lessor.revoke(&mut self.backend, id).map_err(|_| api::Error::LeaseNotFound)?;
         self.stats.leases_revoked += 1;
-        self.note_tables_change();
+        self.record_tables_change();
         self.stats.count(&Operations { deletes: keys.len() as u64, ..Operations::default() });
         if is_large {
             let want_prev = self.want_prev.get();
@@ -479,7 +479,7 @@ impl Applier {
     #[cold]
     fn over_quota(&mut self, outcome: Outcome, out: &mut Output) -> api::Error {
         self.side_effect = Some(Box::new(SideEffect::OverQuota(outcome)));
-        if !self.put_off_alarm() {
+        if !self.defer_alarm() {
             let action = pb::alarm_request::AlarmAction::Activate;
             self.propose_no_space(action, self.options.member_id, out);
         }
@@ -492,7 +492,7 @@ fn version(text: &str) -> Result<cluster::Version, Undecodable> {
 }
 
 /// Whether a request is read-only.
-fn is_question(op: OpRef<'_>) -> bool {
+fn is_read_only(op: OpRef<'_>) -> bool {
     matches!(
         op,
         OpRef::Range(_) | OpRef::AuthStatus(_) | OpRef::AuthUserGet(_) | OpRef::AuthRoleGet(_)

@@ -79,17 +79,17 @@ pub(crate) fn attributes(message: &[u8]) -> Result<(u64, Attributes), prost::Dec
         #[prost(uint64, tag = "1")]
         member_id: u64,
         #[prost(message, optional, tag = "2")]
-        attributes: Option<Texts>,
+        attributes: Option<StringFields>,
     }
     #[derive(prost::Message)]
-    struct Texts {
+    struct StringFields {
         #[prost(bytes = "vec", tag = "1")]
         name: Vec<u8>,
         #[prost(string, repeated, tag = "2")]
         client_urls: Vec<String>,
     }
     let request = Request::decode(message)?;
-    let Texts { name, client_urls } = request.attributes.unwrap_or_default();
+    let StringFields { name, client_urls } = request.attributes.unwrap_or_default();
     let name = String::from_utf8_lossy(&name).into_owned();
     Ok((request.member_id, Attributes { name, client_urls }))
 }

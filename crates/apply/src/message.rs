@@ -38,7 +38,7 @@ pub enum Input {
     Install(raft::Snapshot),
     /// The commit thread has replaced the old database by that of [`Output::install`].
     Installed(backend::Backend),
-    /// A member needs a snapshot. Answered in [`Output::snapshots`].
+    /// A member needs a snapshot. The result is in [`Output::snapshots`].
     SendSnapshot(raft::Message),
     /// The member's settings have changed.
     Reconfigure(crate::Settings),
@@ -53,21 +53,21 @@ pub enum Input {
 /// A request that only the owner of the state can handle, and that changes no replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Lists the keys of a lease. Answered by [`Answer::KeysOfLease`].
+    /// Lists the keys of a lease. The response is [`Answer::KeysOfLease`].
     KeysOfLease(i64),
-    /// Lists all leases for this user. Answered by [`Answer::Leases`].
+    /// Lists all leases for this user. The response is [`Answer::Leases`].
     LeaseLeases(auth::Identity),
-    /// Gets a committed view of the whole backend with everything applied so far, as for Hash
-    /// and Snapshot. Answered by [`Answer::View`] or [`Answer::DiskFull`].
+    /// Gets a committed view of the whole backend with everything applied so far, as for Hash and
+    /// Snapshot. The response is [`Answer::View`] or [`Answer::DiskFull`].
     View,
-    /// Rewrites the backend file without free pages. Answered by [`Answer::Defragmented`].
+    /// Rewrites the backend file without free pages. The response is [`Answer::Defragmented`].
     Defragment,
     /// Like [`Command::Defragment`], for an automatic defragmentation. Does nothing unless an
     /// automatic defragmentation is still due.
     DefragmentIfDue,
-    /// Hashes the leases, users and roles. Answered by [`Answer::Tables`].
+    /// Hashes the leases, users and roles. The response is [`Answer::Tables`].
     HashTables,
-    /// Runs the [compatibility checks](crate::precautions) for a request. Answered by
+    /// Runs the [compatibility checks](crate::precautions) for a request. The response is
     /// [`Answer::Prepared`].
     Prepare(Box<Draft>),
 }

@@ -51,11 +51,11 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(600);
 /// How often a member with free space logs the members whose alarms are still active.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(15);
 /// The minimum time between two prefix scans, unless the alarm is raised in between.
-const CENSUS_INTERVAL: Duration = Duration::from_secs(600);
+const PREFIX_SCAN_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The inputs of a check.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Facts {
+pub(crate) struct PolicyInput {
     pub(crate) room: Room,
     pub(crate) applied_index: u64,
     pub(crate) revision: i64,
@@ -80,7 +80,7 @@ pub(crate) struct Facts {
 
 /// The actions that a check decides on.
 #[derive(Debug)]
-pub(crate) struct Remedies {
+pub(crate) struct PolicyActions {
     /// The revision to compact to.
     pub(crate) compaction: Option<i64>,
     pub(crate) alarm: Option<AlarmChange>,
@@ -133,7 +133,7 @@ struct Defragmented {
     ended_at: Duration,
     /// The size of the new file; `None` after a failure.
     size: Option<u64>,
-    /// [`Facts::removed_rows`] when it began.
+    /// [`PolicyInput::removed_rows`] when it began.
     removed_rows: u64,
 }
 
@@ -155,7 +155,7 @@ pub(crate) struct Policy {
     proposed: (i64, Duration),
     had_own_alarm: bool,
     alarm_paused_until: Duration,
-    /// [`Facts::removed_rows`] at the last check without a defragmentation in progress.
+    /// [`PolicyInput::removed_rows`] at the last check without a defragmentation in progress.
     removed_before_defrag: u64,
     /// Whether low space requires a defragmentation, and whether the copy would not fit on the
     /// disk.
@@ -164,7 +164,7 @@ pub(crate) struct Policy {
     /// The disk space that the WAL should leave free for a defragmentation.
     copy_bytes: u64,
     is_dispensable: bool,
-    census_paused_until: Duration,
+    prefix_scan_paused_until: Duration,
     reminder_at: Option<Duration>,
 }
 
@@ -192,70 +192,70 @@ impl Policy {
     }
 
     /// Evaluates the policy, and returns the actions to take.
-    pub(crate) fn check(&mut self, now: Duration, facts: &Facts) -> Remedies {
-        self.times.note(now, facts.revision);
-        if !facts.room.is_used(BASELINE_PERCENT) {
-            self.baseline_revision = facts.revision;
+    pub(crate) fn check(&mut self, now: Duration, input: &PolicyInput) -> PolicyActions {
+        self.times.note(now, input.revision);
+        if !input.room.is_used(BASELINE_PERCENT) {
+            self.baseline_revision = input.revision;
         }
-        if facts.has_own_alarm != self.had_own_alarm {
+        if input.has_own_alarm != self.had_own_alarm {
             // Keep an alarm long enough for the waiting writes to see it. Once it is disarmed, the
             // next one may be needed immediately.
-            self.alarm_paused_until = if facts.has_own_alarm { now + CHECK_INTERVAL } else { now };
+            self.alarm_paused_until = if input.has_own_alarm { now + CHECK_INTERVAL } else { now };
         }
-        if facts.has_own_alarm && !self.had_own_alarm {
-            self.census_paused_until = now;
+        if input.has_own_alarm && !self.had_own_alarm {
+            self.prefix_scan_paused_until = now;
         }
-        self.had_own_alarm = facts.has_own_alarm;
-        let level = self.disks.check(now, facts);
+        self.had_own_alarm = input.has_own_alarm;
+        let level = self.disks.check(now, input);
         let is_full = self.disks.level == DiskLevel::Full;
         self.is_dispensable =
-            is_full && facts.is_voter && self.disks.peer_quorum(facts) == PeerQuorum::HasSpace;
-        self.plan_defrag(now, facts);
-        Remedies {
-            compaction: self.compaction(now, facts),
-            alarm: self.alarm(now, facts),
+            is_full && input.is_voter && self.disks.peer_quorum(input) == PeerQuorum::HasSpace;
+        self.plan_defrag(now, input);
+        PolicyActions {
+            compaction: self.compaction(now, input),
+            alarm: self.alarm(now, input),
             level,
-            successors: self.disks.successors(facts),
-            is_snapshot_due: facts.room.disk.is_some_and(|it| it.is_log_short() && it.segments > 1),
-            is_commit_due: facts.has_any_alarm && (is_full || self.is_copy_too_large),
-            is_reminder_due: self.take_reminder(now, facts),
-            census: self.census(now, facts),
+            successors: self.disks.successors(input),
+            is_snapshot_due: input.room.disk.is_some_and(|it| it.is_log_short() && it.segments > 1),
+            is_commit_due: input.has_any_alarm && (is_full || self.is_copy_too_large),
+            is_reminder_due: self.take_reminder(now, input),
+            census: self.census(now, input),
         }
     }
 
-    fn compaction(&mut self, now: Duration, facts: &Facts) -> Option<i64> {
-        let share = if facts.is_leader { COMPACT_AS_LEADER } else { COMPACT_AS_FOLLOWER };
+    fn compaction(&mut self, now: Duration, input: &PolicyInput) -> Option<i64> {
+        let share = if input.is_leader { COMPACT_AS_LEADER } else { COMPACT_AS_FOLLOWER };
         // A learner's settings must not decide about the voters' history, so they compact for it.
         let is_needed =
-            facts.room.is_used(share) || facts.room.is_disk_tight() || facts.has_learner_alarm;
-        if !is_needed || !facts.is_voter || facts.is_compacting {
+            input.room.is_used(share) || input.room.is_disk_tight() || input.has_learner_alarm;
+        if !is_needed || !input.is_voter || input.is_compacting {
             return None;
         }
         let mut target = self.times.expired(now);
-        if known_bug!("nospace-ignores-retention") && facts.has_own_alarm {
-            target = Some(facts.revision);
+        if known_bug!("nospace-ignores-retention") && input.has_own_alarm {
+            target = Some(input.revision);
         }
         let target = target?;
         let (proposed, retry_at) = self.proposed;
-        if target <= facts.compact_revision.max(1) || (target == proposed && now < retry_at) {
+        if target <= input.compact_revision.max(1) || (target == proposed && now < retry_at) {
             return None;
         }
         self.proposed = (target, now + CHECK_INTERVAL);
         Some(target)
     }
 
-    fn alarm(&mut self, now: Duration, facts: &Facts) -> Option<AlarmChange> {
-        let checked_index = self.checked_index.replace(facts.applied_index);
-        if facts.is_exempt || now < self.alarm_paused_until {
+    fn alarm(&mut self, now: Duration, input: &PolicyInput) -> Option<AlarmChange> {
+        let checked_index = self.checked_index.replace(input.applied_index);
+        if input.is_exempt || now < self.alarm_paused_until {
             return None;
         }
         // A member that applies nothing may be receiving a snapshot, which takes space for a while.
-        let is_writing = checked_index.is_some_and(|before| facts.applied_index > before)
-            || facts.room.disk.is_some_and(|disk| disk.is_blocked);
+        let is_writing = checked_index.is_some_and(|before| input.applied_index > before)
+            || input.room.disk.is_some_and(|disk| disk.is_blocked);
         // The disk of a learner must not stop the cluster.
-        let is_full = facts.is_voter && self.disks.level == DiskLevel::Full;
-        let is_near_quota = facts.room.is_file_above(DISARM_PERCENT);
-        let change = if facts.has_own_alarm {
+        let is_full = input.is_voter && self.disks.level == DiskLevel::Full;
+        let is_near_quota = input.room.is_file_above(DISARM_PERCENT);
+        let change = if input.has_own_alarm {
             let mut is_still_needed = is_near_quota || (is_full && !self.is_dispensable);
             if known_bug!("nospace-disarmed-early") {
                 is_still_needed = false;
@@ -264,9 +264,9 @@ impl Policy {
                 return None;
             }
             AlarmChange::Clear
-        } else if is_full && is_writing && self.disks.peer_quorum(facts) == PeerQuorum::LacksSpace {
+        } else if is_full && is_writing && self.disks.peer_quorum(input) == PeerQuorum::LacksSpace {
             AlarmChange::RaiseForDisk
-        } else if facts.has_any_alarm && is_near_quota {
+        } else if input.has_any_alarm && is_near_quota {
             AlarmChange::Join
         } else {
             return None;
@@ -275,21 +275,21 @@ impl Policy {
         Some(change)
     }
 
-    fn plan_defrag(&mut self, now: Duration, facts: &Facts) {
-        if facts.is_defragmenting {
+    fn plan_defrag(&mut self, now: Duration, input: &PolicyInput) {
+        if input.is_defragmenting {
             return;
         }
-        let room = &facts.room;
-        self.removed_before_defrag = facts.removed_rows;
+        let room = &input.room;
+        self.removed_before_defrag = input.removed_rows;
         let last = self.defragmented.and_then(|it| Some((it.size?, it.removed_rows)));
-        let has_compacted = last.is_some_and(|(_, rows)| facts.removed_rows > rows);
+        let has_compacted = last.is_some_and(|(_, rows)| input.removed_rows > rows);
         // The free page count is not enough, because a compaction leaves pages half empty.
         let may_have_gaps = last.is_none_or(|(size, _)| {
-            has_compacted && (room.size > size + size / 20 || facts.has_any_alarm)
+            has_compacted && (room.size > size + size / 20 || input.has_any_alarm)
         });
         // The cooldown protects clients, so it ends when their writes have stopped and a compaction
         // has freed more.
-        let is_paused = now < self.paused_until(true) && !(facts.has_own_alarm && has_compacted);
+        let is_paused = now < self.paused_until(true) && !(input.has_own_alarm && has_compacted);
         self.needs_defrag = (room.is_file_above(DEFRAG_PERCENT) || room.is_disk_tight())
             && (may_have_gaps || room.unused() > room.size / 10)
             && !is_paused;
@@ -300,7 +300,7 @@ impl Policy {
         let wal_headroom =
             if self.disks.level == DiskLevel::Full { 0 } else { disk.segment_bytes / 4 };
         let needed = room.copy_bytes() + wal_headroom;
-        self.is_copy_too_large = needed > disk.free || (facts.is_file_held && room.is_disk_tight());
+        self.is_copy_too_large = needed > disk.free || (input.is_file_held && room.is_disk_tight());
         let could_fit =
             needed <= disk.free.saturating_add(disk.log_bytes.saturating_sub(disk.segment_bytes));
         let is_planned = could_fit && self.wants_defrag(now, room.size, room.in_use);
@@ -370,27 +370,27 @@ impl Policy {
     }
 
     /// Records the other voters' disk space reports.
-    pub(crate) fn handle_answers(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
-        self.disks.handle_answers(answers);
+    pub(crate) fn handle_disk_reports(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
+        self.disks.handle_disk_reports(answers);
     }
 
     pub(crate) fn handle_leader_change(&mut self) {
         self.disks.forget_voters();
     }
 
-    fn take_reminder(&mut self, now: Duration, facts: &Facts) -> bool {
-        let is_waiting = facts.has_any_alarm && !facts.has_own_alarm;
+    fn take_reminder(&mut self, now: Duration, input: &PolicyInput) -> bool {
+        let is_waiting = input.has_any_alarm && !input.has_own_alarm;
         let is_due = self.reminder_at.take_if(|at| now >= *at).is_some();
         self.reminder_at = is_waiting.then(|| self.reminder_at.unwrap_or(now + REMINDER_INTERVAL));
         is_waiting && is_due
     }
 
-    fn census(&mut self, now: Duration, facts: &Facts) -> Option<mvcc::Census> {
-        if !facts.room.is_used(DEFRAG_PERCENT) || now < self.census_paused_until {
+    fn census(&mut self, now: Duration, input: &PolicyInput) -> Option<mvcc::Census> {
+        if !input.room.is_used(DEFRAG_PERCENT) || now < self.prefix_scan_paused_until {
             return None;
         }
-        self.census_paused_until = now + CENSUS_INTERVAL;
-        Some(mvcc::Census::new(self.baseline_revision, facts.room.in_use / 20))
+        self.prefix_scan_paused_until = now + PREFIX_SCAN_INTERVAL;
+        Some(mvcc::Census::new(self.baseline_revision, input.room.in_use / 20))
     }
 }
 

@@ -57,7 +57,7 @@ impl Applier {
     }
 
     /// Records that the entry which is being applied changes the tables.
-    pub(crate) fn note_tables_change(&mut self) {
+    pub(crate) fn record_tables_change(&mut self) {
         self.tables_changed_at = self.applied.index + 1;
     }
 }

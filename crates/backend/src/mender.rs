@@ -69,7 +69,7 @@ impl Mender {
         while self.holes.len() < FAILURES_MAX
             && let Some(hole) = holes.next()
         {
-            let Some(answer) = question(&hole).map_or(Some(Bytes::new()), &mut ask) else {
+            let Some(answer) = encode_request(&hole).map_or(Some(Bytes::new()), &mut ask) else {
                 self.holes.push(hole);
                 break;
             };
@@ -118,7 +118,7 @@ impl Reader {
 }
 
 /// `None` for the page that lists the buckets. It points to other pages, so it differs in each file.
-fn question(hole: &Hole) -> Option<Bytes> {
+fn encode_request(hole: &Hole) -> Option<Bytes> {
     let [bucket] = &hole.bucket[..] else { return None };
     let mut question = Vec::new();
     for field in [&bucket[..], &hole.from, hole.to.as_deref().unwrap_or_default()] {

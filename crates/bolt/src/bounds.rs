@@ -57,6 +57,6 @@ impl<'a> Bounds<'a> {
 
     /// Fails at the first key that is out of order or out of bounds.
     pub(crate) fn require(self, pages: &Pages, page: Page<'_>) -> Result<(), Error> {
-        self.check(pages, page, |what| Err(pages.damaged(page.id, what)))
+        self.check(pages, page, |what| Err(pages.corrupted(page.id, what)))
     }
 }

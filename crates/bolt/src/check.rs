@@ -78,7 +78,7 @@ pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> V
 
 impl<'a> Checker<'a> {
     fn note(&mut self, result: Result<(), Error>) {
-        self.problems.extend(result.err().map(|error| error.into_damage(&self.pages.path, 0)));
+        self.problems.extend(result.err().map(|error| error.into_corruption(&self.pages.path, 0)));
     }
 
     fn problem(&mut self, page: u64, what: impl Into<String>) {
@@ -123,7 +123,7 @@ impl<'a> Checker<'a> {
         let pages = self.pages;
         let id = pages.meta.freelist;
         let (header, bytes) = pages.raw(Pointer::unchecked(id))?;
-        let listed = freelist_ids(bytes).map_err(|what| pages.damaged(id, what))?;
+        let listed = freelist_ids(bytes).map_err(|what| pages.corrupted(id, what))?;
         for id in id..=id + u64::from(header.overflow) {
             self.walk.reached.insert(id);
         }

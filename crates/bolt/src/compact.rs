@@ -100,7 +100,7 @@ impl Copier {
                 }
                 Stop::Bucket(level) if levels.len() <= NESTING_MAX => levels.push(level),
                 Stop::Bucket(_) => {
-                    return Err(src.pages().damaged(0, "buckets are nested too deep"));
+                    return Err(src.pages().corrupted(0, "buckets are nested too deep"));
                 }
                 Stop::Full => break,
             }
@@ -161,14 +161,14 @@ fn copy_rows<'a, D: Disk>(
         let Some(item) = level.cursor.next()? else { return Ok(Stop::Done) };
         if item.key <= level.last_key {
             // The next step would resume at an earlier element, so the copy might never end.
-            return Err(src.pages().damaged(0, "keys are not in order"));
+            return Err(src.pages().corrupted(0, "keys are not in order"));
         }
         level.last_key = item.key;
         if let Some(inner) = level.cursor.bucket()? {
             return Ok(Stop::Bucket(Level::new(item.key, inner)));
         }
         let Some(bucket) = &mut bucket else {
-            return Err(src.pages().damaged(0, "a value among the top-level buckets"));
+            return Err(src.pages().corrupted(0, "a value among the top-level buckets"));
         };
         bucket.put(item.key, item.value)?;
         budget.bytes += item.key.len() + item.value.len();

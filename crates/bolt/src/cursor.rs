@@ -85,7 +85,7 @@ impl<'tx> Cursor<'tx> {
         self.stack.clear();
         let mut page = self.root;
         loop {
-            let broken = || self.pages.damaged(page.id, "a row lies outside the page");
+            let broken = || self.pages.corrupted(page.id, "a row lies outside the page");
             if page.is_leaf() {
                 let index = match page.search(key).ok_or_else(broken)? {
                     Ok(at) | Err(at) => at,
@@ -169,10 +169,10 @@ impl<'tx> Cursor<'tx> {
             return if in_order {
                 Ok(item)
             } else {
-                Err(self.pages.damaged(page.id, "keys are not in order across pages"))
+                Err(self.pages.corrupted(page.id, "keys are not in order across pages"))
             };
         }
-        Err(self.pages.damaged(self.root.id, "more leaves than pages"))
+        Err(self.pages.corrupted(self.root.id, "more leaves than pages"))
     }
 
     /// Goes from the current leaf to the next one in this direction; `false` at the last leaf.
@@ -212,7 +212,7 @@ impl<'tx> Cursor<'tx> {
 
     fn child(&mut self, page: Page<'tx>, index: usize) -> Result<Page<'tx>, Error> {
         if self.stack.len() > DEPTH_MAX {
-            return Err(self.pages.damaged(page.id, "tree too deep"));
+            return Err(self.pages.corrupted(page.id, "tree too deep"));
         }
         if let Some(bulk) = &mut self.bulk {
             bulk.before_child(page, index, self.stack.len() - 1);

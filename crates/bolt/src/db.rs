@@ -345,7 +345,7 @@ fn open_pages<F: File>(
     if file_len < meta.size() {
         // Reading a map beyond the end of its file kills the process.
         let what = format!("file has {file_len} bytes, its pages {}", meta.size());
-        return Err(Error::damaged(path, meta.slot(), what));
+        return Err(Error::corrupted(path, meta.slot(), what));
     }
     let map = map_file(&**file, path, meta.size(), map_bytes)?;
     let source = Arc::new(Mapped { file: Arc::clone(file), map });
@@ -384,7 +384,7 @@ fn is_unused<F: File>(file: &F, path: &Path) -> Result<bool, Error> {
     file.read_exact_at(&mut bytes, 0).map_err(Error::disk("read", path))?;
     let Some(zeros) = bytes.iter().position(|byte| *byte != 0) else { return Ok(true) };
     // Page 2 is written first and begins with its ID, so the position of the first byte that is not
-    // zero tells the page size.
+    // zero gives the page size.
     let page_size = zeros / 2;
     let new = page_size.is_power_of_two()
         && page_size >= PAGE_BYTES_MIN as usize
@@ -447,7 +447,7 @@ pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
     // completed commit.
     let with_seal = |(meta, bytes): (Meta, [u8; NOTED_META_BYTES])| {
         let meta = Meta { note: meta.note_in(&bytes), ..meta };
-        meta.with_seal(&bytes).map_err(|what| Error::damaged(path, meta.slot(), what))
+        meta.with_seal(&bytes).map_err(|what| Error::corrupted(path, meta.slot(), what))
     };
     let what = match read(0)? {
         Ok((first, bytes)) => {
@@ -465,5 +465,5 @@ pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
             _ => page_size *= 2,
         }
     }
-    Err(Error::damaged(path, 0, format!("{what}, and there is no valid second meta page")))
+    Err(Error::corrupted(path, 0, format!("{what}, and there is no valid second meta page")))
 }

@@ -60,7 +60,7 @@ impl Error {
 
     /// Converts this error into a corruption report. An error of another kind is attributed to
     /// `page`.
-    pub(crate) fn into_damage(self, path: &Path, page: u64) -> Damage {
+    pub(crate) fn into_corruption(self, path: &Path, page: u64) -> Damage {
         match self {
             Self::Damaged(damage) => *damage,
             other => Damage { path: path.to_owned(), page, what: other.to_string() },
@@ -68,7 +68,7 @@ impl Error {
     }
 
     #[cold]
-    pub(crate) fn damaged(path: &Path, page: u64, what: impl Into<String>) -> Self {
+    pub(crate) fn corrupted(path: &Path, page: u64, what: impl Into<String>) -> Self {
         Self::Damaged(Box::new(Damage { path: path.to_owned(), page, what: what.into() }))
     }
 }

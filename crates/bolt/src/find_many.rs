@@ -28,7 +28,7 @@ pub(crate) fn find_many<'a, 'k>(
                 true => read_leaf(page, keys, &mut values),
                 false => distribute(page, pages.meta.is_sealed(), keys, &mut children),
             };
-            read.ok_or_else(|| pages.damaged(page.id, "a row lies outside the page"))?;
+            read.ok_or_else(|| pages.corrupted(page.id, "a row lies outside the page"))?;
         }
         if children.is_empty() {
             return Ok(values);
@@ -38,7 +38,7 @@ pub(crate) fn find_many<'a, 'k>(
             level.push((pages.page(child)?, keys));
         }
     }
-    Err(pages.damaged(level[0].0.id, "tree too deep"))
+    Err(pages.corrupted(level[0].0.id, "tree too deep"))
 }
 
 /// Divides keys among the children of a branch. Returns `None` if an element is invalid.

@@ -16,7 +16,7 @@ pub fn free_pages(tx: &ReadTx) -> Result<Vec<u64>, Error> {
         return Ok(runs.into_iter().flat_map(|(id, length)| id..id + length).collect());
     }
     let (_, bytes) = pages.raw(Pointer::unchecked(list))?;
-    let mut ids = freelist_ids(bytes).map_err(|what| pages.damaged(list, what))?;
+    let mut ids = freelist_ids(bytes).map_err(|what| pages.corrupted(list, what))?;
     ids.sort_unstable();
     Ok(ids)
 }
@@ -108,7 +108,7 @@ impl Freelist {
     }
 
     /// Records that transaction `txid` allocated page `id` at the high-water mark.
-    pub(crate) fn note_allocated(&mut self, id: u64, txid: u64) {
+    pub(crate) fn record_allocated(&mut self, id: u64, txid: u64) {
         self.allocated.insert(id, txid);
     }
 

@@ -115,7 +115,7 @@ pub(crate) struct Meta {
     pub(crate) note: Option<Note>,
 }
 
-/// The header of a bucket, which tells where its root page is.
+/// The header of a bucket, which points to its root page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BucketHeader {
     /// The root page; 0 if the bucket is stored inline.

@@ -131,7 +131,7 @@ impl Node {
             Rows::Branch(rows)
         };
         if total > page.bytes().len() {
-            return Err(pages.damaged(page.id, "rows overlap"));
+            return Err(pages.corrupted(page.id, "rows overlap"));
         }
         let mut node = Self { rows, ..Self::empty_leaf() };
         node.dirty = node.len() < page.count();
@@ -252,7 +252,7 @@ impl Node {
             node = node.child_or_load(at, &mut load)?;
         }
         let page = node.page.map_or(0, |(id, _)| id);
-        Err(pages.damaged(page, "tree too deep"))
+        Err(pages.corrupted(page, "tree too deep"))
     }
 
     /// The node under the `index`-th element of a branch, if it has been loaded.

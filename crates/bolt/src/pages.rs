@@ -153,19 +153,21 @@ impl Pages {
         pointer: Pointer,
         cached: &mut Option<CachedRead>,
     ) -> Result<u64, Error> {
-        const PIECE_BYTES: usize = 1 << 20;
+        const CHUNK_BYTES: usize = 1 << 20;
         let offset = self.offset(pointer.id)?;
         let mut read = |piece: &mut [u8], at: usize| {
             let read = self.source.read_from_disk_at(piece, offset + at as u64);
             let read = read.map(|reason| *cached = reason.or(cached.take()));
-            read.map_err(|err| self.damaged(pointer.id, format!("the disk cannot read it: {err}")))
+            read.map_err(|err| {
+                self.corrupted(pointer.id, format!("the disk cannot read it: {err}"))
+            })
         };
         let mut piece = vec![0; self.meta.page_size as usize];
         read(&mut piece, 0)?;
         let (header, len) = self.header(pointer.id, &piece)?;
         let mut checksum = crc32c::crc32c(&piece);
-        for at in (piece.len()..len).step_by(PIECE_BYTES) {
-            piece.resize(PIECE_BYTES.min(len - at), 0);
+        for at in (piece.len()..len).step_by(CHUNK_BYTES) {
+            piece.resize(CHUNK_BYTES.min(len - at), 0);
             read(&mut piece, at)?;
             checksum = crc32c::crc32c_append(checksum, &piece);
         }
@@ -176,26 +178,26 @@ impl Pages {
     fn offset(&self, id: u64) -> Result<u64, Error> {
         match (2..self.meta.high_water).contains(&id) {
             true => Ok(id * u64::from(self.meta.page_size)),
-            false => Err(self.damaged(id, "page out of range")),
+            false => Err(self.corrupted(id, "page out of range")),
         }
     }
 
     /// Reads the header of page `id` from its first bytes. Also returns the page's length with its overflow pages.
     fn header(&self, id: u64, first: &[u8]) -> Result<(PageHeader, usize), Error> {
-        let header = PageHeader::decode(first).ok_or_else(|| self.damaged(id, "cut short"))?;
+        let header = PageHeader::decode(first).ok_or_else(|| self.corrupted(id, "cut short"))?;
         if header.id != id {
-            return Err(self.damaged(id, format!("page header has id {}", header.id)));
+            return Err(self.corrupted(id, format!("page header has id {}", header.id)));
         }
         let pages = Some(u64::from(header.overflow) + 1);
         let pages = pages.filter(|pages| *pages <= self.meta.high_water - id);
         let len = pages.and_then(|it| usize::try_from(it * u64::from(self.meta.page_size)).ok());
-        Ok((header, len.ok_or_else(|| self.damaged(id, "overflow pages out of range"))?))
+        Ok((header, len.ok_or_else(|| self.corrupted(id, "overflow pages out of range"))?))
     }
 
     fn verify(&self, pointer: Pointer, checksum: impl FnOnce() -> u32) -> Result<(), Error> {
         match pointer.checksum {
             Some(expected) if expected != checksum() => {
-                Err(self.damaged(pointer.id, "its checksum is wrong"))
+                Err(self.corrupted(pointer.id, "its checksum is wrong"))
             }
             _ => Ok(()),
         }
@@ -204,13 +206,13 @@ impl Pages {
     /// A branch or leaf page.
     pub(crate) fn page(&self, pointer: Pointer) -> Result<Page<'_>, Error> {
         let (_, bytes) = self.raw(pointer)?;
-        Page::new(pointer.id, bytes).map_err(|what| self.damaged(pointer.id, what))
+        Page::new(pointer.id, bytes).map_err(|what| self.corrupted(pointer.id, what))
     }
 
     /// Like [`Pages::page`] for the root of a bucket, which may be a copy outside of the map.
     pub(crate) fn root_page(&self, pointer: Pointer) -> Result<Page<'_>, Error> {
         match self.roots.iter().find(|(id, _)| *id == pointer.id) {
-            Some((id, bytes)) => Page::new(*id, bytes).map_err(|what| self.damaged(*id, what)),
+            Some((id, bytes)) => Page::new(*id, bytes).map_err(|what| self.corrupted(*id, what)),
             None => self.page(pointer),
         }
     }
@@ -244,13 +246,13 @@ impl Pages {
     }
 
     #[cold]
-    pub(crate) fn damaged(&self, page: u64, what: impl Into<String>) -> Error {
+    pub(crate) fn corrupted(&self, page: u64, what: impl Into<String>) -> Error {
         self.has_met_damage.store(true, Ordering::Relaxed);
-        Error::damaged(&self.path, page, what)
+        Error::corrupted(&self.path, page, what)
     }
 
     pub(crate) fn bad_row(&self, page: u64, index: usize) -> Error {
-        self.damaged(page, format!("row {index} lies outside the page"))
+        self.corrupted(page, format!("row {index} lies outside the page"))
     }
 
     /// The `index`-th element of a leaf.
@@ -265,7 +267,7 @@ impl Pages {
         key: &[u8],
     ) -> Result<Option<LeafRow<'a>>, Error> {
         for _ in 0..DEPTH_MAX {
-            let broken = || self.damaged(page.id, "a row lies outside the page");
+            let broken = || self.corrupted(page.id, "a row lies outside the page");
             if page.is_leaf() {
                 return match page.search(key).ok_or_else(broken)? {
                     Ok(at) => self.leaf_row(page, at).map(Some),
@@ -275,12 +277,12 @@ impl Pages {
             let at = page.search_branch(key).ok_or_else(broken)?;
             page = self.page(self.child(page, at)?.1)?;
         }
-        Err(self.damaged(page.id, "tree too deep"))
+        Err(self.corrupted(page.id, "tree too deep"))
     }
 
     /// Reads the value of a bucket's element, which is on `page`.
     pub(crate) fn stored_bucket(&self, page: u64, value: &[u8]) -> Result<StoredBucket, Error> {
         StoredBucket::decode(value, self.meta.is_sealed())
-            .ok_or_else(|| self.damaged(page, "bucket is cut short"))
+            .ok_or_else(|| self.corrupted(page, "bucket is cut short"))
     }
 }

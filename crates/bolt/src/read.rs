@@ -43,7 +43,8 @@ impl ReadTx {
         Self { snapshot, readers }
     }
 
-    /// How many transactions read the database at this moment, this one included. Lent values don't count.
+    /// How many transactions read the database at this moment, this one included.
+    /// Values that borrow from the memory map do not count.
     #[must_use]
     pub fn open_count(&self) -> usize {
         // One reference belongs to the database itself.
@@ -110,7 +111,7 @@ impl ReadTx {
             return Bytes::copy_from_slice(value);
         };
         let snapshot = Arc::clone(&self.snapshot);
-        Bytes::from_owner(Lent { snapshot, offset, len: value.len() })
+        Bytes::from_owner(MappedSlice { snapshot, offset, len: value.len() })
     }
 
     /// The file that is read.
@@ -177,13 +178,13 @@ impl ReadTx {
 }
 
 /// A part of the map, and the snapshot that keeps its pages from being reused.
-struct Lent {
+struct MappedSlice {
     snapshot: Arc<Snapshot>,
     offset: u64,
     len: usize,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for MappedSlice {
     fn as_ref(&self) -> &[u8] {
         self.snapshot.pages.source.mapped(self.offset, self.len)
     }
@@ -202,7 +203,7 @@ impl<'tx> Bucket<'tx> {
     pub(crate) fn open(pages: &'tx Pages, page: u64, value: &'tx [u8]) -> Result<Self, Error> {
         let stored = pages.stored_bucket(page, value)?;
         let root = match stored.root.id {
-            0 => Page::inline(page, value).map_err(|what| pages.damaged(page, what))?,
+            0 => Page::inline(page, value).map_err(|what| pages.corrupted(page, what))?,
             _ => pages.root_page(stored.root)?,
         };
         Ok(Self { pages, stored, root })

@@ -123,13 +123,13 @@ impl<'a> Salvage<'a> {
         let descend = |root| Descent::run(file, schema, root);
         let mut state = if roots.len() == 2 { State::Last } else { State::OnlyMeta };
         let mut tree = descend(roots.first().copied().unwrap_or_default());
-        let previous = roots.get(1).filter(|root| root.id != roots[0].id && !tree.is_sound());
+        let previous = roots.get(1).filter(|root| root.id != roots[0].id && !tree.is_intact());
         let mut previous = previous.map(|root| descend(*root));
         // A wrong checksum puts all small buckets in doubt, since they lie inside the list.
         let is_sealed = roots.first().is_some_and(|root| root.checksum.is_some());
-        let needs_list = !tree.has_list() || (is_sealed && !tree.buckets[0].is_sound());
+        let needs_list = !tree.has_list() || (is_sealed && !tree.buckets[0].is_intact());
         if let Some(better) =
-            previous.take_if(|previous| needs_list && previous.buckets[0].is_sound())
+            previous.take_if(|previous| needs_list && previous.buckets[0].is_intact())
         {
             tree = better;
             state = State::Previous;
@@ -236,7 +236,7 @@ impl<'a> Salvage<'a> {
             let Some(bucket) = incomplete.get_mut(&contents.path) else { continue };
             last_keys.extend(
                 contents
-                    .is_sound()
+                    .is_intact()
                     .then(|| (&contents.path, contents.rows().last().map(|row| row.key))),
             );
             for LeafRow { key, value, .. } in contents.rows().filter(|row| !row.bucket) {

@@ -119,7 +119,7 @@ impl Scrub {
                         bucket: walk.path(),
                         from: from.to_vec(),
                         to: place.bounds.to.map(<[u8]>::to_vec),
-                        damage: error.into_damage(&pages.path, place.pointer.id),
+                        damage: error.into_corruption(&pages.path, place.pointer.id),
                         pointer: place.pointer,
                         txid: pages.meta.txid,
                     });

@@ -163,7 +163,7 @@ fn merge(
     if right.is_leaf() != left_is_leaf {
         if !left_is_empty && right.len() > 0 {
             let page = right.page.map_or(0, |(id, _)| id);
-            return Err(pages.damaged(page, "a branch and a leaf side by side"));
+            return Err(pages.corrupted(page, "a branch and a leaf side by side"));
         }
         // A surgery has put an empty leaf in the place of a branch.
         let empty = node.remove_child(index + usize::from(!left_is_empty));
@@ -254,7 +254,7 @@ impl Spill<'_> {
         }
         let id = self.high_water;
         self.high_water += pages;
-        self.freelist.note_allocated(id, self.txid);
+        self.freelist.record_allocated(id, self.txid);
         id
     }
 }

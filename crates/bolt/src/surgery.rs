@@ -86,7 +86,7 @@ pub fn rebuild_freelist(tx: &ReadTx) -> Result<Vec<Patch>, Error> {
     let mut list = encode_freelist(first, overflow as u32, &free);
     list.resize((overflow + 1) * page_size, 0);
 
-    let exhausted = || tx.pages().damaged(old.slot(), "impossible transaction id");
+    let exhausted = || tx.pages().corrupted(old.slot(), "impossible transaction id");
     let txid = old.txid.checked_add(1).ok_or_else(exhausted)?;
     let meta = Meta { freelist: first, high_water: old.high_water.max(taken.end), txid, ..old };
     Ok(vec![

@@ -60,7 +60,7 @@ impl<'a> Place<'a> {
     /// Fails if the caller's tree of buckets would become too deep for its recursion.
     pub(crate) fn limit_nesting(&self, pages: &Pages) -> Result<(), Error> {
         match self.nesting > NESTING_MAX {
-            true => Err(pages.damaged(self.pointer.id, "buckets are nested too deep")),
+            true => Err(pages.corrupted(self.pointer.id, "buckets are nested too deep")),
             false => Ok(()),
         }
     }
@@ -145,11 +145,11 @@ impl<'a> Walk<'a> {
             _ => {}
         }
         if place.level > DEPTH_MAX {
-            return Err(self.pages.damaged(id, "tree too deep"));
+            return Err(self.pages.corrupted(id, "tree too deep"));
         }
         let (header, bytes) = self.pages.raw(place.pointer)?;
         self.claim(id, u64::from(header.overflow) + 1)?;
-        Page::new(id, bytes).map_err(|what| self.pages.damaged(id, what))
+        Page::new(id, bytes).map_err(|what| self.pages.corrupted(id, what))
     }
 
     /// Pushes the children of a page, or the buckets on it, onto the stack. If any element is
@@ -180,7 +180,7 @@ impl<'a> Walk<'a> {
     /// Records that `count` pages from `id` on are used. This is the guard against cycles.
     pub(crate) fn claim(&mut self, id: u64, count: u64) -> Result<(), Error> {
         match (id..id + count).find(|id| !self.reached.insert(*id)) {
-            Some(id) => Err(self.pages.damaged(id, "page is reached twice")),
+            Some(id) => Err(self.pages.corrupted(id, "page is reached twice")),
             None => Ok(()),
         }
     }
@@ -236,10 +236,10 @@ impl<'a> Walk<'a> {
 
 /// The page of an inline bucket, given the value of its element on `leaf`.
 fn inline<'a>(pages: &Pages, leaf: Page<'_>, value: &'a [u8]) -> Result<Page<'a>, Error> {
-    let page = Page::inline(leaf.id, value).map_err(|what| pages.damaged(leaf.id, what))?;
+    let page = Page::inline(leaf.id, value).map_err(|what| pages.corrupted(leaf.id, what))?;
     for index in 0..page.count() {
         if pages.leaf_row(page, index)?.bucket {
-            return Err(pages.damaged(leaf.id, "bucket inside an inline bucket"));
+            return Err(pages.corrupted(leaf.id, "bucket inside an inline bucket"));
         }
     }
     Ok(page)

@@ -400,7 +400,8 @@ fn open(pages: &Pages, value: &[u8]) -> Result<BucketState, Error> {
     let root_page = pages.meta.root.root.id;
     let mut state = BucketState::in_file(pages.stored_bucket(root_page, value)?);
     if state.root_page.id == 0 {
-        let page = Page::inline(root_page, value).map_err(|what| pages.damaged(root_page, what))?;
+        let page =
+            Page::inline(root_page, value).map_err(|what| pages.corrupted(root_page, what))?;
         state.root = Some(Node::from_page(pages, page, &[])?);
     }
     Ok(state)

@@ -18,12 +18,12 @@ use crate::{Cluster, JsonError, RestoreError, members_from_json, members_to_json
 /// The key in bucket `cluster`.
 pub(crate) const BARRED_KEY: &[u8] = b"barredPeerURLs";
 /// The context of a removal that bars the member's peer URLs.
-pub(crate) const FOR_GOOD: &[u8] = b"for good";
+pub(crate) const PERMANENT: &[u8] = b"for good";
 
 /// The change that removes a member. If `is_for_good` is set, it also bars the member's peer URLs.
 #[must_use]
 pub fn removal(id: u64, is_for_good: bool) -> ConfChange {
-    let context = if is_for_good { Bytes::from_static(FOR_GOOD) } else { Bytes::new() };
+    let context = if is_for_good { Bytes::from_static(PERMANENT) } else { Bytes::new() };
     ConfChange { change_type: ConfChangeType::RemoveNode, node_id: id, context, id: 0 }
 }
 

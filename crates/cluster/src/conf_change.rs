@@ -4,7 +4,7 @@ use backend::Backend;
 use known_bugs::known_bug;
 use raft::{ConfChange, ConfChangeType};
 
-use crate::bars::FOR_GOOD;
+use crate::bars::PERMANENT;
 use crate::member::Context;
 use crate::{Cluster, JsonError, Member, persist};
 
@@ -161,7 +161,7 @@ impl Cluster {
             }
             MembershipChange::Removed(id) => {
                 let leaving =
-                    if change.context == FOR_GOOD { self.member(*id).cloned() } else { None };
+                    if change.context == PERMANENT { self.member(*id).cloned() } else { None };
                 self.drop_member(*id, backend);
                 if let Some(member) = leaving {
                     self.barred.extend(member.peer_urls);

@@ -6,21 +6,21 @@
 
 use std::cmp::Reverse;
 
-/// The revision that asks a member to hash all that it has.
+/// The revision that requests a hash of all of a member's revisions.
 pub const NEWEST: i64 = 0;
 
-/// The revision to ask others for, to compare data that stands at `revision`.
+/// The revision at which to request the peers' hashes, to compare data that is at `revision`.
 ///
 /// The revision of a compaction is of no use: a member that has run the compaction repeats the hash
 /// from before it, and older releases of etcd reject the request. A caller that cannot foresee this
-/// asks again for [`NEWEST`].
+/// retries with [`NEWEST`].
 #[must_use]
 pub fn revision_to_ask(revision: i64, compact_revision: i64) -> i64 {
     if revision == compact_revision { NEWEST } else { revision }
 }
 
-/// The revision that a member at `current` has hashed when it was `asked`. etcd 3.5 leaves that out
-/// of its response.
+/// The revision that a member at `current` has hashed for a request with the revision `asked`. etcd
+/// 3.5 leaves that out of its response.
 #[must_use]
 pub fn hashed_revision(asked: i64, current: i64) -> i64 {
     if asked == NEWEST { current } else { asked }

@@ -68,8 +68,8 @@ pub(crate) fn named<'a>(urls: impl IntoIterator<Item = &'a String>) -> BTreeSet<
     urls.filter(is_named).map(|url| url.address().to_owned()).collect()
 }
 
-/// Writes the IP address in a URL in its canonical form, so that the same address always has the
-/// same text.
+/// Writes the IP address in a URL in its canonical form, so that the same address always gives the
+/// same string.
 fn normalized(url: &str) -> String {
     let Ok(url) = Url::parse(url) else { return url.to_owned() };
     let address = url.host_port().and_then(|(host, port)| match host.parse().ok()? {

@@ -36,7 +36,7 @@ pub enum RestoreError {
     },
 }
 
-fn damaged(bucket: &'static str, key: &[u8], reason: impl ToString) -> RestoreError {
+fn corrupted(bucket: &'static str, key: &[u8], reason: impl ToString) -> RestoreError {
     let key = String::from_utf8_lossy(key).into_owned();
     RestoreError::Damaged { bucket, key, reason: reason.to_string() }
 }
@@ -83,7 +83,7 @@ fn for_each(
     reader.scan(bucket, &[], &[], 0, |key, value| match visit(key, value) {
         Ok(()) => ControlFlow::Continue(()),
         Err(reason) => {
-            result = Err(damaged(name, key, reason));
+            result = Err(corrupted(name, key, reason));
             ControlFlow::Break(())
         }
     })?;
@@ -152,7 +152,7 @@ pub fn load_version(reader: &Reader) -> Result<Option<Version>, RestoreError> {
     let Some(text) = reader.get(Bucket::Cluster, CLUSTER_VERSION_KEY)? else { return Ok(None) };
     match parse_version(&text) {
         Some(version) => Ok(Some(version)),
-        None => Err(damaged("cluster", CLUSTER_VERSION_KEY, "not a version")),
+        None => Err(corrupted("cluster", CLUSTER_VERSION_KEY, "not a version")),
     }
 }
 
@@ -173,13 +173,13 @@ pub(crate) fn load_downgrade(reader: &Reader) -> Result<Downgrade, RestoreError>
 
 fn parse_downgrade(json: &[u8]) -> Result<Downgrade, RestoreError> {
     let json: JsonDowngrade =
-        serde_json::from_slice(json).map_err(|err| damaged("cluster", DOWNGRADE_KEY, err))?;
+        serde_json::from_slice(json).map_err(|err| corrupted("cluster", DOWNGRADE_KEY, err))?;
     let downgrade = Downgrade {
         target_version: json.target_version.unwrap_or_default(),
         enabled: json.enabled.unwrap_or_default(),
     };
     if downgrade.enabled && Version::parse(&downgrade.target_version).is_none() {
-        return Err(damaged("cluster", DOWNGRADE_KEY, "not a version"));
+        return Err(corrupted("cluster", DOWNGRADE_KEY, "not a version"));
     }
     Ok(downgrade)
 }
@@ -245,14 +245,14 @@ pub fn conf_state_from_json(bytes: &[u8]) -> Result<ConfState, JsonError> {
 /// # Errors
 /// If the database is corrupted.
 pub fn conf_state_of(file: &bolt::ReadTx) -> Result<ConfState, RestoreError> {
-    let damaged = |err| RestoreError::Backend(backend::Error::Bolt(err));
+    let bolt_error = |err| RestoreError::Backend(backend::Error::Bolt(err));
     let mut members = BTreeMap::new();
-    if let Some(mut cursor) = file.cursor(Bucket::Members.name()).map_err(damaged)? {
-        let mut row = cursor.first().map_err(damaged)?;
+    if let Some(mut cursor) = file.cursor(Bucket::Members.name()).map_err(bolt_error)? {
+        let mut row = cursor.first().map_err(bolt_error)?;
         while let Some(bolt::Item { key, value, .. }) = row {
             let member = parse_member(key, value);
-            members.extend([member.map_err(|reason| self::damaged("members", key, reason))?]);
-            row = cursor.next().map_err(damaged)?;
+            members.extend([member.map_err(|reason| corrupted("members", key, reason))?]);
+            row = cursor.next().map_err(bolt_error)?;
         }
     }
     Ok(conf_state_of_members(&members))
@@ -293,7 +293,7 @@ pub fn load_conf_state(reader: &Reader) -> Result<Option<ConfState>, RestoreErro
     let Some(json) = reader.get(Bucket::Meta, CONF_STATE_KEY)? else { return Ok(None) };
     match conf_state_from_json(&json) {
         Ok(conf_state) => Ok(Some(conf_state)),
-        Err(err) => Err(damaged("meta", CONF_STATE_KEY, err)),
+        Err(err) => Err(corrupted("meta", CONF_STATE_KEY, err)),
     }
 }
 

@@ -18,7 +18,8 @@ pub enum PeerRelease {
         /// Its `--max-learners`.
         max_learners: usize,
     },
-    /// It is etcd, or quorate up to the first build of 0.2.0, which cannot be told from etcd.
+    /// It is etcd, or quorate up to the first build of 0.2.0, which cannot be distinguished from
+    /// etcd.
     Other(Version),
     /// It responds without a version.
     Unnamed,

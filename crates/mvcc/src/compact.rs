@@ -273,11 +273,11 @@ impl RowWalk {
         let mut looked = Ok(());
         reader.backend.scan(Bucket::Key, &from, &end, limit, |key, value| {
             rows += 1;
-            looked = self.look(key, value).map(|goes| {
+            looked = self.visit(key, value).map(|goes| {
                 if goes {
                     self.gone.push(key.to_vec());
                 }
-                self.neighbours.look(goes, value.len());
+                self.neighbours.visit(goes, value.len());
             });
             let goes_on = looked.is_ok() && !self.neighbours.fill_batch();
             if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -296,7 +296,7 @@ impl RowWalk {
     }
 
     /// Adds a record to the hash; returns whether the record is to be removed.
-    fn look(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
+    fn visit(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
         let (rev, _) = parse(key)?;
         self.next = Rev { sub: rev.sub + 1, ..rev };
         let goes = self.removed.contains(rev);
@@ -307,7 +307,7 @@ impl RowWalk {
 }
 
 impl Neighbours {
-    fn look(&mut self, goes: bool, bytes: usize) {
+    fn visit(&mut self, goes: bool, bytes: usize) {
         if goes {
             self.bytes += std::mem::take(&mut self.previous);
         } else if self.follows_removed {

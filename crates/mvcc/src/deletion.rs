@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use backend::{Backend, Bucket};
 
-use crate::index::{Cursor, Doomed, Keys, Span};
+use crate::index::{Cursor, Keys, PendingDeletion, Span};
 use crate::shared::{Shared, WALK_KEYS};
 use crate::{DeleteRange, Event, EventBatch, Reader, Store, WriteTxn};
 
@@ -62,7 +62,7 @@ impl Store {
         let count = self.count(key, range_end);
         let keys = Keys::Range(key.into(), range_end.into());
         let range = Some((key.into(), range_end.into(), Cursor::default()));
-        Deletion { range, prev_kv, ..self.doom(backend, want_prev, keys, count) }
+        Deletion { range, prev_kv, ..self.mark_for_deletion(backend, want_prev, keys, count) }
     }
 
     /// Begins to delete these keys at the next revision. They must exist.
@@ -76,10 +76,10 @@ impl Store {
         keys: BTreeSet<Box<[u8]>>,
     ) -> Deletion {
         let count = keys.len();
-        self.doom(backend, want_prev, Keys::Set(keys), count)
+        self.mark_for_deletion(backend, want_prev, Keys::Set(keys), count)
     }
 
-    fn doom(
+    fn mark_for_deletion(
         &mut self,
         backend: &mut Backend,
         want_prev: bool,
@@ -89,7 +89,7 @@ impl Store {
         assert!(left > 0, "a revision has changes");
         let shared = &self.reader.shared;
         let revision = self.revision() + 1;
-        let earlier = shared.index.write().doomed.replace(Doomed { revision, keys, left });
+        let earlier = shared.index.write().doomed.replace(PendingDeletion { revision, keys, left });
         assert!(earlier.is_none(), "one deletion at a time");
         shared.set_current(revision);
         backend.write().reserve(Bucket::Key, left);
@@ -145,10 +145,10 @@ impl Deletion {
                     self.is_done = match &mut self.range {
                         Some((key, range_end, cursor)) => {
                             let span = Span::new(key, range_end).expect("the range has keys");
-                            index.delete_doomed_range(&span, cursor, rev, chunk, note);
+                            index.delete_pending_range(&span, cursor, rev, chunk, note);
                             cursor.is_done()
                         }
-                        None => index.delete_doomed_set(rev, chunk, note),
+                        None => index.delete_pending_set(rev, chunk, note),
                     };
                 });
         }

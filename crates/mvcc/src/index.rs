@@ -19,7 +19,7 @@ use std::ops::{Bound, ControlFlow, Range};
 use known_bugs::known_bug;
 
 pub(crate) use builder::Builder;
-pub(crate) use doomed::{Doomed, Keys};
+pub(crate) use doomed::{Keys, PendingDeletion};
 pub(crate) use history::{Change, Found, KeyHistory, Mark, Origin};
 use leaf::Leaf;
 pub(crate) use leaf::shared_len;
@@ -39,7 +39,7 @@ pub(crate) struct Index {
     records: Leaf,
     key: Vec<u8>,
     /// The keys of the deletion in progress.
-    pub(crate) doomed: Option<Doomed>,
+    pub(crate) doomed: Option<PendingDeletion>,
 }
 
 /// The keys of a request: one, or a range.
@@ -188,7 +188,7 @@ impl Index {
 
     /// The deletion in progress, if it hides keys of `span` at revision `at`.
     #[inline]
-    fn hidden_in(&self, span: &Span<'_>, at: i64) -> Option<&Doomed> {
+    fn hidden_in(&self, span: &Span<'_>, at: i64) -> Option<&PendingDeletion> {
         self.doomed.as_ref().filter(|doomed| doomed.revision <= at && doomed.overlaps(span))
     }
 
@@ -350,7 +350,7 @@ impl Index {
     }
 
     /// Like [`Index::delete`], for the next keys of the incremental deletion of `span`.
-    pub(crate) fn delete_doomed_range(
+    pub(crate) fn delete_pending_range(
         &mut self,
         span: &Span<'_>,
         cursor: &mut Cursor,
@@ -368,13 +368,13 @@ impl Index {
 
     /// Like [`Index::delete`], for the next keys of the incremental deletion of a key set. Returns
     /// whether these were the last ones.
-    pub(crate) fn delete_doomed_set(
+    pub(crate) fn delete_pending_set(
         &mut self,
         mut rev: Rev,
         keys_max: usize,
         mut deleted: impl FnMut(&[u8], Found, Rev),
     ) -> bool {
-        let Some(Doomed { keys: Keys::Set(keys), left, .. }) = &mut self.doomed else {
+        let Some(PendingDeletion { keys: Keys::Set(keys), left, .. }) = &mut self.doomed else {
             unreachable!("a set is being deleted");
         };
         let next: Vec<_> = std::iter::from_fn(|| keys.pop_first()).take(keys_max).collect();

@@ -38,7 +38,7 @@ use crate::view::decode;
 use crate::{Reader, Rev, Store};
 
 /// The backoff before a usage scan retries a corrupted page.
-const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
+const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The quota accounting, and the state that the put path reads without taking its lock.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ pub(crate) struct SharedLedger {
     ledger: RwLock<Ledger>,
     has_rules: AtomicBool,
     has_refusals: AtomicBool,
-    has_news: AtomicBool,
+    has_updates: AtomicBool,
 }
 
 /// The state of all quotas.
@@ -110,7 +110,7 @@ impl SharedLedger {
         let mut ledger = self.ledger.write();
         let result = change(&mut ledger);
         self.has_refusals.store(ledger.totals.refusing > 0, Ordering::Relaxed);
-        self.has_news.store(!ledger.totals.reached.is_empty(), Ordering::Relaxed);
+        self.has_updates.store(!ledger.totals.reached.is_empty(), Ordering::Relaxed);
         result
     }
 }
@@ -257,14 +257,14 @@ impl Store {
             upkeep.counts.pop_front();
             quotas.change(|ledger| ledger.is_counting = !upkeep.counts.is_empty());
         }
-        upkeep.schedule(if result.is_ok() { now } else { now + DAMAGE_PAUSE });
+        upkeep.schedule(if result.is_ok() { now } else { now + CORRUPTION_BACKOFF });
     }
 
     /// Adds the prefixes that have reached a limit since the last call to `reached`.
     #[inline]
     pub fn take_reached_quotas(&mut self, reached: &mut Vec<Usage>) {
         let quotas = &self.reader.shared.quotas;
-        if quotas.has_news.load(Ordering::Relaxed) {
+        if quotas.has_updates.load(Ordering::Relaxed) {
             quotas.change(|ledger| reached.append(&mut ledger.totals.reached));
         }
     }

@@ -57,7 +57,7 @@ const NO_WATCHER: i64 = -1;
 /// Options of the hub. The defaults are etcd's, except for the limits on unacknowledged responses.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How often a watcher that asked for progress notifications gets one if it has no events; at
+    /// How often a watcher that requested progress notifications gets one if it has no events; at
     /// least 100 ms.
     pub progress_notify_interval: Duration,
     /// Seed for the random delay of up to 10 % that is added to each stream's interval.
@@ -128,15 +128,15 @@ pub struct Create {
 pub enum Command {
     /// Creates a watcher.
     Create(Create),
-    /// Cancels a watcher. Answered by [`Kind::Canceled`] if the watcher exists.
+    /// Cancels a watcher. The response is [`Kind::Canceled`] if the watcher exists.
     Cancel {
         /// The stream of the watcher.
         stream: StreamId,
         /// The ID of the watcher.
         watch_id: i64,
     },
-    /// Asks for one progress response for the stream, sent when all its watchers are up to date. Requests that are made
-    /// while one of them is behind share a response.
+    /// Requests one progress response for the stream, sent when all its watchers are up to date.
+    /// Requests that are made while one of them is behind share a response.
     Progress {
         /// The stream to report on.
         stream: StreamId,
@@ -189,7 +189,7 @@ pub enum Kind {
     Created,
     /// `created` and `canceled`: the request was rejected for this reason.
     Refused(Refusal),
-    /// `canceled`: the client has asked for it.
+    /// `canceled`: the client has cancelled the watcher.
     Canceled,
     /// `canceled`: revisions that the watcher has not received yet were compacted.
     Compacted {

@@ -29,7 +29,7 @@ use known_bugs::known_bug;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use self::fair_queue::{Queued, Ticket};
-use self::stretch::Stretch;
+use self::stretch::WindowScaler;
 use self::window::{Grant, Window};
 use crate::{ConfProposal, Proposal};
 
@@ -50,7 +50,7 @@ const CHANGES_MAX: usize = 4096;
 pub struct Flow {
     /// Identifies the user or, without one, the client's certificate and host.
     pub client: u32,
-    /// Tells the connections of that client apart.
+    /// Distinguishes the connections of that client.
     pub connection: u32,
 }
 
@@ -195,7 +195,7 @@ pub struct Admission<C: Call> {
     /// The IDs and places of the writes that are not simply in flight, by their RPCs.
     places: FxHashMap<C::Key, (u64, Place)>,
     window: Window<C::Time>,
-    stretch: Stretch<C::Time>,
+    stretch: WindowScaler<C::Time>,
     /// The proposals of this event loop iteration.
     batch: Vec<Proposal>,
     changes: Vec<ConfProposal>,
@@ -209,7 +209,7 @@ impl<C: Call> Default for Admission<C> {
             writes: FxHashMap::default(),
             places: FxHashMap::default(),
             window: Window::default(),
-            stretch: Stretch::default(),
+            stretch: WindowScaler::default(),
             batch: Vec::new(),
             changes: Vec::new(),
             waits_for_leader: false,

@@ -105,7 +105,7 @@ impl Backlog {
 
     /// Takes the commit index of an append that ends before it. Returns whether the leader can do
     /// without this follower.
-    pub(crate) fn note_commit(&mut self, commit: u64) -> bool {
+    pub(crate) fn record_commit(&mut self, commit: u64) -> bool {
         let unknown = CatchUp { target: 0, ticks_left: 0, may_be_needed: false };
         let catch_up = self.catch_up.get_or_insert(unknown);
         if commit > catch_up.target {
@@ -116,12 +116,12 @@ impl Backlog {
     }
 
     /// Records a request for a vote. The cluster may have had no quorum without this follower.
-    pub(crate) fn note_candidate(&mut self, last_index: u64) {
+    pub(crate) fn record_candidate(&mut self, last_index: u64) {
         self.catch_up = Some(CatchUp { target: last_index, ticks_left: 0, may_be_needed: true });
     }
 
     /// Records that a peer has stopped, so the quorum may need this follower from now on.
-    pub(crate) fn note_stopped_peer(&mut self) {
+    pub(crate) fn record_stopped_peer(&mut self) {
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.may_be_needed = true;
         }

@@ -64,7 +64,7 @@ pub(crate) struct Forwarded {
     /// been overtaken.
     committed_tick: u64,
     /// The oldest probe response that is not processed yet.
-    answer: Option<Answer>,
+    answer: Option<ProbeResponse>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +82,7 @@ impl Sent {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Answer {
+struct ProbeResponse {
     /// When the probe was sent.
     tick: u64,
     /// The leader's commit index when it arrived.
@@ -180,24 +180,24 @@ impl Forwarded {
 
     /// Handles a `ReadIndex` response. Returns whether it was for a probe.
     #[inline]
-    pub(crate) fn handle_answer(&mut self, context: &[u8], index: u64) -> bool {
+    pub(crate) fn handle_probe_response(&mut self, context: &[u8], index: u64) -> bool {
         let Some(probe) = Probe::decode(context) else { return false };
         // A response counts only when this member has reached its index. If each later response
         // replaced it, a member that stays behind would never get there. Proposals that only a
         // later response covers are still overdue, and cause a new probe.
         if self.answer.is_none() {
-            self.answer = Some(Answer { tick: probe.tick, index });
+            self.answer = Some(ProbeResponse { tick: probe.tick, index });
         }
         true
     }
 
     /// Whether [`Forwarded::doubt`] is due once the entries up to `index` are settled.
     #[inline]
-    pub(crate) fn is_answered(&self, index: impl FnOnce() -> u64) -> bool {
+    pub(crate) fn has_probe_response(&self, index: impl FnOnce() -> u64) -> bool {
         self.answer.is_some_and(|answer| answer.index <= index())
     }
 
-    /// Returns the IDs of the proposals that the answered probe puts in doubt. `unsettled` is the
+    /// Returns the IDs of the proposals that the probe's response puts in doubt. `unsettled` is the
     /// rest of the log.
     pub(crate) fn doubt(&mut self, unsettled: &[Entry]) -> Vec<u64> {
         let Some(answer) = self.answer.take() else { return Vec::new() };

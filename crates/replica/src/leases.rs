@@ -36,7 +36,7 @@ enum Kind {
 
 /// A pending request for one lease.
 #[derive(Clone, Copy, Debug)]
-struct Question {
+struct PendingRequest {
     token: u64,
     id: i64,
     kind: Kind,
@@ -66,13 +66,13 @@ pub(crate) struct Leases {
     /// The applied index up to which the primary has followed the log.
     followed: u64,
     /// Requests that have arrived since the last [`Leases::advance`], which has the time.
-    arrived: Vec<Question>,
+    arrived: Vec<PendingRequest>,
     /// Those that wait for a confirmation, with its number.
-    unconfirmed: VecDeque<(u64, Question)>,
-    /// Those that need no further confirmation, until the next [`Leases::take_answers`].
-    confirmed: Vec<Question>,
+    unconfirmed: VecDeque<(u64, PendingRequest)>,
+    /// Those that need no further confirmation, until the next [`Leases::take_responses`].
+    confirmed: Vec<PendingRequest>,
     /// Those that wait for apply, or for the end of a round.
-    waiting: VecDeque<Question>,
+    waiting: VecDeque<PendingRequest>,
     /// The highest index that one of them has awaited.
     awaited_index: u64,
     /// Whether something has happened that they may wait for.
@@ -196,14 +196,14 @@ impl Leases {
         (applied > self.followed && self.awaits_applied())
             || !self.arrived.is_empty()
             || self.has_ticked
-            || self.unconfirmed.front().is_some_and(|it| self.confirmations.has_come(it.0))
+            || self.unconfirmed.front().is_some_and(|it| self.confirmations.is_confirmed(it.0))
             || self.needs_confirmation(now)
             || matches!(self.round, Round::Encoded(_))
             || self.due.is_some_and(|due| due <= now)
     }
 
     /// Takes a request. Returns the response if that needs no confirmation.
-    pub(crate) fn ask(&mut self, token: u64, question: LeaseQuestion) -> Option<LeaseAnswer> {
+    pub(crate) fn request(&mut self, token: u64, question: LeaseQuestion) -> Option<LeaseAnswer> {
         let (id, kind) = match question {
             LeaseQuestion::Renew(id) => (id, Kind::Renewal),
             LeaseQuestion::TimeToLive(id) => (id, Kind::TimeToLive),
@@ -214,7 +214,7 @@ impl Leases {
             }
         };
         let arrived_at = Duration::ZERO;
-        self.arrived.push(Question { token, id, kind, arrived_at, awaited_index: 0 });
+        self.arrived.push(PendingRequest { token, id, kind, arrived_at, awaited_index: 0 });
         None
     }
 
@@ -243,7 +243,7 @@ impl Leases {
             is_confirmed = false;
         }
         for question in self.arrived.drain(..) {
-            let Question { id, kind, .. } = question;
+            let PendingRequest { id, kind, .. } = question;
             let mut renews = kind == Kind::Renewal;
             if known_bug!("keep-alive-waits-for-apply") {
                 renews = false;
@@ -251,7 +251,7 @@ impl Leases {
             if renews {
                 self.primary.renew(id, now);
             }
-            let question = Question { arrived_at: now, ..question };
+            let question = PendingRequest { arrived_at: now, ..question };
             let lasts = self.primary.get(id).is_some()
                 && !self.primary.is_expired(id, now)
                 && self.unapplied.awaited_index(id, true) == 0;
@@ -262,9 +262,9 @@ impl Leases {
             }
         }
         let timeout = self.timeout;
-        let is_old = |question: &Question| question.arrived_at + timeout < now;
+        let is_old = |question: &PendingRequest| question.arrived_at + timeout < now;
         while let Some(&(number, question)) = self.unconfirmed.front() {
-            if self.confirmations.has_come(number) {
+            if self.confirmations.is_confirmed(number) {
                 self.confirmed.push(question);
             } else if !is_old(&question) {
                 break;
@@ -287,7 +287,7 @@ impl Leases {
         self.primary.extend(from);
     }
 
-    /// Whether requests wait for a confirmation that was not asked for yet, or the last one is
+    /// Whether requests wait for a confirmation that was not requested yet, or the last one is
     /// getting old. The refresh needs no timer, because a leader with followers wakes up at each
     /// tick.
     #[inline]
@@ -302,7 +302,7 @@ impl Leases {
     /// The context of the next read index, if one is needed. All requests of an event loop
     /// iteration share it.
     pub(crate) fn next_confirmation(&mut self, now: Duration) -> Option<Bytes> {
-        self.needs_confirmation(now).then(|| self.confirmations.ask(now))
+        self.needs_confirmation(now).then(|| self.confirmations.request(now))
     }
 
     /// Handles a read index that a quorum has confirmed, which may be that of a read.
@@ -312,7 +312,7 @@ impl Leases {
     }
 
     /// The responses that can be given now. `committed` is the commit index.
-    pub(crate) fn take_answers(
+    pub(crate) fn take_responses(
         &mut self,
         committed: u64,
         now: Duration,
@@ -331,11 +331,11 @@ impl Leases {
                 awaited_index = awaited_index.max(committed);
             }
             self.awaited_index = self.awaited_index.max(awaited_index);
-            questions.push_back(Question { awaited_index, ..question });
+            questions.push_back(PendingRequest { awaited_index, ..question });
         }
         let mut answers = Vec::new();
         for question in questions {
-            match self.answer(question, now) {
+            match self.respond(question, now) {
                 Some(answer) => answers.push((question.token, answer)),
                 None => self.waiting.push_back(question),
             }
@@ -343,8 +343,8 @@ impl Leases {
         answers
     }
 
-    fn answer(&mut self, question: Question, now: Duration) -> Option<LeaseAnswer> {
-        let Question { id, kind, awaited_index, .. } = question;
+    fn respond(&mut self, question: PendingRequest, now: Duration) -> Option<LeaseAnswer> {
+        let PendingRequest { id, kind, awaited_index, .. } = question;
         if awaited_index > self.followed {
             return None;
         }

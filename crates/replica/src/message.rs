@@ -86,7 +86,7 @@ pub enum Event {
     LogRead {
         /// The follower for which the entries were read.
         follower: u64,
-        /// The index of the first entry that was asked for.
+        /// The index of the first requested entry.
         index: u64,
         /// What was found; empty if the lookup has failed.
         excerpt: Box<wal::Excerpt>,
@@ -109,7 +109,7 @@ pub enum Event {
     /// Transfer the leadership to this member, if possible.
     TransferLeader(u64),
     /// This member is short of disk space, and these voters have more. It transfers leadership to
-    /// one of them, and does not ask for it. Apply repeats this for as long as it holds.
+    /// one of them, and does not request it back. Apply repeats this for as long as it holds.
     ShortOfSpace(Vec<u64>),
     /// Stop accepting proposals, and transfer leadership if another member can take it. The owner
     /// should keep the replica running while [`crate::Replica::is_handing_over`], up to a timeout
@@ -187,12 +187,12 @@ pub enum Effect {
 /// A lease request for the leader, which tracks lease expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseQuestion {
-    /// Renews a lease. Answered by [`LeaseAnswer::Alive`], with its whole TTL remaining.
+    /// Renews a lease. The response is [`LeaseAnswer::Alive`], with its whole TTL remaining.
     Renew(i64),
-    /// Asks how long a lease has left. Answered by [`LeaseAnswer::Alive`].
+    /// Queries the remaining TTL of a lease. The response is [`LeaseAnswer::Alive`].
     TimeToLive(i64),
-    /// The same, but answered only when everything that was committed is applied, so that the
-    /// lease's keys can be read then.
+    /// The same, but served only when everything that was committed is applied, so that the lease's
+    /// keys can be read then.
     TimeToLiveBeforeKeys(i64),
     /// Sorts leases. Any member responds at once, with [`LeaseAnswer::Sorted`].
     Sort(Vec<i64>),

@@ -141,7 +141,7 @@ impl Database {
     fn has_other_members(&self, snapshot: &SnapshotRecord, log: &Replay) -> bool {
         let in_snapshot = members_of(snapshot);
         let changed = changed_by(&log.entries);
-        let has_all_additions = snapshot.index == 0 && !founders(&log.entries).is_empty();
+        let has_all_additions = snapshot.index == 0 && !initial_members(&log.entries).is_empty();
         // The records of etcd 3.4 list no members, and its restore keeps those of the backup.
         if self.known.is_empty() || (in_snapshot.is_empty() && !has_all_additions) {
             return false;
@@ -156,7 +156,7 @@ impl Database {
         // Clusters with the same token share the IDs of initial members that have the same peer
         // URLs.
         let earlier = up_to(&log.entries, self.applied.index);
-        let certain = if has_all_additions { founders(earlier) } else { in_snapshot };
+        let certain = if has_all_additions { initial_members(earlier) } else { in_snapshot };
         if !certain.is_subset(&self.known) {
             return true;
         }
@@ -173,7 +173,7 @@ impl Database {
 
     /// Checks a database that is older than the last of `records`, which are the WAL's valid
     /// snapshots. `log` begins there.
-    pub(crate) fn judge_older<D: Disk>(
+    pub(crate) fn check_older<D: Disk>(
         &self,
         disk: &D,
         wal_dir: &Path,
@@ -319,7 +319,7 @@ pub(crate) fn members_of(snapshot: &SnapshotRecord) -> BTreeSet<u64> {
         .collect()
 }
 
-fn founders(entries: &[Entry]) -> BTreeSet<u64> {
+fn initial_members(entries: &[Entry]) -> BTreeSet<u64> {
     let is_founding =
         |entry: &&Entry| entry.term == founding::TERM && entry.entry_type == EntryType::ConfChange;
     changed_by(entries.iter().take_while(is_founding))

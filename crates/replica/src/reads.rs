@@ -50,9 +50,9 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// `retry_ticks` is the number of ticks without a response after which the leader is asked
-    /// again. `timeout_ticks` is the number of ticks after which clients give up. For `first`, see
-    /// [`crate::Options::seed`].
+    /// `retry_ticks` is the number of ticks without a response after which the request to the
+    /// leader is retried. `timeout_ticks` is the number of ticks after which clients give up. For
+    /// `first`, see [`crate::Options::seed`].
     pub(crate) fn new(owner: u64, first: u64, retry_ticks: u32, timeout_ticks: u32) -> Self {
         Self {
             asked: Vec::new(),
@@ -70,7 +70,7 @@ impl Reads {
         }
     }
 
-    pub(crate) fn ask(&mut self, id: u64) {
+    pub(crate) fn request(&mut self, id: u64) {
         if self.unanswered >= self.timeout_ticks {
             // The clients of the earlier reads have given up; this read begins to wait now.
             self.waited = 0;

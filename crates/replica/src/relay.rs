@@ -29,7 +29,7 @@ const GATHER_TIME: Duration = Duration::from_millis(3);
 /// The maximum number of batches per RTT on a high-latency link, unless they are full.
 const BATCHES_PER_DELAY: u32 = 32;
 /// One more concurrent attempt is allowed per this much latency. That is 20,000 a second, which is
-/// about all that etcd can answer. More connections would only cost handshakes.
+/// about all that etcd can serve. More connections would only cost handshakes.
 const DELAY_PER_ATTEMPT: Duration = Duration::from_micros(50);
 /// How long the minimum latency sample stays valid if slower ones follow. Without further samples,
 /// it lasts twice as long.
@@ -177,7 +177,7 @@ struct Sent {
     kind: Kind,
     url_index: usize,
     began: Duration,
-    /// `None` for a request that is answered or has timed out.
+    /// `None` for a request that has completed or timed out.
     questions: Vec<Option<Question>>,
     /// How many of them the leader has not responded.
     unanswered: usize,

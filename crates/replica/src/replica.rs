@@ -38,7 +38,7 @@ pub use proposals::HELD_PROPOSALS_MAX;
 pub use start::{Boot, BootError, INFLIGHT_MESSAGES_MAX, Options};
 
 /// While more committed entries than this wait for apply, a member takes no further writes, as in
-/// etcd. It does not ask for the leadership then.
+/// etcd. It does not request leadership then.
 pub const UNAPPLIED_MAX: u64 = 5000;
 
 /// One member of a cluster.
@@ -129,7 +129,7 @@ impl Replica {
     pub fn awaits_applied(&self) -> bool {
         self.reads.are_confirmed()
             || self.leases.as_ref().is_some_and(|leases| leases.awaits_applied())
-            || self.handed_over() < self.committed
+            || self.last_submitted_index() < self.committed
             || !self.held.is_empty()
             || !self.held_changes.is_empty()
             || self.early_change.is_some()
@@ -154,7 +154,7 @@ impl Replica {
     }
 
     /// The last index that apply has been given as an entry, or has reported.
-    fn handed_over(&self) -> u64 {
+    fn last_submitted_index(&self) -> u64 {
         self.applying.last_index().unwrap_or(self.applied)
     }
 
@@ -208,9 +208,9 @@ impl Replica {
                 self.tick_placement(out);
             }
             Event::Propose(proposals) => self.hold(proposals, out),
-            Event::Read { id } => self.reads.ask(id),
+            Event::Read { id } => self.reads.request(id),
             Event::ProposeAsLeader { term, data } => self.propose_as_leader(term, data),
-            Event::Lease { token, question } => self.ask_about_lease(token, question, out),
+            Event::Lease { token, question } => self.handle_lease_query(token, question, out),
             Event::LeaseRequests(requests) => self.handle_lease_requests(requests),
             Event::ProposeConfChange(proposal) => self.propose_conf_change(proposal, out),
             Event::Persisted(responses) => self.handle_persisted(responses, out),
@@ -252,7 +252,7 @@ impl Replica {
             Event::Gone(id) => {
                 self.placement.miss(id);
                 if let Some(backlog) = &mut self.backlog {
-                    backlog.note_stopped_peer();
+                    backlog.record_stopped_peer();
                 }
                 self.handle_gone(id);
             }
@@ -308,7 +308,7 @@ impl Replica {
                 if let Some(leases) = &mut self.leases {
                     leases.handle_confirmation(&state.request_ctx);
                 }
-                if !self.forwarded.handle_answer(&state.request_ctx, state.index) {
+                if !self.forwarded.handle_probe_response(&state.request_ctx, state.index) {
                     self.reads.handle_confirmation(&state.request_ctx, state.index);
                 }
             }
@@ -323,7 +323,7 @@ impl Replica {
             }
             self.update_leadership(out);
         }
-        if self.forwarded.is_answered(|| self.handed_over()) {
+        if self.forwarded.has_probe_response(|| self.last_submitted_index()) {
             self.doubt_overdue(out);
         }
         if self.node.storage().has_evicted() {
@@ -347,12 +347,12 @@ impl Replica {
             return;
         }
         let Some(context) = self.reads.issue() else { return };
-        self.ask_read_index(Bytes::copy_from_slice(&context), out);
+        self.request_read_index(Bytes::copy_from_slice(&context), out);
     }
 
-    /// Asks the leader for a read index with this context.
+    /// Sends the leader a ReadIndex request with this context.
     #[inline]
-    fn ask_read_index(&mut self, data: Bytes, out: &mut Vec<Effect>) {
+    fn request_read_index(&mut self, data: Bytes, out: &mut Vec<Effect>) {
         let status = self.node.basic_status();
         if [raft::NONE, status.id].contains(&status.soft_state.lead) {
             return self.node.read_index(data);
@@ -435,6 +435,6 @@ impl Replica {
         let held = self.held.drain(..).map(|proposal| proposal.id).filter(|id| *id != FORWARDED);
         let changes = self.held_changes.drain(..).map(|(_, change)| change.id);
         refuse(held.chain(changes).collect(), api::Error::Stopped, out);
-        self.hand_over();
+        self.transfer_leadership();
     }
 }

@@ -96,7 +96,7 @@ impl<D: Disk> Reserve<D> {
     /// Releases or reserves space as needed, and then measures the disks. `wanted` is
     /// [`apply::Applier::wanted_disk_bytes`], and `recorded` is [`wal::Wal::snapshot_index`].
     pub fn measure(&mut self, now: Duration, wanted: u64, recorded: u64) -> DiskSpace {
-        let mut space = self.look();
+        let mut space = self.disk_space();
         let plenty = wanted + space.log_needed();
         // The WAL's prepared segment stays until the first write after the setting is turned on.
         if !self.is_stopping
@@ -105,13 +105,13 @@ impl<D: Disk> Reserve<D> {
             && self.reported_free(&self.files.wal_dir) >= plenty
         {
             self.take(now, space.log_free);
-            space = self.look();
+            space = self.disk_space();
         }
         while space.log_free < plenty && self.purge(recorded) {
-            space = self.look();
+            space = self.disk_space();
         }
         if space.log_free < wanted + self.segment_bytes && self.release() {
-            space = self.look();
+            space = self.disk_space();
         }
         DiskSpace { is_blocked: now < self.blocked_until, ..space }
     }
@@ -209,7 +209,7 @@ impl<D: Disk> Reserve<D> {
         }
     }
 
-    fn look(&mut self) -> DiskSpace {
+    fn disk_space(&mut self) -> DiskSpace {
         let reported = self.reported_free(&self.files.wal_dir);
         // The system's own figure is good enough when it is low, and only it shows when another
         // process frees space.

@@ -119,12 +119,15 @@ impl<D: Disk> StandbyFiles<D> {
         let old = self.lock_old_database(&aside)?;
         // Another process may have gone on before the lock was taken.
         let mut record = self.load()?.ok_or(Error::InUse)?;
+        if known_bug!("failover-overwrites-old-files") && record.stage == Stage::Accepted {
+            // The new stage is not persisted.
+            self.0.set_all_aside(&aside)?;
+            record.stage = Stage::SetAside;
+        }
         if record.stage == Stage::Accepted {
             self.0.set_all_aside(&aside)?;
             record.stage = Stage::SetAside;
-            if !known_bug!("failover-overwrites-old-files") {
-                self.save(&record)?;
-            }
+            self.save(&record)?;
         }
         if record.stage == Stage::SetAside {
             self.0.discard_data()?;

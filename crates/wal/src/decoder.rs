@@ -16,7 +16,7 @@ const SECTOR_BYTES: u64 = 512;
 /// How many bytes are read at once, unless a record is larger.
 const WINDOW_BYTES: u64 = 1 << 20;
 /// Upper bound for the bytes of a record before its data: type, checksum, tag and length of the data.
-const RECORD_HEAD_MAX: u64 = 32;
+const RECORD_HEADER_MAX: u64 = 32;
 /// How many bytes after the end of the WAL are searched for records that prove a hole.
 const HOLE_BYTES_MAX: u64 = 1 << 20;
 /// How many consecutive records are examined in that search.
@@ -184,10 +184,10 @@ impl<'a, F: File> Decoder<'a, F> {
         let frame = Frame::decode(length);
         let left = left - FRAME_BYTES;
         if frame.body() > left {
-            let head = left.min(RECORD_HEAD_MAX);
+            let head = left.min(RECORD_HEADER_MAX);
             let start = self.fill(self.offset + FRAME_BYTES, head)?;
             let reason = Reason::TooLong { declared: frame.record, left };
-            return self.damaged(frame, &(start..start + head as usize), reason);
+            return self.corrupted(frame, &(start..start + head as usize), reason);
         }
 
         // The record fits into the file, so its length fits into memory.
@@ -195,13 +195,13 @@ impl<'a, F: File> Decoder<'a, F> {
         let range = start..start + frame.record as usize;
         let Ok(record) = RawRecord::decode(self.window.get(range.clone()).unwrap_or_default())
         else {
-            return self.damaged(frame, &range, Reason::Malformed("walpb.Record"));
+            return self.corrupted(frame, &range, Reason::Malformed("walpb.Record"));
         };
         if record.number != RecordType::Crc as i64 {
             let computed = crc32c::crc32c_append(self.crc, record.data);
             if computed != record.crc {
                 let reason = Reason::Crc { expected: record.crc, computed };
-                return self.damaged(frame, &range, reason);
+                return self.corrupted(frame, &range, reason);
             }
             self.crc = computed;
         }
@@ -295,7 +295,7 @@ impl<'a, F: File> Decoder<'a, F> {
     /// Returns the type of the record at `offset`; `None` unless the length in its frame agrees with its fields.
     fn type_at(&mut self, offset: u64) -> Result<Option<RecordType>, Error> {
         let Some(frame) = self.frame_at(offset)? else { return Ok(None) };
-        let len = frame.record.min(RECORD_HEAD_MAX);
+        let len = frame.record.min(RECORD_HEADER_MAX);
         let start = self.fill(offset + FRAME_BYTES, len)?;
         let head = self.window.get(start..start + len as usize).unwrap_or_default();
         Ok(type_of(head, frame.record))
@@ -305,7 +305,12 @@ impl<'a, F: File> Decoder<'a, F> {
     /// an error.
     ///
     /// `range` is the part of the window that holds the available bytes of the record.
-    fn damaged(&self, frame: Frame, range: &Range<usize>, reason: Reason) -> Result<Found, Error> {
+    fn corrupted(
+        &self,
+        frame: Frame,
+        range: &Range<usize>,
+        reason: Reason,
+    ) -> Result<Found, Error> {
         let record = self.window.get(range.clone()).unwrap_or_default();
         let is_short = matches!(reason, Reason::TooLong { .. });
         if known_bug!("torn-record-blocks-startup") {

@@ -84,7 +84,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Goes to the next frame whose length agrees with the fields of its record.
-    fn skip_damage(&mut self) {
+    fn skip_corruption(&mut self) {
         let is_record = |offset: &usize| {
             self.frame_at(*offset)
                 .is_ok_and(|(bytes, _)| type_of(bytes, bytes.len() as u64).is_some())
@@ -110,7 +110,7 @@ impl<'a> Iterator for Scanner<'a> {
                 Finding { offset, record: Some(record), damage: self.crc_mismatch(record) }
             }
             Err(reason) => {
-                self.skip_damage();
+                self.skip_corruption();
                 Finding { offset, record: None, damage: Some(reason) }
             }
         })

@@ -38,7 +38,7 @@ impl Overrun {
 
 impl Applier {
     /// Records that an entry exceeded the quota. Returns whether the alarm is deferred.
-    pub(crate) fn put_off_alarm(&mut self) -> bool {
+    pub(crate) fn defer_alarm(&mut self) -> bool {
         let has_peers = self.conf_state.voters.iter().any(|id| *id != self.options.member_id);
         if !self.has_published && has_peers {
             self.overrun = Some(Overrun::CatchingUp);

@@ -27,7 +27,7 @@ impl Applier {
             self.begin_catching_up();
         }
         // The former leader may have lost the proposal.
-        self.repeat_awaited_publication();
+        self.retry_awaited_publication();
         let leads = (leader == self.options.member_id).then_some(term);
         if leads == self.leads {
             return;
@@ -77,7 +77,7 @@ impl Applier {
     }
 
     /// Schedules an immediate retry of a pending publish request.
-    pub(super) fn repeat_awaited_publication(&mut self) {
+    pub(super) fn retry_awaited_publication(&mut self) {
         if self.awaits_publication() {
             self.published_at = None;
         }

@@ -137,7 +137,7 @@ impl Applier {
         self.configure_space(now);
         self.begin_catching_up();
         // The snapshot may cover the publish request, which is then never applied here.
-        self.repeat_awaited_publication();
+        self.retry_awaited_publication();
         if let Some(record) = written {
             self.store.inherit_written(&record, now);
         }

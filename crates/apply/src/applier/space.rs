@@ -14,7 +14,7 @@ use prost::Message as _;
 use super::Applier;
 use super::learner::DelayedSnapshot;
 use crate::execute::{CORRUPT, NOSPACE};
-use crate::space::{AlarmChange, CHECK_INTERVAL, Facts, Policy};
+use crate::space::{AlarmChange, CHECK_INTERVAL, Policy, PolicyInput};
 use crate::{DefragNeed, DefragState, DiskLevel, DiskSpace, Output, Room, SlotAnswer, SpaceEvent};
 
 /// Space is checked at least this many times per WAL segment's worth of entries.
@@ -53,8 +53,8 @@ impl Space {
         }
     }
 
-    pub(super) fn handle_answers(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
-        self.policy.handle_answers(answers);
+    pub(super) fn handle_disk_reports(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
+        self.policy.handle_disk_reports(answers);
         if self.policy.disk_state().0 == DiskLevel::Full {
             self.hurry();
         }
@@ -192,7 +192,7 @@ impl Applier {
             return;
         }
         let alarmed: Vec<u64> = self.alarms.get(NOSPACE).into_iter().map(|(id, _)| id).collect();
-        let facts = self.space_facts(&alarmed);
+        let facts = self.policy_input(&alarmed);
         let space = &mut self.space;
         space.check_at = space.policy.check_interval().map(|interval| now + interval);
         space.unchecked_bytes = 0;
@@ -252,10 +252,10 @@ impl Applier {
         }
     }
 
-    fn space_facts(&self, alarmed: &[u64]) -> Facts {
+    fn policy_input(&self, alarmed: &[u64]) -> PolicyInput {
         let own = self.options.member_id;
         let is_learner = |id: u64| self.cluster.member(id).map(|member| member.is_learner);
-        Facts {
+        PolicyInput {
             room: self.room(),
             applied_index: self.applied.index,
             revision: self.store.revision(),

@@ -20,7 +20,7 @@ struct Member {
     is_running: bool,
     /// The steps at which the current round, the current slot request and each slot began.
     asked_at: usize,
-    wished_at: usize,
+    requested_at: usize,
     begun_at: Vec<usize>,
 }
 
@@ -33,7 +33,7 @@ impl Member {
             fault: None,
             is_running: false,
             asked_at: 0,
-            wished_at: 0,
+            requested_at: 0,
             begun_at: Vec::new(),
         }
     }
@@ -69,7 +69,7 @@ impl World {
         member.need = need;
         member.slots.update(now, state(need, 0), id == self.leader);
         if !was_waiting {
-            member.wished_at = self.step;
+            member.requested_at = self.step;
         }
     }
 
@@ -212,8 +212,8 @@ fn the_leader_passes_only_followers_that_have_had_a_slot_while_it_waited() {
             }
             let leader = &world.members[id];
             for follower in world.members.iter().filter(|it| it.slots.is_waiting()) {
-                let is_late = follower.wished_at >= leader.asked_at;
-                let had_slot = follower.begun_at.last().is_some_and(|at| *at > leader.wished_at);
+                let is_late = follower.requested_at >= leader.asked_at;
+                let had_slot = follower.begun_at.last().is_some_and(|at| *at > leader.requested_at);
                 assert!(is_late || had_slot, "the leader is not last with the seed {seed}");
             }
         }
@@ -255,7 +255,7 @@ fn each_wait_for_another_member_has_a_limit() {
     let follower = || member(2, DefragNeed::Due, 7, false);
     assert_eq!(begins_at(follower(), |_| SlotAnswer::Absent), Duration::ZERO);
     assert_eq!(begins_at(follower(), |_| SlotAnswer::Down), Duration::ZERO);
-    assert_eq!(begins_at(follower(), |_| SlotAnswer::Silent), SILENCE_MAX);
+    assert_eq!(begins_at(follower(), |_| SlotAnswer::Silent), UNRESPONSIVE_TIMEOUT);
 
     let for_client = member(1, DefragNeed::Running, 7, false);
     assert_eq!(begins_at(follower(), |now| answer_of(&for_client, now)), SLOT_MAX);
@@ -264,7 +264,7 @@ fn each_wait_for_another_member_has_a_limit() {
         assert_eq!(stuck.handle_answers(Duration::ZERO, &BTreeMap::new()), step);
     }
     assert_eq!(begins_at(follower(), |now| answer_of(&stuck, now)), SLOT_MAX);
-    let flaky = |now: Duration| match now.as_secs() % SILENCE_MAX.as_secs() {
+    let flaky = |now: Duration| match now.as_secs() % UNRESPONSIVE_TIMEOUT.as_secs() {
         0 => answer_of(&stuck, now),
         _ => SlotAnswer::Silent,
     };

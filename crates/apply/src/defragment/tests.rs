@@ -5,8 +5,8 @@ use super::*;
 #[test]
 fn a_request_waits_for_the_compactions_before_it_and_no_others() {
     let mut requests = Defragments::default();
-    requests.ask(1, Some(10));
-    requests.ask(2, Some(20));
+    requests.request(1, Some(10));
+    requests.request(2, Some(20));
     requests.handle_compaction(Some(9));
     requests.handle_frozen();
     assert!(!requests.begin());
@@ -25,11 +25,11 @@ fn a_request_waits_for_the_compactions_before_it_and_no_others() {
 #[test]
 fn a_request_made_during_a_rewriting_gets_the_next_one() {
     let mut requests = Defragments::default();
-    requests.ask(1, None);
-    requests.ask(2, None);
+    requests.request(1, None);
+    requests.request(2, None);
     requests.handle_frozen();
     assert!(requests.begin());
-    requests.ask(3, None);
+    requests.request(3, None);
     requests.handle_frozen();
     assert!(!requests.begin(), "one at a time");
     assert_eq!(requests.take_finished().collect::<Vec<_>>(), [1, 2]);
@@ -41,10 +41,10 @@ fn a_request_made_during_a_rewriting_gets_the_next_one() {
 #[test]
 fn an_automatic_request_has_no_client_and_does_not_hide_one() {
     let mut requests = Defragments::default();
-    requests.ask_automatically(1, None);
+    requests.request_automatic(1, None);
     requests.handle_frozen();
     assert!(requests.begin() && !requests.is_running_for_client());
-    requests.ask(2, None);
+    requests.request(2, None);
     assert_eq!(requests.take_finished().collect::<Vec<_>>(), [1]);
     requests.handle_frozen();
     assert!(requests.begin() && requests.is_running_for_client());

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use known_bugs::known_bug;
 
-use super::{DiskSpace, Facts, Room};
+use super::{DiskSpace, PolicyInput, Room};
 use crate::SlotAnswer;
 
 /// The time allowed for the space of a replaced file to be freed.
@@ -101,12 +101,12 @@ pub(super) struct Disks {
 
 impl Disks {
     /// Re-evaluates the level, and returns it if it has changed.
-    pub(super) fn check(&mut self, now: Duration, facts: &Facts) -> Option<DiskLevel> {
-        let room = facts.room;
+    pub(super) fn check(&mut self, now: Duration, input: &PolicyInput) -> Option<DiskLevel> {
+        let room = input.room;
         let disk = room.disk?;
         let segment = disk.segment_bytes;
         let was_full = self.level == DiskLevel::Full;
-        if facts.is_defragmenting {
+        if input.is_defragmenting {
             self.handle_new_file(now);
         }
         let copy = self.copy_bytes(now, room.size, &disk);
@@ -117,7 +117,7 @@ impl Disks {
         self.track_other_files(now, &room, &disk);
 
         let watermarks = Watermarks::new(segment, self.level);
-        let is_crowded_out = facts.other_voters.is_empty()
+        let is_crowded_out = input.other_voters.is_empty()
             && self.crowded_since.is_some_and(|since| now >= since + CROWDED_TIME);
         // Free database pages can hold new keys, but are of no use to the WAL.
         let is_full = free.saturating_add(room.unused()) < watermarks.full + room.unwritten
@@ -186,7 +186,7 @@ impl Disks {
 
     /// Records a round of responses. A member that runs etcd or lacks the setting is assumed to
     /// have space while it is up.
-    pub(super) fn handle_answers(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
+    pub(super) fn handle_disk_reports(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
         let before = std::mem::take(&mut self.voters);
         for (id, answer) in answers {
             let limit = match (answer, before.get(id)) {
@@ -211,13 +211,13 @@ impl Disks {
     }
 
     /// Whether the cluster can accept writes without this member.
-    pub(super) fn peer_quorum(&self, facts: &Facts) -> PeerQuorum {
+    pub(super) fn peer_quorum(&self, input: &PolicyInput) -> PeerQuorum {
         if known_bug!("one-full-disk-stops-writes") {
             return PeerQuorum::LacksSpace;
         }
-        let voters = facts.other_voters.len() + 1;
-        let limits = || facts.other_voters.iter().map(|id| self.limit_of(*id));
-        let with_space = limits().flatten().filter(|limit| *limit > facts.room.in_use).count();
+        let voters = input.other_voters.len() + 1;
+        let limits = || input.other_voters.iter().map(|id| self.limit_of(*id));
+        let with_space = limits().flatten().filter(|limit| *limit > input.room.in_use).count();
         let unknown = limits().filter(Option::is_none).count();
         if cluster::is_majority(with_space, voters) {
             PeerQuorum::HasSpace
@@ -230,10 +230,10 @@ impl Disks {
 
     /// Candidates for a leadership transfer. They have over a segment more space, so none transfers
     /// leadership back.
-    pub(super) fn successors(&self, facts: &Facts) -> Vec<u64> {
-        let Some((disk, own)) = facts.room.disk.zip(self.limit) else { return Vec::new() };
-        let wanted = own.max(facts.room.in_use).saturating_add(disk.segment_bytes);
-        let others = facts.other_voters.iter().copied();
+    pub(super) fn successors(&self, input: &PolicyInput) -> Vec<u64> {
+        let Some((disk, own)) = input.room.disk.zip(self.limit) else { return Vec::new() };
+        let wanted = own.max(input.room.in_use).saturating_add(disk.segment_bytes);
+        let others = input.other_voters.iter().copied();
         others.filter(|id| self.limit_of(*id).is_some_and(|limit| limit > wanted)).collect()
     }
 }

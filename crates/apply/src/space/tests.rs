@@ -23,37 +23,37 @@ fn disk(free: u64) -> DiskSpace {
 
 /// A policy with a retention of 80 seconds, and the inputs of a single-member cluster with 1 GiB
 /// and plenty of space.
-fn member() -> (Policy, Facts) {
+fn member() -> (Policy, PolicyInput) {
     let mut policy = Policy::default();
     policy.configure(DefragRatio::default(), Some(at(80)));
     let disk = Some(disk(3 * GIB));
-    let facts = Facts {
+    let input = PolicyInput {
         room: Room { size: GIB, in_use: GIB, unwritten: 0, quota: Some(8 * GIB), disk },
         revision: 1000,
         compact_revision: -1,
         is_leader: true,
         is_voter: true,
-        ..Facts::default()
+        ..PolicyInput::default()
     };
-    (policy, facts)
+    (policy, input)
 }
 
 /// Checks after one more write.
-fn write(policy: &mut Policy, second: u64, facts: &mut Facts) -> Remedies {
-    facts.revision += 1;
-    facts.applied_index += 1;
-    policy.check(at(second), facts)
+fn write(policy: &mut Policy, second: u64, input: &mut PolicyInput) -> PolicyActions {
+    input.revision += 1;
+    input.applied_index += 1;
+    policy.check(at(second), input)
 }
 
-fn is_defrag_due(policy: &Policy, second: u64, facts: &Facts) -> bool {
-    policy.is_defrag_due(at(second), facts.room.size, facts.room.in_use)
+fn is_defrag_due(policy: &Policy, second: u64, input: &PolicyInput) -> bool {
+    policy.is_defrag_due(at(second), input.room.size, input.room.in_use)
 }
 
 /// The report of a member with `free` bytes, after encoding and parsing.
 fn report(free: u64) -> SlotAnswer {
-    let (mut policy, mut facts) = member();
-    facts.room.disk = Some(disk(free));
-    policy.check(at(0), &facts);
+    let (mut policy, mut input) = member();
+    input.room.disk = Some(disk(free));
+    policy.check(at(0), &input);
     let disk_limit = policy.disk_state().1;
     let state = DefragState { need: DefragNeed::Nothing, disk_limit, ..DefragState::default() };
     let mut slots = DefragSlots::new(2, 0);
@@ -64,35 +64,35 @@ fn report(free: u64) -> SlotAnswer {
 
 /// A member with `free` bytes that has received the other voters' responses the given number of
 /// times.
-fn voter(free: u64, answers: &[SlotAnswer], rounds: usize) -> (Policy, Facts) {
-    let (mut policy, mut facts) = member();
+fn voter(free: u64, answers: &[SlotAnswer], rounds: usize) -> (Policy, PolicyInput) {
+    let (mut policy, mut input) = member();
     let answers: BTreeMap<u64, SlotAnswer> = (2..).zip(answers.iter().cloned()).collect();
-    facts.other_voters = answers.keys().copied().collect();
-    facts.room.disk = Some(disk(free));
-    policy.check(at(0), &facts);
-    (0..rounds).for_each(|_| policy.handle_answers(&answers));
-    (policy, facts)
+    input.other_voters = answers.keys().copied().collect();
+    input.room.disk = Some(disk(free));
+    policy.check(at(0), &input);
+    (0..rounds).for_each(|_| policy.handle_disk_reports(&answers));
+    (policy, input)
 }
 
 /// Checks each second while one revision is written, and returns the time and the revision of the first compaction.
-fn first_compaction(change: impl Fn(&mut Facts)) -> Option<(u64, i64)> {
-    let (mut policy, mut facts) = member();
-    change(&mut facts);
-    (0..500).find_map(|second| Some((second, write(&mut policy, second, &mut facts).compaction?)))
+fn first_compaction(change: impl Fn(&mut PolicyInput)) -> Option<(u64, i64)> {
+    let (mut policy, mut input) = member();
+    change(&mut input);
+    (0..500).find_map(|second| Some((second, write(&mut policy, second, &mut input).compaction?)))
 }
 
 #[test]
 fn history_is_compacted_only_for_lack_of_room_and_after_the_retention() {
     assert_eq!(first_compaction(|_| ()), None);
     assert_eq!(first_compaction(|it| it.room.size = 8 * GIB), None, "free pages suffice");
-    let causes: [fn(&mut Facts); 3] = [
+    let causes: [fn(&mut PolicyInput); 3] = [
         |it| it.room.quota = Some(GIB * 3 / 2),
         |it| it.room.disk = Some(disk(2 * GIB)),
         |it| it.has_learner_alarm = true,
     ];
     for cause in causes {
         assert_eq!(first_compaction(cause), Some((80, 1001)));
-        let on_learner = |it: &mut Facts| {
+        let on_learner = |it: &mut PolicyInput| {
             cause(it);
             it.is_voter = false;
         };
@@ -102,15 +102,15 @@ fn history_is_compacted_only_for_lack_of_room_and_after_the_retention() {
 
 #[test]
 fn a_member_without_room_keeps_the_alarm_of_the_cluster_raised() {
-    let (mut policy, mut facts) = member();
-    facts.room.size = 8 * GIB - 1;
-    assert_eq!(policy.check(at(0), &facts).alarm, None);
-    facts.has_any_alarm = true;
-    assert_eq!(policy.check(at(1), &facts).alarm, Some(AlarmChange::Join));
-    facts.has_own_alarm = true;
-    assert!((2..9).all(|second| policy.check(at(second), &facts).alarm.is_none()));
-    facts.room.size = GIB;
-    assert_eq!(policy.check(at(9), &facts).alarm, Some(AlarmChange::Clear));
+    let (mut policy, mut input) = member();
+    input.room.size = 8 * GIB - 1;
+    assert_eq!(policy.check(at(0), &input).alarm, None);
+    input.has_any_alarm = true;
+    assert_eq!(policy.check(at(1), &input).alarm, Some(AlarmChange::Join));
+    input.has_own_alarm = true;
+    assert!((2..9).all(|second| policy.check(at(second), &input).alarm.is_none()));
+    input.room.size = GIB;
+    assert_eq!(policy.check(at(9), &input).alarm, Some(AlarmChange::Clear));
 }
 
 #[test]
@@ -129,9 +129,9 @@ fn a_disk_is_full_only_where_a_member_without_the_setting_has_ended() {
         (disk(u64::MAX), 0, false),
     ];
     for (disk, unused, stops) in cases {
-        let (mut policy, mut facts) = member();
-        facts.room = Room { in_use: GIB - unused, disk: Some(disk), ..facts.room };
-        let raises = (0..100).any(|second| write(&mut policy, second, &mut facts).alarm.is_some());
+        let (mut policy, mut input) = member();
+        input.room = Room { in_use: GIB - unused, disk: Some(disk), ..input.room };
+        let raises = (0..100).any(|second| write(&mut policy, second, &mut input).alarm.is_some());
         assert_eq!(raises, stops, "{disk:?} {unused}");
     }
 }
@@ -141,12 +141,12 @@ fn only_a_voter_that_writes_raises_the_alarm_for_its_disk() {
     for (is_voter, writes, expected) in
         [(true, 1, Some(AlarmChange::RaiseForDisk)), (true, 0, None), (false, 1, None)]
     {
-        let (mut policy, mut facts) = member();
-        facts.is_voter = is_voter;
-        facts.room.disk = Some(disk(0));
-        policy.check(at(0), &facts);
-        facts.applied_index += writes;
-        assert_eq!(policy.check(at(1), &facts).alarm, expected);
+        let (mut policy, mut input) = member();
+        input.is_voter = is_voter;
+        input.room.disk = Some(disk(0));
+        policy.check(at(0), &input);
+        input.applied_index += writes;
+        assert_eq!(policy.check(at(1), &input).alarm, expected);
     }
 }
 
@@ -165,12 +165,12 @@ fn a_full_disk_has_the_alarm_exactly_while_the_others_are_no_quorum_with_room() 
             let (answers, has_room): (Vec<_>, Vec<bool>) = (0..others).map(kind).unzip();
             let with_room = has_room.into_iter().filter(|it| *it).count();
             let is_safe = 2 * with_room > answers.len() + 1;
-            let (mut policy, mut facts) = voter(0, &answers, 2);
-            assert_eq!(write(&mut policy, 1, &mut facts).alarm.is_none(), is_safe, "{answers:?}");
+            let (mut policy, mut input) = voter(0, &answers, 2);
+            assert_eq!(write(&mut policy, 1, &mut input).alarm.is_none(), is_safe, "{answers:?}");
             assert_eq!(policy.is_dispensable(), is_safe, "{answers:?}");
-            facts.has_own_alarm = true;
-            policy.check(at(2), &facts);
-            assert_eq!(policy.check(at(3), &facts).alarm.is_some(), is_safe, "{answers:?}");
+            input.has_own_alarm = true;
+            policy.check(at(2), &input);
+            assert_eq!(policy.check(at(3), &input).alarm.is_some(), is_safe, "{answers:?}");
         }
     }
 }
@@ -179,12 +179,12 @@ fn a_full_disk_has_the_alarm_exactly_while_the_others_are_no_quorum_with_room() 
 fn the_alarm_neither_begins_nor_ends_while_answers_are_missing() {
     for (rounds, has_new_leader) in [(0, false), (1, false), (2, true)] {
         for has_own_alarm in [false, true] {
-            let (mut policy, mut facts) = voter(0, &[report(GIB), SlotAnswer::Silent], rounds);
+            let (mut policy, mut input) = voter(0, &[report(GIB), SlotAnswer::Silent], rounds);
             if has_new_leader {
                 policy.handle_leader_change();
             }
-            facts.has_own_alarm = has_own_alarm;
-            assert!((1..9).all(|second| write(&mut policy, second, &mut facts).alarm.is_none()));
+            input.has_own_alarm = has_own_alarm;
+            assert!((1..9).all(|second| write(&mut policy, second, &mut input).alarm.is_none()));
         }
     }
 }
@@ -193,37 +193,37 @@ fn the_alarm_neither_begins_nor_ends_while_answers_are_missing() {
 fn only_a_voter_with_more_room_should_lead_instead() {
     let answers = [report(0), report(SEGMENT), report(GIB), SlotAnswer::Down, SlotAnswer::Absent];
     for (free, expected) in [(0, &[3, 4, 6][..]), (SEGMENT, &[4, 6]), (4 * SEGMENT, &[])] {
-        let (mut policy, facts) = voter(free, &answers, 1);
-        assert_eq!(policy.check(at(1), &facts).successors, expected, "{free}");
+        let (mut policy, input) = voter(free, &answers, 1);
+        assert_eq!(policy.check(at(1), &input).successors, expected, "{free}");
     }
 }
 
 #[test]
 fn other_files_stop_a_lone_young_log_early_but_a_small_volume_does_not() {
     for (free_before, others, stops) in [(GIB, 0, true), (GIB, 1, false), (120 * MIB, 0, false)] {
-        let (mut policy, mut facts) = member();
-        facts.other_voters = (2..2 + others).collect();
-        facts.room = Room { size: 0, in_use: 0, disk: Some(disk(free_before)), ..facts.room };
-        policy.check(at(0), &facts);
-        facts.room.disk = Some(disk(120 * MIB));
-        assert_eq!(write(&mut policy, 1, &mut facts).alarm, None);
+        let (mut policy, mut input) = member();
+        input.other_voters = (2..2 + others).collect();
+        input.room = Room { size: 0, in_use: 0, disk: Some(disk(free_before)), ..input.room };
+        policy.check(at(0), &input);
+        input.room.disk = Some(disk(120 * MIB));
+        assert_eq!(write(&mut policy, 1, &mut input).alarm, None);
         assert_eq!(policy.disk_state().0, DiskLevel::Short);
-        assert_eq!(write(&mut policy, 20, &mut facts).alarm.is_some(), stops);
-        facts.room.disk = Some(disk(GIB));
-        assert_eq!(policy.check(at(21), &facts).level, Some(DiskLevel::Roomy));
+        assert_eq!(write(&mut policy, 20, &mut input).alarm.is_some(), stops);
+        input.room.disk = Some(disk(GIB));
+        assert_eq!(policy.check(at(21), &input).level, Some(DiskLevel::Roomy));
     }
 }
 
 #[test]
 fn a_copy_of_the_file_raises_no_alarm_but_growth_beside_it_does() {
-    let (mut policy, mut facts) = member();
-    facts.room.disk = Some(disk(GIB));
-    policy.check(at(0), &facts);
-    facts.is_defragmenting = true;
-    facts.room.disk = Some(disk(MIB));
-    assert_eq!(write(&mut policy, 1, &mut facts).alarm, None);
-    facts.room = Room { size: 2 * GIB, in_use: 2 * GIB, ..facts.room };
-    assert_eq!(write(&mut policy, 2, &mut facts).alarm, Some(AlarmChange::RaiseForDisk));
+    let (mut policy, mut input) = member();
+    input.room.disk = Some(disk(GIB));
+    policy.check(at(0), &input);
+    input.is_defragmenting = true;
+    input.room.disk = Some(disk(MIB));
+    assert_eq!(write(&mut policy, 1, &mut input).alarm, None);
+    input.room = Room { size: 2 * GIB, in_use: 2 * GIB, ..input.room };
+    assert_eq!(write(&mut policy, 2, &mut input).alarm, Some(AlarmChange::RaiseForDisk));
 }
 
 #[test]
@@ -234,16 +234,16 @@ fn a_copy_raises_no_alarm_however_the_files_have_changed_since_the_first_of_a_se
         sizes.into_iter().flat_map(|first| sizes.map(|last| (first, last)))
     {
         for first_log in [SEGMENT, 2 * SEGMENT] {
-            let (mut policy, mut facts) = member();
+            let (mut policy, mut input) = member();
             let room = |size, copy, log_bytes| {
                 let disk = DiskSpace { log_bytes, ..disk(VOLUME - size - copy - log_bytes) };
                 Room { size, in_use: size, disk: Some(disk), ..Room::default() }
             };
-            facts.room = room(first_size, 0, first_log);
-            policy.check(at(0), &facts);
-            facts.is_defragmenting = true;
-            facts.room = room(last_size, last_size, SEGMENT);
-            let alarm = write(&mut policy, 1, &mut facts).alarm;
+            input.room = room(first_size, 0, first_log);
+            policy.check(at(0), &input);
+            input.is_defragmenting = true;
+            input.room = room(last_size, last_size, SEGMENT);
+            let alarm = write(&mut policy, 1, &mut input).alarm;
             assert_eq!(alarm, None, "{first_size} {last_size} {first_log}");
         }
     }
@@ -251,20 +251,20 @@ fn a_copy_raises_no_alarm_however_the_files_have_changed_since_the_first_of_a_se
 
 #[test]
 fn other_files_do_not_pass_for_a_replaced_file_that_is_gone() {
-    let (mut policy, mut facts) = member();
-    policy.check(at(0), &facts);
+    let (mut policy, mut input) = member();
+    policy.check(at(0), &input);
     policy.handle_defragmented(at(1), Some(GIB));
-    assert_eq!(write(&mut policy, 2, &mut facts).alarm, None);
-    facts.room.disk = Some(disk(MIB));
-    assert_eq!(write(&mut policy, 3, &mut facts).alarm, Some(AlarmChange::RaiseForDisk));
+    assert_eq!(write(&mut policy, 2, &mut input).alarm, None);
+    input.room.disk = Some(disk(MIB));
+    assert_eq!(write(&mut policy, 3, &mut input).alarm, Some(AlarmChange::RaiseForDisk));
 }
 
 #[test]
 fn a_roomy_disk_of_the_log_does_not_limit_the_database() {
     let limit = |log_free| {
-        let (mut policy, mut facts) = member();
-        facts.room.disk = Some(DiskSpace { log_free, ..disk(9 * GIB) });
-        policy.check(at(0), &facts);
+        let (mut policy, mut input) = member();
+        input.room.disk = Some(DiskSpace { log_free, ..disk(9 * GIB) });
+        policy.check(at(0), &input);
         policy.disk_state().1
     };
     assert_eq!(limit(GIB), limit(9 * GIB));
@@ -274,11 +274,11 @@ fn a_roomy_disk_of_the_log_does_not_limit_the_database() {
 #[test]
 fn no_copy_begins_on_a_tight_disk_while_a_reader_would_keep_the_old_file() {
     for (free, is_file_held, begins) in [(2, false, true), (2, true, false), (9, true, true)] {
-        let (mut policy, mut facts) = member();
-        facts.room = Room { quota: Some(GIB), disk: Some(disk(free * GIB)), ..facts.room };
-        facts.is_file_held = is_file_held;
-        policy.check(at(0), &facts);
-        assert_eq!(is_defrag_due(&policy, 0, &facts), begins, "{free} {is_file_held}");
+        let (mut policy, mut input) = member();
+        input.room = Room { quota: Some(GIB), disk: Some(disk(free * GIB)), ..input.room };
+        input.is_file_held = is_file_held;
+        policy.check(at(0), &input);
+        assert_eq!(is_defrag_due(&policy, 0, &input), begins, "{free} {is_file_held}");
     }
 }
 
@@ -289,11 +289,11 @@ fn neither_setting_begins_a_copy_that_leaves_the_log_no_room() {
     for (free, begins, is_planned) in
         [(copy + SEGMENT, true, true), (copy, false, true), (copy - SEGMENT, false, false)]
     {
-        let (mut policy, mut facts) = member();
+        let (mut policy, mut input) = member();
         policy.configure("0.5".parse().expect("a ratio"), Some(at(80)));
-        facts.room = Room { in_use: GIB / 4, disk: Some(disk(free)), ..facts.room };
-        policy.check(at(0), &facts);
-        assert_eq!(is_defrag_due(&policy, 0, &facts), begins, "{free}");
+        input.room = Room { in_use: GIB / 4, disk: Some(disk(free)), ..input.room };
+        policy.check(at(0), &input);
+        assert_eq!(is_defrag_due(&policy, 0, &input), begins, "{free}");
         assert_eq!(policy.copy_bytes() > 0, is_planned, "{free}");
     }
 }
@@ -316,28 +316,28 @@ fn the_ratio_makes_a_defragmentation_due_unless_one_has_just_ended() {
 
 #[test]
 fn a_file_of_current_keys_is_defragmented_again_only_after_rows_are_removed() {
-    let (mut policy, mut facts) = member();
-    facts.room.quota = Some(GIB);
-    facts.has_any_alarm = true;
-    policy.check(at(0), &facts);
-    assert!(is_defrag_due(&policy, 0, &facts));
+    let (mut policy, mut input) = member();
+    input.room.quota = Some(GIB);
+    input.has_any_alarm = true;
+    policy.check(at(0), &input);
+    assert!(is_defrag_due(&policy, 0, &input));
     policy.handle_defragmented(at(1), Some(GIB));
-    facts.compact_revision = 1000;
-    facts.room = Room { size: 2 * GIB, in_use: 2 * GIB, disk: Some(disk(9 * GIB)), ..facts.room };
-    policy.check(at(9000), &facts);
-    assert!(!is_defrag_due(&policy, 9000, &facts));
-    facts.removed_rows = 1;
-    policy.check(at(9001), &facts);
-    assert!(is_defrag_due(&policy, 9001, &facts));
+    input.compact_revision = 1000;
+    input.room = Room { size: 2 * GIB, in_use: 2 * GIB, disk: Some(disk(9 * GIB)), ..input.room };
+    policy.check(at(9000), &input);
+    assert!(!is_defrag_due(&policy, 9000, &input));
+    input.removed_rows = 1;
+    policy.check(at(9001), &input);
+    assert!(is_defrag_due(&policy, 9001, &input));
 }
 
 #[test]
 fn a_member_with_room_keeps_naming_the_alarms_of_others() {
-    let (mut policy, mut facts) = member();
+    let (mut policy, mut input) = member();
     let reminders = (0..100).filter(|second| {
-        facts.has_own_alarm = *second < 20;
-        facts.has_any_alarm = *second < 60;
-        policy.check(at(*second), &facts).is_reminder_due
+        input.has_own_alarm = *second < 20;
+        input.has_any_alarm = *second < 60;
+        policy.check(at(*second), &input).is_reminder_due
     });
     assert_eq!(reminders.collect::<Vec<_>>(), [35, 50]);
 }
@@ -347,13 +347,13 @@ fn under_its_alarm_a_member_pauses_only_after_a_failed_defragmentation() {
     for (has_alarm, size, is_due) in
         [(false, Some(GIB), false), (true, Some(GIB), true), (true, None, false)]
     {
-        let (mut policy, mut facts) = member();
+        let (mut policy, mut input) = member();
         policy.handle_defragmented(at(0), size);
-        facts.room = Room { quota: Some(GIB), in_use: GIB / 2, ..facts.room };
-        facts.removed_rows = 1;
-        facts.has_any_alarm = has_alarm;
-        facts.has_own_alarm = has_alarm;
-        policy.check(at(1), &facts);
-        assert_eq!(is_defrag_due(&policy, 1, &facts), is_due);
+        input.room = Room { quota: Some(GIB), in_use: GIB / 2, ..input.room };
+        input.removed_rows = 1;
+        input.has_any_alarm = has_alarm;
+        input.has_own_alarm = has_alarm;
+        policy.check(at(1), &input);
+        assert_eq!(is_defrag_due(&policy, 1, &input), is_due);
     }
 }

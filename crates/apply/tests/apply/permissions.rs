@@ -473,7 +473,7 @@ fn a_name_that_is_too_long_for_the_database_is_refused() {
     assert_eq!(member.restart().applier.auth().revision(), revision + 2);
 }
 
-/// The expected answers are those of the package `adt` of each release.
+/// The expected results are those of the package `adt` of each release.
 #[test]
 fn a_reversed_range_is_judged_as_in_the_version_of_the_cluster() {
     for (ends, is_permitted_before_3_7) in [(["b", "c", "b"], true), (["c", "b", "c"], false)] {

@@ -117,7 +117,7 @@ impl<'a, 's> Descent<'a, 's> {
             {
                 path[0] = name.to_vec();
                 self.tree.corrected.push(*page);
-            } else if !self.current.is_sound() {
+            } else if !self.current.is_intact() {
                 buckets.push((vec![name.to_vec()], root, Vec::new()));
             }
         }
@@ -144,7 +144,7 @@ impl<'a, 's> Descent<'a, 's> {
         {
             Some(_) => self.add_leaf(Leaf { id: page, bytes: bytes.to_vec().into() }, true),
             None => match page::guess(page, bytes, 1).filter(Page::is_leaf) {
-                Some(leaf) => self.add_damaged_leaf(leaf),
+                Some(leaf) => self.add_corrupted_leaf(leaf),
                 None => self.current.add_gap(page),
             },
         }
@@ -157,19 +157,19 @@ impl<'a, 's> Descent<'a, 's> {
             pointer.checksum = None;
             read = page::read(self.file, pointer);
         }
-        let (page, is_sound) = match &read {
+        let (page, is_intact) = match &read {
             Read::Sound(page) => (*page, true),
             Read::Corrected { bytes, is_proven } => (leaf_or_branch(id, bytes), *is_proven),
             Read::Damaged(page) => (*page, false),
             Read::Unreadable => return self.current.add_gap(id),
         };
-        let is_proven = is_sound && pointer.checksum.is_some();
+        let is_proven = is_intact && pointer.checksum.is_some();
         let is_anchored = is_proven || page.count() == 0 || page.key(0) == hint.first;
         if !(is_anchored || hint.fits(page)) || depth > DEPTH_MAX || !self.visited.insert(id) {
             return self.current.add_gap(id);
         }
         self.tree.used.insert(id);
-        if is_sound {
+        if is_intact {
             let end = page.count().checked_sub(1).and_then(|last| page.row_data(last));
             let pages = end.map_or(1, |data| data.end.div_ceil(self.file.page_size() as usize));
             (id..id + pages as u64).for_each(|id| _ = self.tree.used.insert(id));
@@ -178,8 +178,8 @@ impl<'a, 's> Descent<'a, 's> {
             }
         }
         match (page.is_leaf(), &read) {
-            (false, _) => self.visit_children(page, pointer, is_sound, hint, depth),
-            (true, _) if !is_sound => self.add_damaged_leaf(page),
+            (false, _) => self.visit_children(page, pointer, is_intact, hint, depth),
+            (true, _) if !is_intact => self.add_corrupted_leaf(page),
             (true, Read::Sound(page)) => {
                 self.add_leaf(Leaf { id, bytes: page.bytes().into() }, is_anchored)
             }
@@ -191,13 +191,13 @@ impl<'a, 's> Descent<'a, 's> {
         &mut self,
         branch: Page<'_>,
         pointer: Pointer,
-        is_sound: bool,
+        is_intact: bool,
         own: Hint<'_>,
         depth: usize,
     ) {
         let is_sealed = pointer.checksum.is_some();
         // A checksum that fails says nothing of how much is wrong. The page may even be an older one, which lacks children.
-        let is_doubtful = is_sealed && !is_sound;
+        let is_doubtful = is_sealed && !is_intact;
         let first = self.current.leaves.len();
         let key = |index: usize| if index < branch.count() { branch.key(index) } else { None };
         for index in 0..branch.count() {
@@ -212,7 +212,7 @@ impl<'a, 's> Descent<'a, 's> {
                 None => self.current.add_gap(branch.id),
             }
         }
-        if !is_sealed && !is_sound {
+        if !is_sealed && !is_intact {
             self.tree.corrected.push(branch.id);
         }
         if is_doubtful {
@@ -240,20 +240,20 @@ impl<'a, 's> Descent<'a, 's> {
         if !leaf.rows().all(is_known)
             || (!is_anchored && self.current.leaves.last_mut().is_some_and(overlaps))
         {
-            return self.add_damaged_leaf(page);
+            return self.add_corrupted_leaf(page);
         }
         while let Some(before) = self.current.leaves.pop_if(overlaps) {
             let end = self.current.leaves.len();
             for spot in &mut self.current.spots {
                 spot.leaves = spot.leaves.start.min(end)..spot.leaves.end.min(end);
             }
-            self.add_damaged_leaf(before.page());
+            self.add_corrupted_leaf(before.page());
         }
         self.current.leaves.push(leaf);
     }
 
     /// Keeps the elements of a leaf that can be read, and that the schema accepts or can guess.
-    fn add_damaged_leaf(&mut self, leaf: Page<'_>) {
+    fn add_corrupted_leaf(&mut self, leaf: Page<'_>) {
         let mut rows: Vec<Element> = Vec::new();
         // Elements that overlap could be far longer than their page.
         let mut bytes_left = 2 * leaf.bytes().len();
@@ -296,8 +296,8 @@ impl Tree<'_> {
         self.buckets.iter().skip(1).map(count).sum()
     }
 
-    pub(super) fn is_sound(&self) -> bool {
-        self.buckets.iter().all(Contents::is_sound)
+    pub(super) fn is_intact(&self) -> bool {
+        self.buckets.iter().all(Contents::is_intact)
     }
 
     /// Whether a bucket of the schema is missing. An unfinished copy is like that.
@@ -322,12 +322,12 @@ impl Tree<'_> {
 
     /// Whether the list of buckets is intact, or some of it was read.
     pub(super) fn has_list(&self) -> bool {
-        self.buckets[0].is_sound() || !self.buckets[0].inner_buckets().is_empty()
+        self.buckets[0].is_intact() || !self.buckets[0].inner_buckets().is_empty()
     }
 }
 
 impl Contents<'_> {
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_intact(&self) -> bool {
         self.spots.is_empty()
     }
 

@@ -161,7 +161,7 @@ fn a_lost_or_misplaced_write_is_never_served() {
         let other = pair[1].0;
         let lost = page(&before, id).unwrap_or(vec![0; PAGE]);
         let mut misplaced = page(&after, other).expect("a page");
-        // With the ID of its new place, only the checksum tells.
+        // The page has the ID of its new position, so only the checksum detects the corruption.
         misplaced[..8].copy_from_slice(&after[id * PAGE..][..8]);
         for wrong in [lost, misplaced] {
             let mut bytes = after.clone();

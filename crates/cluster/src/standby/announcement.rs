@@ -2,8 +2,8 @@
 //! them.
 //!
 //! The log shows neither to which site a voter belongs nor why a learner was promoted. Without the
-//! announcement, a promoted standby could not be told from a voter of the primary site, which goes
-//! on serving after a failover.
+//! announcement, a promoted standby could not be distinguished from a voter of the primary site,
+//! which goes on serving after a failover.
 
 use serde::{Deserialize, Serialize};
 

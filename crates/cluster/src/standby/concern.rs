@@ -53,7 +53,7 @@ impl Survey {
     pub fn concerns(&self) -> Vec<Concern> {
         let mut concerns = Vec::new();
         for report in &self.reports {
-            let concern = self.about_takeover(report).or_else(|| self.about_cluster(report));
+            let concern = self.about_failover(report).or_else(|| self.about_cluster(report));
             concerns.extend(concern.filter(|concern| !concerns.contains(concern)));
         }
         concerns
@@ -71,7 +71,7 @@ impl Survey {
         self.shortages.get(&own.id).map(|shortage| Concern::NoSpace(own.name(), *shortage))
     }
 
-    fn about_takeover(&self, own: &Report) -> Option<Concern> {
+    fn about_failover(&self, own: &Report) -> Option<Concern> {
         let mut plans = self.reports.iter().filter_map(Report::founding);
         if let Some(plan) = plans.find(|plan| plan.old_cluster_id == own.cluster_id) {
             return Some(match plan.has(own.id) {
@@ -106,7 +106,9 @@ impl Survey {
         if !own.has_quorum && self.shortages.get(&own.id) != Some(&Shortage::Disk) {
             return Some(Concern::NotCurrent(own.name()));
         }
-        self.about_space(own).or_else(|| self.about_lists(own)).or_else(|| self.about_move(own))
+        self.about_space(own)
+            .or_else(|| self.about_lists(own))
+            .or_else(|| self.about_switchover(own))
     }
 
     /// Compares the list of a member with those of the voters, and of the given members that are
@@ -129,10 +131,10 @@ impl Survey {
     /// From the first promotion of a switchover to its last step, the given members share the votes
     /// with others. A switchover of an earlier release is not announced, so any voter that is not
     /// given counts, unless it may be at an endpoint that has not responded.
-    fn about_move(&self, own: &Report) -> Option<Concern> {
+    fn about_switchover(&self, own: &Report) -> Option<Concern> {
         let mut others = own.members.iter().filter(|seat| self.is_other_voter(seat));
         let is_leaving =
-            |seat: &&Seat| own.unfinished_move().is_some_and(|it| it.is_leaving(seat.id));
+            |seat: &&Seat| own.unfinished_switchover().is_some_and(|it| it.is_leaving(seat.id));
         let other = match others.clone().find(is_leaving) {
             Some(leaving) => leaving,
             None if self.gaps == 0 => others.next()?,

@@ -26,14 +26,22 @@ pub enum Need {
 }
 
 impl Need {
-    /// What a method needs. `is_serializable` says that a range or a transaction asks for no
-    /// quorum. A method that is not listed here needs [`Need::LocalData`], which is the strictest.
+    /// What a method needs. `is_serializable` says that a range or a transaction needs no quorum. A
+    /// method that is not listed here needs [`Need::LocalData`], which is the strictest.
     #[must_use]
     pub fn of(rpc: Rpc, is_serializable: bool) -> Self {
+        if known_bug!("standby-uses-stale-auth") {
+            return match rpc {
+                Rpc::MaintenanceStatus | Rpc::ServerReflectionInfo => Self::Nothing,
+                Rpc::KvRange | Rpc::KvRangeStream | Rpc::KvTxn if is_serializable => {
+                    Self::LocalData
+                }
+                _ => Self::Service,
+            };
+        }
         match rpc {
             Rpc::MaintenanceStatus | Rpc::ServerReflectionInfo => Self::Nothing,
             Rpc::KvRange | Rpc::KvRangeStream | Rpc::KvTxn if is_serializable => Self::LocalData,
-            _ if known_bug!("standby-uses-stale-auth") => Self::Service,
             // The endpoint `/standby` shows the members to the same callers.
             Rpc::ClusterMemberList | Rpc::HealthCheck | Rpc::HealthList | Rpc::HealthWatch => {
                 Self::Service

@@ -26,7 +26,7 @@ const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 /// connect first.
 const INTERVAL: Duration = Duration::from_secs(4);
 /// The maximum number of requests in a round. Their URLs come from the network.
-const QUESTIONS_MAX: usize = 256;
+const QUERIES_MAX: usize = 256;
 /// A round that took this many request timeouts was interrupted by a suspend, so its missing
 /// responses prove nothing.
 const ROUND_LIMITS_MAX: u32 = 4;
@@ -192,10 +192,10 @@ impl Lookout {
             let is_partner = |url| self.announcement.staying_urls().any(|it| it == url);
             self.stands_by(own)
                 || successor.has_place_of(own)
-                || (self.is_in_move(own) && successor.urls().any(is_partner))
+                || (self.is_in_switchover(own) && successor.urls().any(is_partner))
         };
         self.successor.as_ref().is_some_and(is_of_own_site)
-            || self.witness.as_ref().is_some_and(|witness| self.believes(own, &witness.url))
+            || self.witness.as_ref().is_some_and(|witness| self.trusts(own, &witness.url))
     }
 
     /// Whether a round has ended that began when the member was in its own list.
@@ -251,7 +251,7 @@ impl Lookout {
         is_connected: impl Fn(u64) -> bool,
         now: Duration,
     ) -> Vec<Question> {
-        self.is_moving = self.is_in_move(own);
+        self.is_moving = self.is_in_switchover(own);
         let is_listed = own.member(own.local_id()).is_some();
         let is_first = self.is_standby && is_listed && !self.has_looked;
         let asks_all = self.hold == Hold::RoundDue { asks_all: true };
@@ -267,16 +267,16 @@ impl Lookout {
         let known = self.successor.iter().flat_map(Successor::urls);
         let known: Vec<String> =
             known.chain(self.witness.iter().map(|it| &it.url)).cloned().collect();
-        let mut questions = self.ask(own, &known, self.limits.question);
+        let mut questions = self.query(own, &known, self.limits.question);
         for member in own.members().filter(|member| asks_all || !is_connected(member.id)) {
-            questions.extend(self.ask_member(own, member));
+            questions.extend(self.query_member(own, member));
         }
         // The leader may reach those that this member does not.
         if !is_hurried
             && !questions.is_empty()
             && let Some(leader) = own.member(self.leader)
         {
-            questions.extend(self.ask_member(own, leader));
+            questions.extend(self.query_member(own, leader));
         }
         if questions.is_empty() {
             self.end_round(own, now);
@@ -299,7 +299,7 @@ impl Lookout {
         answer: Option<Sighting>,
         now: Duration,
     ) -> Vec<Question> {
-        let is_believed = self.believes(own, &question.url);
+        let is_believed = self.trusts(own, &question.url);
         if question.round != self.rounds {
             return Vec::new();
         }
@@ -323,7 +323,7 @@ impl Lookout {
                 round.own_cluster.insert(url);
                 for member in cluster.members() {
                     if own.member(member.id).is_none_or(|it| it.peer_urls != member.peer_urls) {
-                        questions.extend(self.ask_member(own, member));
+                        questions.extend(self.query_member(own, member));
                     }
                 }
             }
@@ -332,7 +332,8 @@ impl Lookout {
                 if let Some(found) = found {
                     // Clients do not wait for the end of the round.
                     self.successor.get_or_insert_with(|| found.clone());
-                    if round.successor.as_ref().is_none_or(|best| found.tells_more_than(best)) {
+                    if round.successor.as_ref().is_none_or(|best| found.takes_precedence_over(best))
+                    {
                         round.successor = Some(found);
                     }
                 }
@@ -346,22 +347,22 @@ impl Lookout {
         questions
     }
 
-    fn ask_member(&mut self, own: &Cluster, member: &Member) -> Vec<Question> {
+    fn query_member(&mut self, own: &Cluster, member: &Member) -> Vec<Question> {
         let is_hurried = self.round.as_ref().is_some_and(|round| round.is_hurried);
         let limit = match is_hurried && !member.is_learner && member.id != self.leader {
             true => self.limits.hurried_question,
             false => self.limits.question,
         };
-        self.ask(own, &member.peer_urls, limit)
+        self.query(own, &member.peer_urls, limit)
     }
 
     /// Adds those of the URLs to the round that it lacks, and that are not this member's own.
-    fn ask(&mut self, own: &Cluster, urls: &[String], limit: Duration) -> Vec<Question> {
+    fn query(&mut self, own: &Cluster, urls: &[String], limit: Duration) -> Vec<Question> {
         let Some(round) = &mut self.round else { return Vec::new() };
         let local = own.member(own.local_id());
         let mut questions = Vec::new();
         for url in urls.iter().filter(|url| local.is_none_or(|it| !it.peer_urls.contains(url))) {
-            if round.asked.len() < QUESTIONS_MAX && round.asked.insert(url.clone()) {
+            if round.asked.len() < QUERIES_MAX && round.asked.insert(url.clone()) {
                 round.unanswered += 1;
                 questions.push(Question { url: url.clone(), limit, round: self.rounds });
             }
@@ -386,7 +387,7 @@ impl Lookout {
                 && own.voters().any(|voter| voter.peer_urls.contains(&witness.url))
         };
         let earlier = self.witness.take().filter(is_only_silent);
-        self.witness = round.witness.or(earlier).filter(|it| self.believes(own, &it.url));
+        self.witness = round.witness.or(earlier).filter(|it| self.trusts(own, &it.url));
 
         // For a member that only warns, it is enough that an operator has removed those that have
         // left.
@@ -399,13 +400,13 @@ impl Lookout {
     }
 
     /// Whether this member stops serving if the voter at this URL knows of a successor.
-    fn believes(&self, own: &Cluster, url: &str) -> bool {
+    fn trusts(&self, own: &Cluster, url: &str) -> bool {
         let mut urls = self.announcement.leaving.iter().flat_map(|seat| &seat.peer_urls);
-        self.stands_by(own) || (self.is_in_move(own) && urls.any(|it| it == url))
+        self.stands_by(own) || (self.is_in_switchover(own) && urls.any(|it| it == url))
     }
 
     /// Whether this member has `--standby`, and stays in a switchover that is unfinished.
-    fn is_in_move(&self, own: &Cluster) -> bool {
+    fn is_in_switchover(&self, own: &Cluster) -> bool {
         self.is_standby && self.announcement.is_unfinished(own)
     }
 

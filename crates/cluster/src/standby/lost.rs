@@ -49,7 +49,7 @@ pub struct Verdict {
     /// Whether it is proved that the old cluster has acknowledged no write after that member's
     /// revision.
     pub is_proved: bool,
-    /// What the operator must be told.
+    /// What must be reported to the operator.
     pub doubts: Vec<Doubt>,
 }
 

@@ -42,7 +42,7 @@ impl View {
     }
 }
 
-/// What the command asks for next. The standbys get the announcement, and the leader gets the other
+/// The command's next request. The standbys get the announcement, and the leader gets the other
 /// requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -76,7 +76,7 @@ impl Move {
         Ok(Self { staying, leaving, left_out, cluster_id, difference: None })
     }
 
-    /// The members that the command asks for a [`View`]: those that stay, and the voters.
+    /// The members that the command queries for a [`View`]: those that stay, and the voters.
     #[must_use]
     pub fn participants(&self, survey: &Survey) -> Vec<Seat> {
         let mut seats = survey.members(&self.staying);

@@ -86,7 +86,7 @@ impl Report {
     }
 
     /// The announcement of a switchover that is unfinished according to its list.
-    pub(super) fn unfinished_move(&self) -> Option<&Announcement> {
+    pub(super) fn unfinished_switchover(&self) -> Option<&Announcement> {
         let announcement = self.announcement.as_ref()?;
         self.members.iter().any(|seat| announcement.is_leaving(seat.id)).then_some(announcement)
     }
@@ -154,8 +154,8 @@ pub struct KnownSuccessor {
     /// The ID of that cluster.
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
-    /// The peer URLs of its voters. If the member has only been told of it, they are those to which
-    /// an unfinished switchover goes, or none.
+    /// The peer URLs of its voters. If the member has only been notified of it, they are those to
+    /// which an unfinished switchover goes, or none.
     pub peer_urls: Vec<String>,
 }
 

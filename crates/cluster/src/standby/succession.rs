@@ -57,7 +57,7 @@ impl Successor {
     }
 
     /// Whether this record is to be kept rather than `other`.
-    pub(super) fn tells_more_than(&self, other: &Self) -> bool {
+    pub(super) fn takes_precedence_over(&self, other: &Self) -> bool {
         let voters = |it: &Self| it.voters.keys().filter(|id| **id != 0).count();
         succeeds(self.cluster_id, other.cluster_id)
             || (self.cluster_id == other.cluster_id && voters(self) > voters(other))

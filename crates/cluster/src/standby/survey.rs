@@ -82,7 +82,7 @@ impl Survey {
 
     /// The responses that the standbys and the command have got from the URLs of a member, each
     /// with the cluster's ID if it shows that.
-    pub(super) fn answers_of(&self, seat: &Seat) -> Vec<Option<u64>> {
+    pub(super) fn responses_of(&self, seat: &Seat) -> Vec<Option<u64>> {
         let mut answers = Vec::new();
         let mut urls: Vec<&String> = seat.client_urls.iter().collect();
         for report in &self.reports {
@@ -98,8 +98,8 @@ impl Survey {
         answers
     }
 
-    pub(super) fn answers(&self, seat: &Seat) -> bool {
-        !self.answers_of(seat).is_empty()
+    pub(super) fn responds(&self, seat: &Seat) -> bool {
+        !self.responses_of(seat).is_empty()
     }
 
     /// Whether a response may come from this member, or from one that has replaced it. Its client
@@ -155,7 +155,7 @@ impl Survey {
     /// Checks that none of these members reports a cluster ID outside `expected`.
     pub(super) fn check_cluster_of(&self, seats: &[Seat], expected: &[u64]) -> Result<(), Refusal> {
         seats.iter().try_for_each(|seat| {
-            let mut ids = self.answers_of(seat).into_iter().flatten();
+            let mut ids = self.responses_of(seat).into_iter().flatten();
             match ids.find(|id| !expected.contains(id)) {
                 Some(id) => Err(Refusal::Elsewhere(seat.to_string(), id)),
                 None => Ok(()),

@@ -89,7 +89,7 @@ impl Plan {
         let earlier = Self::unfinished(survey);
         let absent = survey.absent(earlier.map(|plan| &plan.left_behind[..]).unwrap_or_default());
         let is_standby = |seat: &Seat| {
-            let mut moves = survey.reports.iter().filter_map(Report::unfinished_move);
+            let mut moves = survey.reports.iter().filter_map(Report::unfinished_switchover);
             seat.is_learner
                 || earlier.is_some_and(|plan| plan.has(seat.id))
                 || moves.any(|announcement| announcement.is_staying(seat))
@@ -99,7 +99,7 @@ impl Plan {
         if survey.is_quorum() {
             return Err(Refusal::HasQuorum);
         }
-        match absent.iter().find(|seat| survey.answers(seat)) {
+        match absent.iter().find(|seat| survey.responds(seat)) {
             Some(seat) => Err(Refusal::Answers(seat.to_string())),
             None if survey.reports.iter().any(|it| it.has_quorum) => Err(Refusal::HasQuorum),
             None => Ok(absent),

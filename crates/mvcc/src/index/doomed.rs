@@ -8,7 +8,7 @@ use super::{End, Span};
 
 /// Reads at `revision` or later do not see these keys. Nothing else may change them.
 #[derive(Debug)]
-pub(crate) struct Doomed {
+pub(crate) struct PendingDeletion {
     pub(crate) revision: i64,
     pub(crate) keys: Keys,
     /// How many of them have no tombstone yet.
@@ -24,7 +24,7 @@ pub(crate) enum Keys {
     Set(BTreeSet<Box<[u8]>>),
 }
 
-impl Doomed {
+impl PendingDeletion {
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         self.overlaps(&Span { from: key, end: End::Single })
     }

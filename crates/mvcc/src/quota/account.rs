@@ -157,7 +157,7 @@ impl Account {
     /// Caps the margin at 10 % above the limit, regardless of usage.
     pub(super) fn base_margin_on_limit(&mut self, totals: &mut Totals) {
         self.ceiling = self.usage.limits.bytes.map(with_margin);
-        self.judge_near_limit(totals);
+        self.update_level_near_limit(totals);
     }
 
     #[inline]
@@ -205,9 +205,9 @@ impl Account {
 
     /// Sets the level after a change.
     #[inline]
-    pub(super) fn judge(&mut self, totals: &mut Totals) {
+    pub(super) fn update_level(&mut self, totals: &mut Totals) {
         if self.is_logged || self.reaches_limit(|used| used) {
-            self.judge_near_limit(totals);
+            self.update_level_near_limit(totals);
         }
     }
 
@@ -219,8 +219,8 @@ impl Account {
             || limits.written.is_some_and(|(limit, _)| adjust(*written) >= limit)
     }
 
-    /// Like [`Account::judge`], without the shortcut for an account that was and is open.
-    pub(super) fn judge_near_limit(&mut self, totals: &mut Totals) {
+    /// Like [`Account::update_level`], without the shortcut for an account that was and is open.
+    pub(super) fn update_level_near_limit(&mut self, totals: &mut Totals) {
         let Usage { limits, bytes, written, .. } = self.usage;
         let ceiling = self.ceiling.unwrap_or(u64::MAX).min(with_margin(bytes));
         self.ceiling = limits.bytes.is_some_and(|limit| bytes >= limit).then_some(ceiling);

@@ -121,11 +121,11 @@ impl Reader {
                 Some(_) => {}
             }
         }
-        self.judge(&mut ledger, puts, place, sharing)
+        self.check_puts(&mut ledger, puts, place, sharing)
     }
 
     #[inline(never)]
-    fn judge(
+    fn check_puts(
         &self,
         ledger: &mut Ledger,
         puts: &[PutRequestRef<'_>],

@@ -37,7 +37,7 @@ impl Ledger {
         let mut adopt = |account: &mut Account, limits: Option<_>| {
             // An account that is dropped has no limits, so it leaves the totals.
             account.set_limits(limits.unwrap_or_default());
-            account.judge_near_limit(totals);
+            account.update_level_near_limit(totals);
             limits.is_some() && !account.is_unused()
         };
         parents.retain(|account| adopt(account, rules.get(&account.usage.scope)));
@@ -120,7 +120,7 @@ impl Ledger {
         let is_removed = replaced.is_some_and(|rev| account.remove(rev));
         let is_parent = account.usage.scope.is_per_child;
         add(account);
-        account.judge(&mut self.totals);
+        account.update_level(&mut self.totals);
         if let Some(rev) = replaced
             && !is_removed
             && !is_parent
@@ -135,7 +135,7 @@ impl Ledger {
             Some(at) if self.tenants.at(at).remove(rev) => {
                 let account = self.tenants.at(at);
                 account.shrink();
-                account.judge(&mut self.totals);
+                account.update_level(&mut self.totals);
                 if account.is_unused() {
                     self.tenants.remove(at);
                     self.parents.get_mut(key).expect("a child has a parent").children -= 1;
@@ -149,7 +149,7 @@ impl Ledger {
         if let Some(parent) = self.parents.get_mut(key) {
             parent.remove(rev);
             parent.shrink();
-            parent.judge(&mut self.totals);
+            parent.update_level(&mut self.totals);
         }
     }
 
@@ -205,7 +205,7 @@ impl Ledger {
             accounts.retain(|account| {
                 if account.usage.written > 0 {
                     account.age(since, lag, now);
-                    account.judge(&mut self.totals);
+                    account.update_level(&mut self.totals);
                 }
                 !account.is_unused()
             });

@@ -35,7 +35,7 @@ impl Hub {
             return Ok(());
         }
         let result = if self.has_work() { self.serve_next_group(now, out) } else { Ok(()) };
-        self.answer_progress(out);
+        self.respond_to_progress(out);
         result
     }
 

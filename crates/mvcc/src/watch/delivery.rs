@@ -32,7 +32,7 @@ impl Hub {
         } else {
             self.notify_many(batch, out);
         }
-        self.answer_progress(out);
+        self.respond_to_progress(out);
     }
 
     /// Delivers a batch of several events. Each watcher gets its events in one response.

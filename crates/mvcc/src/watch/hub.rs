@@ -217,7 +217,7 @@ impl Hub {
         });
         self.streams[stream].add_watcher(watcher, &self.watchers[watcher]);
         if create.progress_notify {
-            self.begin_notices(watcher);
+            self.begin_notifications(watcher);
         }
         if create.prev_kv {
             self.want_prev.add();
@@ -236,7 +236,7 @@ impl Hub {
         };
         if let Some(&watcher) = self.streams[stream].watchers.get(&watch_id) {
             self.end_watcher(watcher, Kind::Canceled, out);
-            self.answer_progress(out);
+            self.respond_to_progress(out);
         }
     }
 
@@ -265,7 +265,7 @@ impl Hub {
 
     pub(super) fn remove_watcher(&mut self, key: WatcherKey) {
         self.leave(key);
-        self.end_notices(key);
+        self.end_notifications(key);
         if self.watchers.remove(key).prev_kv {
             self.want_prev.remove();
         }
@@ -287,6 +287,6 @@ impl Hub {
         if may_resume && self.resuming.insert(key) {
             self.resume(key);
         }
-        self.answer_progress(out);
+        self.respond_to_progress(out);
     }
 }

@@ -30,24 +30,24 @@ const EVENT_BYTES: usize = 20;
 
 /// What a pass has found.
 #[derive(Default)]
-pub(super) struct Findings {
+pub(super) struct ScanResult {
     /// The first revision that was not read, which is the one after the hub's revision unless a limit was reached.
     pub(super) end: i64,
     pub(super) rows: usize,
     /// The events of all watchers.
     pub(super) events: Vec<Event>,
     /// One for each watcher that has events.
-    pub(super) shares: Vec<Share>,
+    pub(super) shares: Vec<WatcherEvents>,
     /// The watchers of a record of revision `end`, if they are too many for one pass.
     pub(super) crowd: Vec<WatcherKey>,
 }
 
 /// The events of one watcher.
-pub(super) struct Share {
+pub(super) struct WatcherEvents {
     pub(super) watcher: WatcherKey,
     /// The revision of the first one.
     pub(super) first: i64,
-    /// Their positions in [`Findings::events`].
+    /// Their positions in [`ScanResult::events`].
     pub(super) numbers: Vec<usize>,
 }
 
@@ -58,8 +58,8 @@ pub(super) struct Pass<'a> {
     group: &'a Group,
     /// The watchers of the record being read.
     found: Vec<WatcherKey>,
-    findings: Findings,
-    /// The position of each watcher in [`Findings::shares`].
+    findings: ScanResult,
+    /// The position of each watcher in [`ScanResult::shares`].
     places: FxHashMap<WatcherKey, usize>,
     /// The revision being read.
     main: i64,
@@ -84,7 +84,7 @@ impl<'a> Pass<'a> {
             compact,
             group,
             found: Vec::new(),
-            findings: Findings::default(),
+            findings: ScanResult::default(),
             places: FxHashMap::default(),
             main: 0,
             revisions: 0,
@@ -95,7 +95,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Reads the records from revision `first` on.
-    pub(super) fn walk(mut self, first: i64) -> Result<Findings, Error> {
+    pub(super) fn walk(mut self, first: i64) -> Result<ScanResult, Error> {
         // A scan begins by copying all uncommitted records of its range, so the range is no longer
         // than a pass can read.
         let mut end = (self.hub.revision + 1).min(first.saturating_add(ROWS_MAX as i64));
@@ -103,18 +103,18 @@ impl<'a> Pass<'a> {
         let to = Rev::first_of(end).to_key();
         let mut looked = Ok(());
         self.view.backend.scan(Bucket::Key, &from, &to, 0, |key, value| {
-            match self.look(key, value) {
+            match self.visit(key, value) {
                 Ok(None) => return ControlFlow::Continue(()),
                 Ok(Some(enough)) => end = enough,
                 Err(error) => looked = Err(error),
             }
             ControlFlow::Break(())
         })?;
-        looked.map(|()| Findings { end, ..self.findings })
+        looked.map(|()| ScanResult { end, ..self.findings })
     }
 
     /// Handles a record. If a limit was reached, the record's revision is left out and returned.
-    fn look(&mut self, key: &[u8], value: &[u8]) -> Result<Option<i64>, Error> {
+    fn visit(&mut self, key: &[u8], value: &[u8]) -> Result<Option<i64>, Error> {
         let (rev, tombstone) = parse(key)?;
         if rev.main != self.main {
             self.revisions += usize::from(self.findings.events.len() > self.earlier_events);
@@ -158,7 +158,7 @@ impl<'a> Pass<'a> {
     /// Adds the next event to the shares of those in `found` that want it. Returns whether one of
     /// them wants the previous key-value pair, or `None` if none wants the event.
     fn share_next_event(&mut self, kind: EventKind) -> Option<bool> {
-        let Findings { events, shares, .. } = &mut self.findings;
+        let ScanResult { events, shares, .. } = &mut self.findings;
         let mut wants_prev = None;
         for key in self.found.drain(..) {
             let watcher = &self.hub.watchers[key];
@@ -166,7 +166,7 @@ impl<'a> Pass<'a> {
                 continue;
             }
             let place = *self.places.entry(key).or_insert_with(|| {
-                shares.push(Share { watcher: key, first: self.main, numbers: Vec::new() });
+                shares.push(WatcherEvents { watcher: key, first: self.main, numbers: Vec::new() });
                 shares.len() - 1
             });
             shares[place].numbers.push(events.len());
@@ -177,7 +177,7 @@ impl<'a> Pass<'a> {
 
     fn drop_last_revision(&mut self) {
         self.findings.events.truncate(self.earlier_events);
-        self.findings.shares.retain_mut(|Share { numbers, .. }| {
+        self.findings.shares.retain_mut(|WatcherEvents { numbers, .. }| {
             numbers.truncate(numbers.partition_point(|number| *number < self.earlier_events));
             !numbers.is_empty()
         });

@@ -1,5 +1,5 @@
-//! Progress responses, which tell a client up to which revision it has received everything. It gets them when it asks, and at
-//! regular intervals for watchers that were created with `progress_notify`.
+//! Progress responses, which tell a client up to which revision it has received everything. It gets
+//! them on request, and at regular intervals for watchers that were created with `progress_notify`.
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
@@ -70,7 +70,7 @@ impl Hub {
             let interval = self.streams[stream].progress_interval;
             let next = deadline + interval;
             self.set_deadline(stream, if next > now { next } else { now + interval });
-            self.send_notices(stream, out);
+            self.send_notifications(stream, out);
         }
     }
 
@@ -82,7 +82,7 @@ impl Hub {
     }
 
     /// Lets a new watcher get progress notifications.
-    pub(super) fn begin_notices(&mut self, key: WatcherKey) {
+    pub(super) fn begin_notifications(&mut self, key: WatcherKey) {
         let Watcher { stream, watch_id, .. } = self.watchers[key];
         let notified = &mut self.streams[stream].notified;
         if notified.is_empty() {
@@ -92,7 +92,7 @@ impl Hub {
     }
 
     /// Ends the progress notifications of a watcher, if it gets any.
-    pub(super) fn end_notices(&mut self, key: WatcherKey) {
+    pub(super) fn end_notifications(&mut self, key: WatcherKey) {
         let watcher = &self.watchers[key];
         let stream = &mut self.streams[watcher.stream];
         stream.notified.remove(&watcher.watch_id);
@@ -120,7 +120,7 @@ impl Hub {
     }
 
     /// Sends the notifications of a stream that are due at a tick.
-    fn send_notices(&mut self, stream: StreamKey, out: &mut Vec<Response>) {
+    fn send_notifications(&mut self, stream: StreamKey, out: &mut Vec<Response>) {
         let watchers: Vec<WatcherKey> = self.streams[stream].notified.values().copied().collect();
         for watcher in watchers {
             let watcher = &mut self.watchers[watcher];
@@ -151,7 +151,7 @@ impl Hub {
         // caught up, too.
         asking.progress_revision = asking.progress_revision.max(current);
         self.progress.asking.insert(stream);
-        self.answer_progress(out);
+        self.respond_to_progress(out);
     }
 
     /// Resumes a stream's progress requests if none of its watchers is behind any more. Call it
@@ -175,8 +175,8 @@ impl Hub {
         watchers.filter(|watcher| watcher.state != SyncState::Compacted)
     }
 
-    /// Answers the progress requests of all streams that are up to date.
-    pub(super) fn answer_progress(&mut self, out: &mut Vec<Response>) {
+    /// Responds to the progress requests of all streams that are up to date.
+    pub(super) fn respond_to_progress(&mut self, out: &mut Vec<Response>) {
         if self.progress.asking.is_empty() {
             return;
         }
@@ -185,7 +185,7 @@ impl Hub {
             {
                 self.steps.streams += 1;
             }
-            if self.answer_stream_progress(stream, out) {
+            if self.respond_to_stream_progress(stream, out) {
                 self.streams[stream].progress_requests = 0;
             } else {
                 self.recall_progress(stream);
@@ -193,9 +193,9 @@ impl Hub {
         }
     }
 
-    /// Answers the progress requests of a stream. Returns false if some have to wait. Requests are dropped if the stream has
-    /// no watchers or if one of them starts at a later revision.
-    fn answer_stream_progress(&mut self, stream: StreamKey, out: &mut Vec<Response>) -> bool {
+    /// Responds to the progress requests of a stream. Returns false if some have to wait. Requests
+    /// are dropped if the stream has no watchers or if one of them starts at a later revision.
+    fn respond_to_stream_progress(&mut self, stream: StreamKey, out: &mut Vec<Response>) -> bool {
         let asking = &self.streams[stream];
         // The minimum revision of the response.
         let revision = asking.progress_revision.max(self.revision);

@@ -31,7 +31,7 @@ pub(super) struct Stream {
     pub(super) resumed: (i64, WatcherKey),
     /// The number of unanswered progress requests.
     pub(super) progress_requests: u32,
-    /// The lowest revision that may answer the pending progress requests.
+    /// The lowest revision that satisfies the pending progress requests.
     pub(super) progress_revision: i64,
     /// The interval of progress notifications, and when the next ones are due. That time may be
     /// past while no watcher gets them.

@@ -159,7 +159,7 @@ impl Hub {
         let stream = watcher.stream;
         let watch_id = watcher.watch_id;
         self.streams[stream].compacted += 1;
-        self.end_notices(key);
+        self.end_notifications(key);
         self.recall_progress(stream);
         self.respond(stream, watch_id, 0, Kind::Compacted { compact_revision }, out);
     }

@@ -19,7 +19,7 @@ use crate::Store;
 pub(super) struct Steps {
     /// The records that it has read.
     pub(super) rows: usize,
-    /// How often it has tried to answer the progress requests of a stream.
+    /// How often it has tried to respond to the progress requests of a stream.
     pub(super) streams: usize,
     /// How often it has moved or inspected a watcher.
     watchers: Cell<usize>,

@@ -1,4 +1,4 @@
-//! A store with its backend, and functions that show records and events as text.
+//! A store with its backend, and functions that format records and events.
 
 use std::path::Path;
 

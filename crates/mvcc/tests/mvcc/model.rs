@@ -1,5 +1,5 @@
 //! A naive model of the key space as etcd's documentation describes it: a list of the whole
-//! history, from which every answer is computed anew.
+//! history, from which every result is computed anew.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Random histories, compactions and crashes: the store must give the same answers as the model.
+//! Random histories, compactions and crashes: the store must give the same results as the model.
 
 use std::ops::ControlFlow;
 

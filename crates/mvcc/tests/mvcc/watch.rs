@@ -104,7 +104,8 @@ struct World {
     outstanding: BTreeMap<u64, VecDeque<(usize, usize)>>,
     /// The number of watchers that were created, by stream.
     created: BTreeMap<u64, usize>,
-    /// The streams that must still get an answer to a progress request, with the revision at their last request.
+    /// The streams that must still get a response to a progress request, with the revision at their
+    /// last request.
     asked: BTreeMap<u64, i64>,
     out: Vec<Response>,
     now: Duration,

@@ -33,7 +33,7 @@ const WINDOWS_MAX: u64 = 32;
 
 /// The BDP estimator of one thread.
 #[derive(Debug)]
-pub(super) struct Stretch<T> {
+pub(super) struct WindowScaler<T> {
     probe: Option<Probe<T>>,
     estimate: Option<Estimate<T>>,
     /// When the last result arrived.
@@ -66,13 +66,13 @@ struct Estimate<T> {
     size: u64,
 }
 
-impl<T> Default for Stretch<T> {
+impl<T> Default for WindowScaler<T> {
     fn default() -> Self {
         Self { probe: None, estimate: None, last_result_at: None, unanswered_since: None }
     }
 }
 
-impl<T: Time> Stretch<T> {
+impl<T: Time> WindowScaler<T> {
     /// The size of the window, which is at least [`Member::window`].
     pub(super) fn size(&self, member: &impl Member, now: T) -> u64 {
         let waited = self.unanswered_since.map_or(Duration::ZERO, |since| now - since);

@@ -232,8 +232,8 @@ impl<T: Time> Window<T> {
     }
 }
 
-/// How much of a window of the size `full` a write takes. Two of the most costly writes leave room
-/// for small ones.
+/// How much of a window of the size `full` a write takes. Two of the most costly writes leave
+/// capacity for small ones.
 #[inline]
 fn weight(cost: u64, full: u64) -> u64 {
     cost.min(full * 3 / 8)

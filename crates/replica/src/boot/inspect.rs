@@ -80,7 +80,7 @@ impl<D: Disk> Opened<D> {
             return Ok(Some(Inspection { record, catch_up: CatchUp::NotNeeded }));
         }
         let behind = |reason| Error::DatabaseBehind { applied, snapshot: record.index, reason };
-        match database.judge_older(disk, wal_dir, &records, &log)? {
+        match database.check_older(disk, wal_dir, &records, &log)? {
             Older::Continued(entries) => {
                 Ok(Some(Inspection { record, catch_up: CatchUp::Replay(entries) }))
             }

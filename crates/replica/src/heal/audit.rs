@@ -145,7 +145,7 @@ impl Audit {
         match others.fold(first, Ord::max) {
             Verdict::Confirmed if !self.is_current => Verdict::Unknown,
             Verdict::Outvoted if !self.is_current => Verdict::Disputed,
-            Verdict::Disputed if tables.is_none() && self.is_dissent_unsound() => {
+            Verdict::Disputed if tables.is_none() && self.are_dissenters_corrupted() => {
                 if self.is_deciding_learner(cluster) {
                     Verdict::Confirmed
                 } else {
@@ -157,7 +157,7 @@ impl Audit {
     }
 
     /// Whether all voters with a different hash report themselves as corrupted. That breaks a tie.
-    fn is_dissent_unsound(&self) -> bool {
+    fn are_dissenters_corrupted(&self) -> bool {
         (0..self.hashes.len()).map(|at| self.votes(at)).all(|votes| {
             let mut dissent = votes.others.iter().filter(|(_, vote)| **vote != votes.local);
             dissent.all(|(id, _)| !self.witnesses[id].is_sound())
@@ -215,7 +215,7 @@ impl Audit {
     /// Whether the healthy voters have a quorum, but too few of them prove that they have all of
     /// this member's data. The proof of a corrupted voter is of no use, since it cannot supply that
     /// data.
-    pub(super) fn lacks_sound_proof(&self, claim: &Claim<'_>, cluster: &Cluster) -> bool {
+    pub(super) fn lacks_healthy_proof(&self, claim: &Claim<'_>, cluster: &Cluster) -> bool {
         let sound = || self.voters(cluster).filter(|it| it.is_sound());
         let current = sound().filter(|it| it.is_current && it.hash_at_local_revision().is_some());
         let proving = sound().filter(|it| claim.relation(it) == Relation::Contains);

@@ -21,7 +21,7 @@ use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use self::first_start::may_have_run;
 pub use self::join::Join;
 use self::repair::Repair;
-use super::holdings::Holdings;
+use super::holdings::LocalData;
 use super::journal::{Journal, Notes, Stage};
 use super::vacancy::Vacancy;
 use super::{Files, History, LearnerLimit, Obstacle, Refusal, Replacement, Witness, successor};
@@ -134,10 +134,10 @@ pub struct Clearance<D> {
     /// Set if the member may add itself to a cluster that does not know it.
     join: Option<Join>,
     /// The local data that a replacement would discard.
-    holdings: Option<Holdings>,
+    holdings: Option<LocalData>,
     /// A copy from the leader that was never verified. It needs no proof, but the others may have
     /// lost their data since.
-    unverified_copy: Option<Holdings>,
+    unverified_copy: Option<LocalData>,
     repair: Repair,
     /// Whether a quorum of the peers has proved that it has all of the local data.
     is_proven: bool,
@@ -158,7 +158,7 @@ pub struct Clearance<D> {
     /// The first peer URL of each of these members.
     caller_urls: BTreeMap<u64, String>,
     /// The URLs that are queried only because their members have dialed this process.
-    stranger_urls: BTreeSet<String>,
+    unlisted_urls: BTreeSet<String>,
     /// The cluster IDs in all responses so far.
     seen_cluster_ids: BTreeSet<u64>,
 }
@@ -218,7 +218,7 @@ impl<D: Disk> Clearance<D> {
             journal.stage = Stage::Damaged;
             files.save(&journal)?;
         }
-        let mut holdings = Holdings::read(&files, &journal.notes.history)?;
+        let mut holdings = LocalData::read(&files, &journal.notes.history)?;
         // A member that joins a failover has no journal until it has served.
         let logged_id = holdings.as_ref().map_or(0, |it| it.cluster_id);
         if journal.cluster_id == 0 || succeeds(logged_id, journal.cluster_id) {
@@ -244,12 +244,12 @@ impl<D: Disk> Clearance<D> {
             learned_urls: BTreeSet::new(),
             dialed_ids: BTreeMap::new(),
             caller_urls: BTreeMap::new(),
-            stranger_urls: BTreeSet::new(),
+            unlisted_urls: BTreeSet::new(),
             seen_cluster_ids: BTreeSet::new(),
         })
     }
 
-    /// Whether this member gives [`Answer::Empty`] to others that ask.
+    /// Whether this member responds to its peers with [`Answer::Empty`].
     pub fn is_empty_founder(&self) -> bool {
         self.is_new() && self.applicant.is_founder
     }
@@ -283,7 +283,7 @@ impl<D: Disk> Clearance<D> {
     /// The peer URLs to query. The member's own are among them, since another process may run under
     /// its name.
     pub fn urls(&self) -> BTreeSet<String> {
-        &self.named_urls() | &self.stranger_urls
+        &self.named_urls() | &self.unlisted_urls
     }
 
     /// Those of [`Clearance::urls`] that the flags, the journal or a response name.
@@ -326,17 +326,17 @@ impl<D: Disk> Clearance<D> {
         if self.stays_removed() {
             return Ok(Step::Refuse(Refusal::Removed));
         }
-        if self.repair.is_mended() {
+        if self.repair.is_repaired() {
             return self.start_repaired();
         }
         if let Stage::Yielding { id } = self.journal.stage {
             return self.yield_backup(id);
         }
-        let has_only_strangers = self.has_only_strangers(round);
-        let round = &mut self.sift(round);
+        let has_only_unlisted_peers = self.has_only_unlisted_peers(round);
+        let round = &mut self.filter_responses(round);
         self.normalize_hashes(round);
         let step = match self.decide(round)? {
-            Step::Wait(Obstacle::Unanswered) if has_only_strangers => {
+            Step::Wait(Obstacle::Unanswered) if has_only_unlisted_peers => {
                 Step::Wait(Obstacle::OnlyStrangers)
             }
             step => step,
@@ -370,7 +370,7 @@ impl<D: Disk> Clearance<D> {
             Step::Wait(Obstacle::NoQuorum | Obstacle::Unanswered) if self.waits_to_join(round) => {
                 return Ok(Step::Wait(Obstacle::NoQuorumToJoin));
             }
-            Step::Wait(Obstacle::NoQuorum) if !self.may_resume && self.is_damaged() => {
+            Step::Wait(Obstacle::NoQuorum) if !self.may_resume && self.is_corrupted() => {
                 return Ok(Step::Wait(Obstacle::NoSource));
             }
             Step::Wait(Obstacle::OtherHistory) if !self.may_resume && self.is_restored() => {
@@ -400,11 +400,11 @@ impl<D: Disk> Clearance<D> {
     }
 
     fn is_restored(&self) -> bool {
-        self.holdings.as_ref().is_some_and(Holdings::is_restored)
+        self.holdings.as_ref().is_some_and(LocalData::is_restored)
     }
 
     /// Whether the member has stopped because of corruption, and still has its WAL.
-    fn is_damaged(&self) -> bool {
+    fn is_corrupted(&self) -> bool {
         self.journal.stage == Stage::Damaged && self.intact_log().is_some()
     }
 
@@ -517,7 +517,7 @@ impl<D: Disk> Clearance<D> {
             }
         }
         if has_no_place && !was_unlisted {
-            // The next round asks the others for their vacancies.
+            // The next round queries the peers for their vacancies.
             return Ok(Step::Wait(Obstacle::Unlisted));
         }
         if has_no_place && !self.may_join() {

@@ -19,7 +19,7 @@ use super::holdings::{IntactLog, applied_in};
 use super::{Files, check_pages};
 use crate::{LogStep, LogWriter};
 
-/// The revision at which other members are asked for the hash of a file; `None` if it cannot be
+/// The revision at which other members are queried for the hash of a file; `None` if it cannot be
 /// read.
 #[must_use]
 pub fn revision_to_compare(file: &bolt::ReadTx) -> Option<i64> {

@@ -100,8 +100,8 @@ impl<D: Disk> Files<D> {
         self.snap_dir().join("db.tmp.copy")
     }
 
-    /// Creates the file for a database of `bytes` that [`Step::Copy`](super::Step::Copy) has asked
-    /// for.
+    /// Creates the file for a database of `bytes` that [`Step::Copy`](super::Step::Copy) has
+    /// requested.
     ///
     /// # Errors
     /// If the disk fails or is full.

@@ -26,7 +26,7 @@ const INTRODUCED_MAX: usize = 32;
 /// compared.
 const INTRODUCTION_FORM: u8 = 1;
 /// The term of the entries that name the initial members. It has no leader, and so no requests.
-const FOUNDING_TERM: u64 = 1;
+const BOOTSTRAP_TERM: u64 = 1;
 /// The revision of a store without keys.
 const EMPTY_REVISION: i64 = 1;
 
@@ -138,15 +138,15 @@ impl History {
             self.install(entry);
         }
         self.jump_to(entry);
-        if entry.term == FOUNDING_TERM {
-            self.stamp_founding(entry.index, revision);
+        if entry.term == BOOTSTRAP_TERM {
+            self.stamp_bootstrap(entry.index, revision);
         }
     }
 
-    fn stamp_founding(&mut self, index: u64, revision: i64) {
+    fn stamp_bootstrap(&mut self, index: u64, revision: i64) {
         // Only equality counts, so the low bits are enough.
         let stamp = Some(revision as u32);
-        self.add(Span { term: FOUNDING_TERM, first: index, last: index, stamp });
+        self.add(Span { term: BOOTSTRAP_TERM, first: index, last: index, stamp });
     }
 
     /// Records that the data stands at this entry.
@@ -194,7 +194,7 @@ impl History {
     /// Sets [`Replica::opening`](crate::Replica::opening). The bootstrap term has no leader, and
     /// another kind of stamp.
     pub fn set_opening(&mut self, opening: Opening) {
-        self.opening = if opening.term > FOUNDING_TERM { opening } else { Opening::default() };
+        self.opening = if opening.term > BOOTSTRAP_TERM { opening } else { Opening::default() };
     }
 
     /// This history as it is reported to peers. A removal that was proposed twice can open a
@@ -243,9 +243,9 @@ impl History {
         }
         self.tip = Some(last.id());
         self.add(Span { term: first.term, first: first.index, last: last.index, stamp });
-        if first.id() == (EntryId { term: FOUNDING_TERM, index: 1 }) {
+        if first.id() == (EntryId { term: BOOTSTRAP_TERM, index: 1 }) {
             self.is_from_start = true;
-            self.stamp_founding(first.index, EMPTY_REVISION);
+            self.stamp_bootstrap(first.index, EMPTY_REVISION);
         }
     }
 
@@ -268,7 +268,7 @@ impl History {
         if self.spans.len() > SPANS_MAX {
             // The bootstrap term is kept, because its stamp shows which data the cluster began
             // with.
-            let oldest = if self.spans[0].term == FOUNDING_TERM { 1 } else { 0 };
+            let oldest = if self.spans[0].term == BOOTSTRAP_TERM { 1 } else { 0 };
             self.spans.remove(oldest);
         }
     }
@@ -316,12 +316,12 @@ impl History {
     /// data it began with.
     fn doubts_origin_of(&self, first: Option<&Span>) -> bool {
         self.is_restored()
-            && first.is_some_and(|span| span.term > FOUNDING_TERM || span.stamp.is_none())
+            && first.is_some_and(|span| span.term > BOOTSTRAP_TERM || span.stamp.is_none())
     }
 
     /// Whether the data is a restored backup to which no leader has added anything.
     pub(super) fn is_restored(&self) -> bool {
-        matches!(self.spans[..], [Span { term: FOUNDING_TERM, stamp: Some(revision), .. }]
+        matches!(self.spans[..], [Span { term: BOOTSTRAP_TERM, stamp: Some(revision), .. }]
             if i64::from(revision) != EMPTY_REVISION)
     }
 
@@ -374,7 +374,7 @@ impl History {
     pub(super) fn shares_a_term_with(&self, other: &Self) -> bool {
         let pairs = self.spans.iter().flat_map(|own| other.spans.iter().map(move |it| (own, it)));
         pairs
-            .filter(|(own, _)| own.term > FOUNDING_TERM)
+            .filter(|(own, _)| own.term > BOOTSTRAP_TERM)
             .any(|(a, b)| a.term == b.term && a.stamp.is_some() && a.stamp == b.stamp)
     }
 

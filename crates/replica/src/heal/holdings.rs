@@ -11,7 +11,7 @@ use super::{Files, History, check_pages};
 
 /// The data that a replacement would discard.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Holdings {
+pub(super) struct LocalData {
     /// The terms of the journal, the database and the WAL.
     pub(super) history: History,
     /// The newest revision in the database; 1 if that cannot be read.
@@ -40,7 +40,7 @@ pub(super) struct IntactLog {
     pub(super) last_term: u64,
 }
 
-impl Holdings {
+impl LocalData {
     /// Returns `None` if there is neither a WAL nor a database that has applied an entry.
     pub(super) fn read<D: Disk>(files: &Files<D>, history: &History) -> io::Result<Option<Self>> {
         let mut holdings = Self { history: history.clone(), revision: 1, ..Self::default() };
@@ -179,7 +179,7 @@ mod tests {
             let (files, mut log) = empty_wal();
             let entry = Entry { term: 1, index: 1, data: data.into(), ..Entry::default() };
             log.save(&HardState { term: 1, vote: 0, commit: 0 }, &[entry], true).expect("saved");
-            let holdings = Holdings::read(&files, &History::default()).expect("no fault");
+            let holdings = LocalData::read(&files, &History::default()).expect("no fault");
             assert_eq!(holdings.expect("a WAL").has_unapplied, !data.is_empty());
         }
     }

@@ -109,7 +109,7 @@ pub struct Monitor<D> {
     options: MonitorOptions,
     status: Status,
     /// When the next hash check is due, or when the running one began.
-    audit_at: Duration,
+    hash_check_at: Duration,
     promotion_at: Duration,
     /// The member does not stop before this time.
     earliest_stop: Duration,
@@ -167,7 +167,7 @@ impl<D: Disk> Monitor<D> {
             journal,
             options,
             status: Status { is_dry_run: options.is_dry_run, ..Status::default() },
-            audit_at: Duration::ZERO,
+            hash_check_at: Duration::ZERO,
             promotion_at: Duration::ZERO,
             earliest_stop,
             retries: 0,
@@ -286,7 +286,7 @@ impl<D: Disk> Monitor<D> {
 
     /// Makes the next hash check due, for example because a snapshot has replaced the data.
     pub fn audit_soon(&mut self) {
-        self.audit_at = Duration::ZERO;
+        self.hash_check_at = Duration::ZERO;
         self.retries = 0;
     }
 
@@ -298,7 +298,7 @@ impl<D: Disk> Monitor<D> {
     pub fn poll(&mut self, facts: Facts<'_>) -> io::Result<Option<Action>> {
         let Facts { uptime, cluster, .. } = facts;
         let has_met_damage =
-            facts.reader.has_met_damage() || self.damage_outside_audits(facts).is_some();
+            facts.reader.has_met_damage() || self.corruption_outside_hash_checks(facts).is_some();
         let is_damage_new = has_met_damage && !self.has_met_damage;
         if is_damage_new || facts.alarms != self.alarms {
             self.has_met_damage = has_met_damage;
@@ -331,14 +331,14 @@ impl<D: Disk> Monitor<D> {
             || has_met_damage
             || self.refused_at.is_some()
             || !self.snapshots.is_empty();
-        if uptime >= self.audit_at && may_audit {
-            return Ok(Some(self.begin_audit(facts)));
+        if uptime >= self.hash_check_at && may_audit {
+            return Ok(Some(self.begin_hash_check(facts)));
         }
         Ok(None)
     }
 
-    fn begin_audit(&mut self, facts: Facts<'_>) -> Action {
-        self.audit_at = facts.uptime;
+    fn begin_hash_check(&mut self, facts: Facts<'_>) -> Action {
+        self.hash_check_at = facts.uptime;
         self.revision = facts.reader.current_revision();
         let mut revisions = revisions_to_compare(self.revision, facts);
         let is_in_doubt = self.verdict().is_some_and(|verdict| verdict != Verdict::Confirmed);
@@ -376,7 +376,7 @@ impl<D: Disk> Monitor<D> {
         cluster.is_quorum(cluster.voters().filter(|voter| !waits(voter)).count())
     }
 
-    fn damage_outside_audits(&self, facts: Facts<'_>) -> Option<&'static str> {
+    fn corruption_outside_hash_checks(&self, facts: Facts<'_>) -> Option<&'static str> {
         if facts.reader.has_met_damaged_row() {
             return Some("a read has met a damaged row");
         }
@@ -421,15 +421,15 @@ impl<D: Disk> Monitor<D> {
     /// As [`Monitor::poll`].
     pub fn on_audit(&mut self, facts: Facts<'_>, mut audit: Audit) -> io::Result<Vec<Action>> {
         let cluster = facts.cluster;
-        self.add_other_damage(facts, &mut audit);
+        self.add_other_corruption(facts, &mut audit);
         let claim = self.claim(&audit);
         let was_sound = self.is_sound();
-        let mut verdict = self.judge(&audit, &claim, cluster);
+        let mut verdict = self.evaluate(&audit, &claim, cluster);
         self.is_right_but_outvoted =
             verdict == Verdict::Outvoted && !was_sound && self.proves_right(&audit, cluster);
         let is_unproven = verdict == Verdict::Outvoted
             && !self.is_verifying()
-            && audit.lacks_sound_proof(&claim, cluster);
+            && audit.lacks_healthy_proof(&claim, cluster);
         if self.is_right_but_outvoted || is_unproven {
             verdict = Verdict::Diverged;
         }
@@ -487,8 +487,8 @@ impl<D: Disk> Monitor<D> {
     }
 
     /// Adds corruption that was detected outside a hash check, or by a change of a confirmed hash.
-    fn add_other_damage(&mut self, facts: Facts<'_>, audit: &mut Audit) {
-        let outside = self.damage_outside_audits(facts);
+    fn add_other_corruption(&mut self, facts: Facts<'_>, audit: &mut Audit) {
+        let outside = self.corruption_outside_hash_checks(facts);
         if audit.damage.is_none() {
             audit.damage = outside.map(str::to_owned);
         }
@@ -530,7 +530,7 @@ impl<D: Disk> Monitor<D> {
         }
     }
 
-    fn judge(&self, audit: &Audit, claim: &Claim<'_>, cluster: &Cluster) -> Verdict {
+    fn evaluate(&self, audit: &Audit, claim: &Claim<'_>, cluster: &Cluster) -> Verdict {
         let verdict = audit.verdict(cluster);
         let has_majority = |relation| audit.has_majority(claim, relation, cluster);
         match verdict {
@@ -642,7 +642,7 @@ impl<D: Disk> Monitor<D> {
             Claim { has_known_origin: claim.has_known_origin || self.is_verifying(), ..*claim };
         let sources = audit.sources(&claim, cluster);
         if !cluster.is_quorum(sources.len()) {
-            let is_unproven = audit.lacks_sound_proof(&claim, cluster);
+            let is_unproven = audit.lacks_healthy_proof(&claim, cluster);
             return Some(if is_unproven { Obstacle::Unproven } else { Obstacle::Needed });
         }
         let gets_copy =
@@ -672,8 +672,8 @@ impl<D: Disk> Monitor<D> {
             }
             verdict => matches!(verdict, Verdict::Outvoted | Verdict::Damaged),
         };
-        // A compaction during the hash check spoils the comparison, but the next hash check can ask
-        // the same voter.
+        // A compaction during the hash check invalidates the comparison, but the next hash check
+        // can query the same voter.
         let is_no_receiver = |id: u64| self.snapshots.iter().all(|message| message.to != id);
         let may_differ = |it: &Witness| it.is_current && it.is_sound() && !it.has_hash(claim.hash);
         let awaits_comparison = verdict == Verdict::Unknown
@@ -705,7 +705,7 @@ impl<D: Disk> Monitor<D> {
     /// Sets the time of the next hash check. The retry delay grows with the duration of a hash
     /// check, so that members with a large database do not hash all the time.
     fn schedule(&mut self, now: Duration, verdict: Verdict, was_sound: bool) {
-        let took = now.saturating_sub(self.audit_at);
+        let took = now.saturating_sub(self.hash_check_at);
         let retries = self.retries;
         self.retries = 0;
         let interval = self.options.interval;
@@ -717,7 +717,7 @@ impl<D: Disk> Monitor<D> {
                 interval.min(took.max(RETRY_PAUSE) * (1 << retries))
             }
         };
-        self.audit_at = now.saturating_add(pause);
+        self.hash_check_at = now.saturating_add(pause);
     }
 }
 

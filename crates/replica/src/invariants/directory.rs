@@ -55,7 +55,7 @@ impl<D: Disk> Directory<'_, D> {
         let replay = wal::open_for_read(self.disk, self.wal_dir, &newest)?;
         let file = match self.database_at(newest.index, file, findings) {
             Err(behind @ Finding::DatabaseBehind { .. }) => {
-                return Err(self.judge_older(file, &records, &replay).unwrap_or(behind));
+                return Err(self.check_older(file, &records, &replay).unwrap_or(behind));
             }
             other => other?,
         };
@@ -94,13 +94,13 @@ impl<D: Disk> Directory<'_, D> {
     }
 
     /// What else is known about a database that is older than the newest snapshot.
-    fn judge_older(
+    fn check_older(
         &self,
         file: &ReadTx,
         records: &[SnapshotRecord],
         replay: &Replay,
     ) -> Option<Finding> {
-        match describe(file)?.judge_older(self.disk, self.wal_dir, records, replay).ok()? {
+        match describe(file)?.check_older(self.disk, self.wal_dir, records, replay).ok()? {
             Older::Continued(entries) => Some(Finding::NeedsReplay(entries.len())),
             Older::Foreign(mismatch) => Some(Finding::Foreign(mismatch)),
             Older::Gap | Older::Unproven => None,

@@ -1,10 +1,10 @@
 //! Confirms leadership with `ReadIndex` requests, so that the leader can respond to lease requests.
 //!
-//! A confirmation shows that no successor had been elected when the leader asked for it. Each
+//! A confirmation shows that no successor had been elected when the leader requested it. Each
 //! successor, also one of etcd, adds an election timeout to all leases. So a keep-alive that the
-//! leader acknowledges within that time of asking lasts for its TTL, whichever member leads by
-//! then. The leader renews its confirmation while there are leases, and so such a keep-alive costs
-//! no round trip.
+//! leader acknowledges within that time of the request lasts for its TTL, whichever member leads by
+//! then. The leader refreshes its confirmation while there are leases, and so such a keep-alive
+//! costs no round trip.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(super) struct Confirmations {
     /// The number of the last one that has come.
     last: u64,
     /// When the later ones were requested.
-    asked_at: VecDeque<Duration>,
+    requested_at: VecDeque<Duration>,
     recent_until: Duration,
     refresh_at: Duration,
 }
@@ -39,7 +39,7 @@ impl Confirmations {
             term,
             election_timeout,
             last: 0,
-            asked_at: VecDeque::new(),
+            requested_at: VecDeque::new(),
             recent_until: Duration::ZERO,
             refresh_at: Duration::ZERO,
         }
@@ -48,11 +48,11 @@ impl Confirmations {
     /// The number of the next request.
     #[inline]
     pub(super) fn next_number(&self) -> u64 {
-        self.last + self.asked_at.len() as u64 + 1
+        self.last + self.requested_at.len() as u64 + 1
     }
 
     #[inline]
-    pub(super) fn has_come(&self, number: u64) -> bool {
+    pub(super) fn is_confirmed(&self, number: u64) -> bool {
         number <= self.last
     }
 
@@ -69,14 +69,14 @@ impl Confirmations {
 
     #[inline]
     pub(super) fn has_capacity(&self) -> bool {
-        self.asked_at.len() < IN_FLIGHT_MAX
+        self.requested_at.len() < IN_FLIGHT_MAX
     }
 
     /// The context of the next read index. A leader repeats it with each heartbeat, and so it is
     /// never lost within a term.
-    pub(super) fn ask(&mut self, now: Duration) -> Bytes {
+    pub(super) fn request(&mut self, now: Duration) -> Bytes {
         let number = self.next_number();
-        self.asked_at.push_back(now);
+        self.requested_at.push_back(now);
         self.refresh_at = now + self.election_timeout / PER_ELECTION_TIMEOUT;
         [CONTEXT_PREFIX, &self.term.to_be_bytes(), &number.to_be_bytes()].concat().into()
     }
@@ -86,11 +86,11 @@ impl Confirmations {
     pub(super) fn handle(&mut self, context: &[u8]) {
         let Some(number) = self.number_in(context) else { return };
         while self.last < number
-            && let Some(asked_at) = self.asked_at.pop_front()
+            && let Some(requested_at) = self.requested_at.pop_front()
         {
             self.last += 1;
             // The last quarter is left for clocks that differ in speed.
-            self.recent_until = asked_at + self.election_timeout * 3 / 4;
+            self.recent_until = requested_at + self.election_timeout * 3 / 4;
         }
     }
 

@@ -77,8 +77,8 @@ impl Unapplied {
         Some((index, id))
     }
 
-    /// The index that must be applied before a request about a lease is answered. `exists` says
-    /// whether it does so far.
+    /// The index that must be applied before a request about a lease is served. `exists` says
+    /// whether the lease exists so far.
     pub(super) fn awaited_index(&self, id: i64, exists: bool) -> u64 {
         let changes = self.leases.get(&id).filter(|changes| !exists || changes.shortening > 0);
         changes.map_or(0, |changes| changes.any)

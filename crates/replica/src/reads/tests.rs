@@ -9,14 +9,14 @@ fn ticks(reads: &mut Reads, count: usize) -> Vec<ReadDelay> {
 #[test]
 fn a_late_answer_to_an_earlier_question_counts() {
     let mut reads = Reads::new(1, 0, 2, 5);
-    reads.ask(7);
+    reads.request(7);
     let first = reads.issue().expect("a question");
     assert_eq!(reads.issue(), None, "it is asked");
     assert_eq!(ticks(&mut reads, 2), [ReadDelay::Retried { request: 1, ticks: 2 }]);
     let second = reads.issue().expect("it is asked again");
     assert_ne!(first, second);
     assert_eq!(reads.issue(), None);
-    reads.ask(8);
+    reads.request(8);
     reads.issue().expect("a question");
     reads.handle_confirmation(&first, 3);
     assert_eq!(reads.take_ready(3), [7], "the other was asked for later");
@@ -30,7 +30,7 @@ fn reads_that_clients_have_given_up_take_no_memory() {
     let mut reads = Reads::new(1, 0, 2, 5);
     let mut last = None;
     for tick in 0..1000 {
-        reads.ask(tick);
+        reads.request(tick);
         // The leader can be reached half of the time, and never responds.
         if tick % 20 < 10 {
             last = reads.issue().or(last);
@@ -54,14 +54,14 @@ fn reads_that_clients_have_given_up_take_no_memory() {
 fn delays_are_told_until_clients_have_given_up() {
     let mut reads = Reads::new(1, 0, 2, 5);
     assert_eq!(ticks(&mut reads, 9), [], "there is no read");
-    reads.ask(7);
+    reads.request(7);
     let retried = ReadDelay::Retried { request: 0, ticks: 2 };
     let timed_out = ReadDelay::TimedOut { ticks: 5 };
     assert_eq!(ticks(&mut reads, 20), [retried, retried, timed_out]);
-    reads.ask(8);
+    reads.request(8);
     assert_eq!(ticks(&mut reads, 5), [retried, retried, timed_out]);
     assert!(!reads.are_waiting());
-    reads.ask(9);
+    reads.request(9);
     assert!(reads.are_waiting());
     let old = reads.issue().expect("a question");
     reads.reissue();

@@ -62,8 +62,8 @@ impl Follower {
         tokens
     }
 
-    /// Has a leader answer all open requests, each attempt after `delay`. Returns the time that
-    /// this has taken, and the most attempts at once.
+    /// Has a leader respond to all pending requests, each attempt after `delay`. Returns the time
+    /// that this has taken, and the most attempts at once.
     fn serve(&mut self, delay: Duration, end: End) -> (Duration, usize) {
         let begun = self.now;
         let mut in_flight = VecDeque::new();

@@ -44,7 +44,7 @@ impl Replica {
                 // While the leader commits without this member, the entries that it has missed need
                 // not wait for apply in memory.
                 if entries.last().map_or(message.index, |last| last.index) < message.commit
-                    && backlog.note_commit(message.commit)
+                    && backlog.record_commit(message.commit)
                     && backlog.has_prefetched(applied, is_draining)
                 {
                     return false;
@@ -69,7 +69,7 @@ impl Replica {
                 false
             }
             MessageType::Vote => {
-                backlog.note_candidate(message.index);
+                backlog.record_candidate(message.index);
                 true
             }
             _ => true,

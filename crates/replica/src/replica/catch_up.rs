@@ -8,12 +8,12 @@ use super::Replica;
 use crate::message::Effect;
 
 impl Replica {
-    /// Asks for the next entries of each such follower that could be sent more.
+    /// Requests the next entries of each such follower that could be sent more.
     pub(super) fn read_for_followers(&mut self, out: &mut Vec<Effect>) {
         let mut behind = Vec::new();
         if self.leadership.leader == Some(self.options.id) {
             self.node.with_progress(|id, progress| {
-                // Until a follower has answered a probe, it may be gone, or need other entries.
+                // Until a follower has responded to a probe, it may be gone, or need other entries.
                 if progress.state == ProgressState::Replicate
                     && self.node.storage().is_evicted(progress.next_index)
                 {

@@ -18,7 +18,7 @@ pub(super) fn mark_candidacy(request: Message) -> Message {
     Message { reject_hint: OUTWAITS_FORMER_LEADER, ..request }
 }
 
-/// Whether a message asks for a vote that must wait for an election timeout after the leader has
+/// Whether a message is a vote request that must wait for an election timeout after the leader has
 /// gone, as in etcd.
 ///
 /// An etcd leader that is only cut off acknowledges keep-alives for up to two election timeouts. An
@@ -164,7 +164,7 @@ impl Replica {
         best.map(|(_, std::cmp::Reverse(id))| id)
     }
 
-    pub(super) fn hand_over(&mut self) {
+    pub(super) fn transfer_leadership(&mut self) {
         if let Some(successor) = self.successor() {
             self.node.transfer_leader(successor);
         }

@@ -54,7 +54,7 @@ impl Replica {
             return;
         }
         let tokens = self.leases.take().into_iter().flat_map(|leases| leases.into_tokens());
-        answer(tokens.map(|token| (token, LeaseAnswer::NotPrimary)).collect(), out);
+        respond(tokens.map(|token| (token, LeaseAnswer::NotPrimary)).collect(), out);
     }
 
     #[inline(never)]
@@ -70,7 +70,7 @@ impl Replica {
         }
         // The entries are in the log only after the next flush, so no response may be decided after
         // them.
-        answer(leases.take_answers(self.committed, now), out);
+        respond(leases.take_responses(self.committed, now), out);
         if let Some(entries) = leases.take_entries(self.node.storage().last_index(), now)
             && self.node.propose_entries(entries).is_err()
         {
@@ -93,18 +93,18 @@ impl Replica {
         is_silent
     }
 
-    pub(super) fn ask_about_lease(
+    pub(super) fn handle_lease_query(
         &mut self,
         token: u64,
         question: LeaseQuestion,
         out: &mut Vec<Effect>,
     ) {
         let found = match (&mut self.leases, question) {
-            (Some(leases), question) => leases.ask(token, question),
+            (Some(leases), question) => leases.request(token, question),
             (None, LeaseQuestion::Sort(ids)) => Some(LeaseAnswer::Sorted(ids)),
             (None, _) => Some(LeaseAnswer::NotPrimary),
         };
-        answer(found.map(|found| (token, found)).into_iter().collect(), out);
+        respond(found.map(|found| (token, found)).into_iter().collect(), out);
     }
 
     /// Only the leader of their term proposes the requests. A deposed one could revoke a lease that
@@ -117,7 +117,7 @@ impl Replica {
     }
 }
 
-fn answer(answers: Vec<(u64, LeaseAnswer)>, out: &mut Vec<Effect>) {
+fn respond(answers: Vec<(u64, LeaseAnswer)>, out: &mut Vec<Effect>) {
     if !answers.is_empty() {
         out.push(Effect::LeaseAnswers(answers));
     }

@@ -34,7 +34,7 @@ impl Replica {
                 out.push(Effect::Send(response));
                 continue;
             }
-            if !self.is_news(&response) {
+            if !self.is_new_ack(&response) {
                 continue;
             }
             if let Some(snapshot) = &response.snapshot {
@@ -49,7 +49,7 @@ impl Replica {
 
     /// Whether Raft needs this response. Every append names the last entry of the log, so
     /// overlapping appends have the same acknowledgement, and Raft needs it only once.
-    fn is_news(&mut self, response: &Message) -> bool {
+    fn is_new_ack(&mut self, response: &Message) -> bool {
         if response.msg_type != MessageType::StorageAppendResp || response.snapshot.is_some() {
             return true;
         }
@@ -107,7 +107,7 @@ impl Replica {
     }
 
     /// Leaves out the response to an append that has only brought a new commit index: the leader
-    /// has got the same response before. If that was lost, the leader asks again after its next
+    /// has got the same response before. If that was lost, the leader retries after its next
     /// heartbeat, and then the commit index stays as it is.
     fn drop_repeated_acks(&mut self, responses: &mut Vec<Message>, has_committed: bool) {
         responses.retain(|response| {

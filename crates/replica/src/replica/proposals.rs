@@ -215,11 +215,11 @@ impl Replica {
         if ![raft::NONE, self.options.id].contains(&self.node.basic_status().soft_state.lead)
             && let Some(context) = self.forwarded.probe(self.options.id)
         {
-            self.ask_read_index(context.into(), out);
+            self.request_read_index(context.into(), out);
         }
     }
 
-    /// Reports the proposals that an answered probe puts in doubt.
+    /// Reports the proposals that a probe's response puts in doubt.
     #[cold]
     pub(super) fn doubt_overdue(&mut self, out: &mut Vec<Effect>) {
         let ids = self.forwarded.doubt(&self.unsettled());
@@ -230,7 +230,7 @@ impl Replica {
 
     /// The entries of the log that apply has not been given.
     fn unsettled(&self) -> Vec<Entry> {
-        self.entries_from(self.node.storage().first_index().max(self.handed_over() + 1))
+        self.entries_from(self.node.storage().first_index().max(self.last_submitted_index() + 1))
     }
 
     /// The end of the log, from an index on that is not applied.

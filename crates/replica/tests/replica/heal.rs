@@ -74,7 +74,7 @@ fn clearance_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> 
     Clearance::new(files, applicant).expect("a clearance")
 }
 
-/// The second in which startup recovery starts its member, if only member 3 answers, and with this
+/// The second in which startup recovery starts its member, if only member 3 responds, and with this
 /// list.
 fn start_time(mut clearance: Clearance<MemDisk>, list: Option<Cluster>) -> Option<u64> {
     (0..60).find(|second| {

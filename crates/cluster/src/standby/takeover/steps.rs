@@ -189,7 +189,7 @@ impl Takeover {
             return Ok(Step::Offer(follower.id));
         }
         // A follower that waits for its data responds only to the other members.
-        let has_moved = |seat: &&Seat| survey.answers_of(seat).contains(&Some(plan.cluster_id));
+        let has_moved = |seat: &&Seat| survey.responses_of(seat).contains(&Some(plan.cluster_id));
         let present = moved.iter().filter(|report| votes(report)).count() + missing.len();
         if !missing.iter().all(has_moved) || is_majority(present, voters.len()) {
             return Ok(Step::Wait);
@@ -215,7 +215,7 @@ impl Takeover {
         left_out: &[&Seat],
         missing: &[&Seat],
     ) -> Result<(), Refusal> {
-        if let Some(seat) = left_out.iter().find(|seat| survey.answers(seat)) {
+        if let Some(seat) = left_out.iter().find(|seat| survey.responds(seat)) {
             return Err(Refusal::NotGone(seat.to_string()));
         }
         match missing.first() {
@@ -230,7 +230,7 @@ impl Takeover {
     /// would be too late.
     fn reason_to_abandon(&self, survey: &Survey, remaining: &[&Report]) -> Option<Refusal> {
         let source = self.plan.source_name();
-        if let Some(seat) = self.answering(survey).first() {
+        if let Some(seat) = self.responding(survey).first() {
             return Some(Refusal::Returned(seat.to_string(), source));
         }
         if remaining.iter().any(|report| report.has_quorum) {
@@ -249,12 +249,12 @@ impl Takeover {
     }
 
     /// Those of them that respond to a standby or the command.
-    fn answering(&self, survey: &Survey) -> Vec<Seat> {
+    fn responding(&self, survey: &Survey) -> Vec<Seat> {
         if known_bug!("failover-ignores-live-primary") {
             return Vec::new();
         }
         let mut seats = self.left_behind(survey);
-        seats.retain(|seat| survey.answers(seat));
+        seats.retain(|seat| survey.responds(seat));
         seats
     }
 
@@ -282,7 +282,7 @@ impl Takeover {
     }
 
     fn live_losses(&self, survey: &Survey) -> Vec<Loss> {
-        self.answering(survey).iter().map(|seat| Loss::Answers(seat.to_string())).collect()
+        self.responding(survey).iter().map(|seat| Loss::Answers(seat.to_string())).collect()
     }
 
     fn ending(&self, survey: &Survey, left_out: &[&Seat]) -> Ending {

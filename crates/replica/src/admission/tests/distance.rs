@@ -249,11 +249,11 @@ fn a_stalled_member_gets_one_stretched_window_and_then_plain_ones() {
     let mut door = Door::default();
     door.state.memory_max = 256 << 20;
     let mut ids = 1..;
-    let mut handed_over = 0;
+    let mut submitted = 0;
     for second in 0..60 {
         ids.by_ref().take(10).for_each(|id| _ = door.try_put(id, 1, LARGE));
         door.expire_at(second);
-        handed_over += door.end_turn().len() * LARGE;
+        submitted += door.end_turn().len() * LARGE;
     }
-    assert!(handed_over > 32 << 20 && handed_over <= (64 << 20) + 2 * WINDOW as usize);
+    assert!(submitted > 32 << 20 && submitted <= (64 << 20) + 2 * WINDOW as usize);
 }

@@ -98,7 +98,7 @@ impl<D: Disk> Clearance<D> {
         };
         let is_founder = |member: &Member| member.id == member_id(&member.peer_urls, token);
         !cluster.members().any(is_founder)
-            && (self.applicant.is_founder || !founders(cluster).is_empty())
+            && (self.applicant.is_founder || !initial_members(cluster).is_empty())
     }
 
     /// Adds the member as a learner. The caller has checked that the voters have a quorum, all of
@@ -135,7 +135,7 @@ impl<D: Disk> Clearance<D> {
 
 /// The initial members, from whose IDs the cluster ID is derived. Empty unless all of them are
 /// still members.
-pub(super) fn founders(cluster: &Cluster) -> Vec<u64> {
+pub(super) fn initial_members(cluster: &Cluster) -> Vec<u64> {
     let ids: Vec<u64> = cluster.members().map(|member| member.id).take(CANDIDATES_MAX).collect();
     let mut subsets = (1..1_u32 << ids.len()).map(|subset| {
         let chosen = ids.iter().zip(0..).filter(|(_, bit)| (subset >> bit) & 1 == 1);

@@ -169,8 +169,8 @@ impl<D: Disk> Clearance<D> {
             has_known_origin: self.journal.notes.has_known_origin && !is_rewritten,
             presumed: Relation::Contains,
         };
-        let is_damaged = matches!(self.journal.stage, Stage::Damaged | Stage::Replacing { .. });
-        if !is_damaged && claim.is_contradicted_by(witness) {
+        let is_corrupted = matches!(self.journal.stage, Stage::Damaged | Stage::Replacing { .. });
+        if !is_corrupted && claim.is_contradicted_by(witness) {
             claim.presumed = Relation::Differs;
         }
         Some(claim.relation(witness))

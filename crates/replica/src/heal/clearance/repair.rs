@@ -42,7 +42,7 @@ impl Repair {
         }
     }
 
-    pub(super) fn is_mended(&self) -> bool {
+    pub(super) fn is_repaired(&self) -> bool {
         self.mender.as_ref().is_some_and(|mender| mender.holes().is_empty())
     }
 }
@@ -165,14 +165,14 @@ impl<D: Disk> Clearance<D> {
         let Some(Contact { cluster, .. }) = self.contact(round) else { return false };
         let witness = |url: &str| round.witnesses.get(url);
         let agrees = |it: &Witness| it.has_hash(Some(copy.hash));
-        let is_damaged = |it: &Witness| !it.is_sound() && it.has_any_hash();
+        let is_corrupted = |it: &Witness| !it.is_sound() && it.has_any_hash();
         let does_not_object = |voter: &Member| {
             let mut answers = voter.peer_urls.iter().filter_map(|url| witness(url));
-            answers.any(|it| agrees(it) || is_damaged(it))
+            answers.any(|it| agrees(it) || is_corrupted(it))
         };
-        let has_sound_backer = round.witnesses.values().any(|it| agrees(it) && it.is_sound());
+        let has_healthy_backer = round.witnesses.values().any(|it| agrees(it) && it.is_sound());
         let mut others = cluster.voters().filter(|voter| !self.is_local(voter));
-        let is_tie_decided = has_sound_backer && others.all(does_not_object);
+        let is_tie_decided = has_healthy_backer && others.all(does_not_object);
         is_tie_decided || self.has_quorum(cluster, round, |_, url| witness(url).is_some_and(agrees))
     }
 

@@ -13,7 +13,7 @@ use known_bugs::known_bug;
 use platform::Disk;
 
 use super::first_start::may_have_run;
-use super::join::founders;
+use super::join::initial_members;
 use super::{Answer, Clearance, Round};
 use crate::heal::Obstacle;
 use crate::role::Role;
@@ -28,22 +28,22 @@ impl<D: Disk> Clearance<D> {
 
     /// Records the cluster IDs in a round, and returns it without the responses that the member
     /// must not act on.
-    pub(super) fn sift(&mut self, round: &Round) -> Round {
+    pub(super) fn filter_responses(&mut self, round: &Round) -> Round {
         if self.seen_cluster_ids.len() >= SEEN_MAX {
             self.seen_cluster_ids.clear();
         }
         let lists = round.answers.values().filter_map(Answer::cluster);
         self.seen_cluster_ids.extend(lists.map(Cluster::id));
         let mut round = round.clone();
-        if !self.knows_cluster() && !self.follows_strangers(&round) {
-            round.answers.retain(|url, _| !self.stranger_urls.contains(url));
-            round.witnesses.retain(|url, _| !self.stranger_urls.contains(url));
+        if !self.knows_cluster() && !self.follows_unlisted_peers(&round) {
+            round.answers.retain(|url, _| !self.unlisted_urls.contains(url));
+            round.witnesses.retain(|url, _| !self.unlisted_urls.contains(url));
         }
         round
     }
 
     /// The responses by URL, without the one that an empty initial member gives to itself.
-    fn answers_of_others<'a>(
+    fn peer_responses<'a>(
         &self,
         round: &'a Round,
     ) -> impl Iterator<Item = (&'a String, &'a Answer)> {
@@ -51,17 +51,18 @@ impl<D: Disk> Clearance<D> {
     }
 
     /// Whether only unlisted peers respond, and the named members have timed out.
-    pub(super) fn has_only_strangers(&self, round: &Round) -> bool {
+    pub(super) fn has_only_unlisted_peers(&self, round: &Round) -> bool {
         round.elapsed >= self.applicant.patience
-            && self.answers_of_others(round).next().is_some()
-            && self.answers_of_others(round).all(|(url, _)| self.stranger_urls.contains(url))
+            && self.peer_responses(round).next().is_some()
+            && self.peer_responses(round).all(|(url, _)| self.unlisted_urls.contains(url))
     }
 
     /// Whether the unlisted peers replace the members in the flags, as after a switchover, a
     /// failover, a restore on other machines, or the replacement of all initial members.
-    fn follows_strangers(&self, round: &Round) -> bool {
+    fn follows_unlisted_peers(&self, round: &Round) -> bool {
         let shows_it = |answer| self.list_in(answer).is_some_and(|it| self.has_outlived_flags(it));
-        self.has_only_strangers(round) && self.answers_of_others(round).all(|(_, it)| shows_it(it))
+        self.has_only_unlisted_peers(round)
+            && self.peer_responses(round).all(|(_, it)| shows_it(it))
     }
 
     /// Whether this member has run in `cluster`, and all others that its flags name have left it.
@@ -103,8 +104,8 @@ impl<D: Disk> Clearance<D> {
             }
         }
         let has_unasked = named.difference(&asked).any(|url| !round.answers.contains_key(url))
-            || !strangers.is_subset(&self.stranger_urls);
-        self.stranger_urls = strangers;
+            || !strangers.is_subset(&self.unlisted_urls);
+        self.unlisted_urls = strangers;
         has_unasked
     }
 
@@ -141,7 +142,7 @@ impl<D: Disk> Clearance<D> {
         // A switchover promotes standbys, and may have ended in a failover. Initial members have
         // voted from the start.
         let has_flag = self.applicant.is_standby && !self.knows_cluster();
-        let founders = if has_flag { founders(cluster) } else { Vec::new() };
+        let founders = if has_flag { initial_members(cluster) } else { Vec::new() };
         let may_be_standby = |member: &Member| has_flag && !founders.contains(&member.id);
         let is_in_primary_site =
             listed.is_some_and(|member| !is_learner && !may_be_standby(member));
@@ -171,7 +172,7 @@ impl<D: Disk> Clearance<D> {
             true => is_learner || is_moving,
             false => may_be_standby(other),
         };
-        // A member that knows no cluster either has nothing to tell, and may be waiting for this
+        // A member that knows no cluster either has nothing to report, and may be waiting for this
         // one.
         let is_heard =
             |url: &String| round.answers.contains_key(url) || round.waiting_urls.contains(url);

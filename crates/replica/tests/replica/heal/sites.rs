@@ -8,7 +8,7 @@ use super::*;
 const OLD: u64 = 7;
 
 type Ids<'a> = &'a [u64];
-/// The members that answer, and their list.
+/// The members that respond, and their list.
 type Side<'a> = (Ids<'a>, &'a Cluster);
 
 fn list(id: u64, voters: &[u64], learners: &[u64]) -> Cluster {
@@ -50,7 +50,7 @@ fn emptied(id: u64, named: &[u64]) -> Clearance<MemDisk> {
 }
 
 /// The cluster to which the member `local` makes its first proposal, or else what it waits for. All
-/// members of `sides` dial it, and answer if they are asked.
+/// members of `sides` dial it, and respond to its queries.
 fn outcome(
     mut clearance: Clearance<MemDisk>,
     local: u64,
@@ -167,7 +167,7 @@ fn a_voter_heals_while_the_second_site_is_down() {
     assert_eq!(heal(1, &[2, 3], &sides), Ok(OLD));
     assert_eq!(outcome(emptied(1, &[2, 3]), 1, &sides, report_takeover), Ok(OLD));
 
-    // A standby that answers must still be quorate.
+    // A standby that responds must still be quorate.
     let beside_etcd: [Side<'_>; 1] = [(&[2, 3, 4], &old())];
     let as_etcd = |round: &mut Round| round.quorate_urls.retain(|it| *it != url(4));
     assert_eq!(

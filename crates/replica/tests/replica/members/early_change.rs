@@ -70,7 +70,7 @@ fn a_waiting_change_ends_with_the_leadership() {
     assert_eq!(logged_changes(new_leader(Entry::default()), events), 0);
 }
 
-/// Lets ticks pass in which member 2 answers the leader. No change may enter the log meanwhile.
+/// Lets ticks pass in which member 2 responds to the leader. No change may enter the log meanwhile.
 fn wait(leader: &mut Replica, ticks: u32) {
     for _ in 0..ticks {
         let mut effects = step(leader, Event::Tick);

@@ -21,7 +21,7 @@ fn ticks() -> impl Iterator<Item = Event> {
     (0..9).map(|_| Event::Tick)
 }
 
-/// How often the member asks for pre-votes during these events.
+/// How often the member requests pre-votes during these events.
 fn campaigns(replica: &mut Replica, events: impl IntoIterator<Item = Event>) -> usize {
     let mut messages = Vec::new();
     for event in events {

@@ -25,7 +25,7 @@ struct Leader {
     is_apply_stalled: bool,
     /// The writes that a stalled disk holds; `None` if it works.
     stalled_writes: Option<Vec<Persist>>,
-    /// The followers that answer.
+    /// The followers that respond.
     followers: Vec<u64>,
     answers: Vec<(u64, LeaseAnswer)>,
     /// The number of revocations in each round.

@@ -26,7 +26,7 @@ fn leader_of_five(is_handed: bool) -> Replica {
     replica
 }
 
-/// Plays rounds in which members 2 and 3 answer with the priorities that `told` gives for the
+/// Plays rounds in which members 2 and 3 respond with the priorities that `told` gives for the
 /// round, but never take over. Returns each round in which one is told to, and which.
 fn transfers(
     replica: &mut Replica,
@@ -94,7 +94,7 @@ fn a_leadership_that_was_handed_over_is_kept_until_the_former_leader_restarts() 
     }
 }
 
-/// The priority with which a member answers a heartbeat of member 2.
+/// The priority with which a member responds to a heartbeat of member 2.
 fn claimed(replica: &mut Replica) -> u64 {
     let effects = step(replica, Event::Peer(from(2, MessageType::Heartbeat, 3)));
     let hint = |effect| match effect {
