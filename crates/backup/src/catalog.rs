@@ -52,8 +52,8 @@ fn nothing_found(store: &Store, number: Option<u64>) -> Error {
 
 /// The timelines of a store, oldest first.
 pub(crate) async fn timeline_ids(store: &Store) -> Result<Vec<TimelineId>> {
-    let folders = store.folders().await?;
-    let mut ids = Vec::from_iter(folders.iter().filter_map(|folder| TimelineId::parse(folder)));
+    let directories = store.directories().await?;
+    let mut ids = Vec::from_iter(directories.iter().filter_map(|dir| TimelineId::parse(dir)));
     ids.sort_unstable();
     Ok(ids)
 }

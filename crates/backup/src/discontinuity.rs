@@ -54,7 +54,8 @@ pub enum Discontinuity {
     /// The timeline has ended before its first base was stored.
     #[error("the previous timeline has no base")]
     NoBase,
-    /// The store has lost an object that the end of the timeline needs. The text describes the loss.
+    /// The store has lost an object that the end of the timeline needs. The string describes the
+    /// loss.
     #[error("{0}")]
     Lost(String),
 }
@@ -83,8 +84,9 @@ pub(crate) fn write_reason(cause: Option<&Discontinuity>) -> String {
     cause.map_or_else(|| "the store was empty".to_owned(), ToString::to_string)
 }
 
-/// Reads from a stored reason whether its cause [is a fork](Discontinuity::is_fork). The heads of earlier releases have only
-/// this text, and those releases look for the same words in the heads that this one writes.
+/// Reads from a stored reason whether its cause [is a fork](Discontinuity::is_fork). The heads of
+/// earlier releases have only this string, and those releases look for the same words in the heads
+/// that this one writes.
 pub(crate) fn is_reason_a_fork(reason: &str) -> bool {
     const WORDS: [&str; 3] = ["the cluster went back", "differs from the backup's", "id changed"];
     WORDS.iter().any(|words| reason.contains(words))
@@ -94,7 +96,7 @@ pub(crate) fn is_reason_a_fork(reason: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Except for the last, the texts are those that earlier releases have stored.
+    /// Except for the last, the strings are those that earlier releases have stored.
     #[test]
     fn each_cause_is_written_and_read_as_in_earlier_releases() {
         use Discontinuity as It;

@@ -18,12 +18,12 @@ use crate::name::Name;
 use crate::object::sha256;
 use crate::{Base, Change, Error, Result, Store, Timeline};
 
-/// The length of a label. It tells keys apart, and leaves out about 190 bits of an X25519 key.
+/// The length of a label. It distinguishes keys, and leaves out about 190 bits of an X25519 key.
 const LABEL_CHARS: usize = 16;
 /// Each recipient adds up to 1.6 kB to each segment.
 const RECIPIENTS_MAX: usize = 32;
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
-/// The length of the part of a hidden fingerprint that tells which recipients have hidden it.
+/// The length of the part of a hidden fingerprint that identifies which recipients have hidden it.
 const SECRET_ID_BYTES: usize = 8;
 
 /// The public keys for writing and the private keys for reading. Without any, a store is only compressed.

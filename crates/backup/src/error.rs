@@ -24,7 +24,7 @@ pub enum Error {
     /// The named object is corrupted.
     #[error("{0} is damaged: {1}")]
     Damaged(String, &'static str),
-    /// None of the given private keys decrypts an object. The text names the keys that do.
+    /// None of the given private keys decrypts an object. The message names the keys that do.
     #[error("{0}")]
     Key(String),
     /// The store has rejected a deletion, or has not performed it.

@@ -39,12 +39,12 @@ use tracing::{error, info, warn};
 
 use crate::catalog::timeline_ids;
 use crate::{Discontinuity, Error, Result, Retention, Store, base, location};
-use audit::Audit;
+use audit::HashChecker;
 use bases::{Bases, Pending};
 use clock::Clock;
 pub use members::Endpoint;
 use recorder::Recorder;
-use start::{Past, Start};
+use start::{SessionHistory, Start};
 use status::Status;
 use writer::Writer;
 
@@ -137,7 +137,7 @@ fn announce(store: &Store) {
 async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> Result {
     let mut stop = pin!(stop);
     let mut backoff = Backoff::up_to(Duration::from_secs(2));
-    let mut past = Past::default();
+    let mut past = SessionHistory::default();
     let mut pending = None;
     let mut reminded: Option<Instant> = None;
     loop {
@@ -166,7 +166,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
             }
             Err(error) => error,
         };
-        context.status.note_interruption(&error);
+        context.status.record_interruption(&error);
         match error {
             Error::Discontinuity(cause) => {
                 let earlier_fork = past.discontinuity.take().filter(Discontinuity::is_fork);
@@ -192,7 +192,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
 async fn run_session<'a>(
     context: Context<'a>,
     Start { member, mut feed, timeline, head, is_same_log }: Start,
-    past: &Past,
+    past: &SessionHistory,
     pending: &mut Option<Pending<'a>>,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Error>> {
@@ -206,7 +206,7 @@ async fn run_session<'a>(
         pending.limit_to(head.mark.revision);
     }
     context.writer.enter(id, head.upkeep);
-    context.status.note_start(id, head.mark, timeline.bases.last());
+    context.status.record_start(id, head.mark, timeline.bases.last());
     let clock = Clock::new(head.mark, member.probe);
     let base_marks = watch::Sender::new(head.bases.clone());
     let hashes = watch::Sender::new(head.hashes.clone());
@@ -220,7 +220,7 @@ async fn run_session<'a>(
         hashes.subscribe(),
     );
     let mut bases = Bases::new(context, timeline, recorder.stored(), base_marks, past);
-    let mut audit = Audit::new(context, member.probe, recorder.stored(), hashes, past);
+    let mut audit = HashChecker::new(context, member.probe, recorder.stored(), hashes, past);
     let end = tokio::select! {
         Err(error) = Box::pin(clock.run(context, &member.client)) => Some(error),
         Err(error) = Box::pin(recorder.run(&mut feed, past)) => Some(error),

@@ -26,7 +26,7 @@ const SHARE_BYTES: u64 = 8 << 20;
 /// The maximum number of partitions. Each takes a file descriptor.
 const SHARES_MAX: u64 = 256;
 
-/// The result of HashKV, on which most of the members that were asked agree.
+/// The HashKV result on which most of the queried members agree.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ClusterHash {
     /// The revision up to which records are hashed.

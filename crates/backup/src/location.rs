@@ -97,9 +97,9 @@ pub(crate) fn endpoint_variable() -> Option<&'static str> {
 
 /// Refuses to begin a store in a directory that has another purpose.
 fn check_place(path: &Path) -> Result<()> {
-    let is_store = |folder: &Path| {
-        let mut entries = folder.read_dir().into_iter().flatten().flatten();
-        folder.join(OWNER).is_file()
+    let is_store = |dir: &Path| {
+        let mut entries = dir.read_dir().into_iter().flatten().flatten();
+        dir.join(OWNER).is_file()
             && entries.any(|it| TimelineId::parse(&it.file_name().to_string_lossy()).is_some())
     };
     if is_store(path) {
@@ -107,13 +107,13 @@ fn check_place(path: &Path) -> Result<()> {
     }
     let absolute = std::path::absolute(path)?;
     let existing = absolute.ancestors().find_map(|it| it.canonicalize().ok()).unwrap_or_default();
-    if let Some(outer) = existing.ancestors().find(|folder| is_store(folder)) {
+    if let Some(outer) = existing.ancestors().find(|dir| is_store(dir)) {
         return Err(format!(
             "it is inside the store {outer:?}. Name that store, or a directory outside it"
         )
         .into());
     }
-    let is_member = |folder: &Path| folder.ends_with("member") && folder.join("snap").is_dir();
+    let is_member = |dir: &Path| dir.ends_with("member") && dir.join("snap").is_dir();
     if is_member(&path.join("member")) || existing.ancestors().any(is_member) {
         return Err("it belongs to the data directory of a member, and would be lost with it. Name another directory".into());
     }
@@ -235,7 +235,7 @@ fn is_on(variables: &Variables, name: &str) -> bool {
 /// Returns whether there are access keys.
 fn check_credentials(builder: &AmazonS3Builder, options: &StoreOptions) -> Result<bool> {
     let setting = |key| builder.get_config_value(&key);
-    // Without keys, `object_store` would ask the metadata service of the cloud.
+    // Without keys, `object_store` would query the cloud's metadata service.
     let has_keys = setting(Key::AccessKeyId).and(setting(Key::SecretAccessKey)).is_some();
     if !has_keys && !options.s3_role_credentials {
         return Err("no credentials. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass \

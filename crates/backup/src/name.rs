@@ -17,11 +17,11 @@ pub struct TimelineId {
 }
 
 impl TimelineId {
-    pub(crate) fn parse(folder: &str) -> Option<Self> {
-        let (number, cluster) = folder.strip_prefix("timeline-")?.split_once('-')?;
+    pub(crate) fn parse(dir: &str) -> Option<Self> {
+        let (number, cluster) = dir.strip_prefix("timeline-")?.split_once('-')?;
         let id =
             Self { number: number.parse().ok()?, cluster: u64::from_str_radix(cluster, 16).ok()? };
-        (id.to_string() == folder).then_some(id)
+        (id.to_string() == dir).then_some(id)
     }
 
     /// The timeline in the full name of an object.
@@ -36,8 +36,8 @@ impl TimelineId {
 
     /// Reverses [`Self::path`]; `None` for an object of another timeline.
     pub(crate) fn name_in(self, path: &str) -> Option<Name> {
-        let (folder, name) = path.split_once('/')?;
-        if Self::parse(folder) == Some(self) { Name::parse(name) } else { None }
+        let (dir, name) = path.split_once('/')?;
+        if Self::parse(dir) == Some(self) { Name::parse(name) } else { None }
     }
 }
 

@@ -15,7 +15,8 @@ use tracing::warn;
 use crate::format::Segment;
 use crate::{Change, Nanos, Result, Store, Target, base};
 
-/// The TTL, in seconds, of a lease that ended before the backup process could ask for it.
+/// The TTL, in seconds, of a lease that expired or was revoked before the backup process could
+/// query it.
 const FALLBACK_TTL: i64 = 60;
 /// Revisions are append-only, so pages need little free space for later inserts (etcd's value).
 const FILL_PERCENT: f64 = 0.9;

@@ -96,8 +96,8 @@ mod tests {
 
     #[test]
     fn checking_and_scanning_keep_little_of_a_database_resident() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("db");
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("db");
         {
             let options = bolt::Options { no_sync: true, ..bolt::Options::default() };
             let mut database = bolt::Db::open(OsDisk, &path, options).expect("a database");

@@ -112,7 +112,7 @@ fn warn_if_behind(end: Mark, tolerance: Duration) {
     }
 }
 
-/// Says how a Unix time is written, if a number is within ten years of the current one.
+/// Returns a hint on the syntax of Unix times, if a number is within ten years of the current one.
 #[must_use]
 pub fn unix_time_hint(number: i64) -> Option<String> {
     let is_near = number.abs_diff(now() / 1_000_000_000) < 10 * 365 * 24 * 3600;

@@ -39,7 +39,7 @@ pub struct StoreOptions {
     pub timeout: Duration,
     /// The URL of an S3-compatible server. It overrides `AWS_ENDPOINT_URL`.
     pub s3_endpoint: Option<String>,
-    /// Whether the cloud's metadata and token services may be asked for credentials.
+    /// Whether the cloud's metadata and token services may be queried for credentials.
     pub s3_role_credentials: bool,
     /// The keys for writing and reading.
     pub encryption: Arc<Encryption>,
@@ -191,14 +191,14 @@ impl Store {
         let bytes = object.to_bytes(name);
         #[cfg(test)]
         self.cost().add_bytes(bytes.len() as u64);
-        let _note = WriteNote { store: self, name };
+        let _note = WriteGuard { store: self, name };
         let Clients { objects, with_checksums, .. } = &self.clients;
         let Some(with_checksums) = with_checksums else {
             return self.write_with(objects, name, bytes).await;
         };
         if !self.needs_checksums.load(Ordering::Relaxed) {
             match self.write_with(objects, name, bytes.clone()).await {
-                Err(Error::Store { reason, .. }) if asks_for_checksum(&reason) => {}
+                Err(Error::Store { reason, .. }) if requires_checksum(&reason) => {}
                 result => return result,
             }
         }
@@ -306,7 +306,7 @@ impl Store {
         }
     }
 
-    pub(crate) async fn folders(&self) -> Result<Vec<String>> {
+    pub(crate) async fn directories(&self) -> Result<Vec<String>> {
         let list =
             self.request("list", "the timelines", self.clients.objects.list_with_delimiter(None));
         Ok(list.await?.common_prefixes.into_iter().map(String::from).collect())
@@ -354,12 +354,12 @@ impl Store {
 }
 
 /// Records a write at its end. One that fails or is cancelled may have taken place, too.
-struct WriteNote<'a> {
+struct WriteGuard<'a> {
     store: &'a Store,
     name: &'a str,
 }
 
-impl Drop for WriteNote<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         self.store.note(self.name, true);
     }
@@ -380,7 +380,8 @@ async fn if_found<T>(
     }
 }
 
-/// Describes an error on one line, with the root cause, which the HTTP client's own text leaves out.
+/// Describes an error on one line, with the root cause, which the HTTP client's own message leaves
+/// out.
 fn describe(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let cause = std::iter::successors(error.source(), |error| error.source()).last();
@@ -406,7 +407,7 @@ fn is_version(id: Option<&str>) -> bool {
 
 /// Whether the reason for a rejected write may be that the bucket has Object Lock, and the request
 /// had no checksum.
-fn asks_for_checksum(reason: &str) -> bool {
+fn requires_checksum(reason: &str) -> bool {
     let reason = reason.to_ascii_lowercase();
     ["400 bad request", "content-md5", "x-amz-checksum"].iter().any(|sign| reason.contains(sign))
 }

@@ -38,13 +38,14 @@ impl SteadyClock {
     }
 }
 
-/// Formats a time as in RFC 3339, in UTC. Nothing is rounded, so the text names exactly this point.
+/// Formats a time as in RFC 3339, in UTC. Nothing is rounded, so the string names exactly this
+/// point.
 #[must_use]
 pub fn format_time(time: Nanos) -> String {
     format!("{:.9}", Timestamp::UNIX_EPOCH + jiff::SignedDuration::from_nanos(time))
 }
 
-/// Says that a time is in the future, in the local time zone; `None` if it is not.
+/// Returns a message that a time is in the future, in the local time zone; `None` if it is not.
 #[must_use]
 pub fn describe_future(time: Nanos) -> Option<String> {
     let local = |time| {

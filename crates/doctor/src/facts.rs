@@ -9,7 +9,7 @@ use cluster::releases::Condition;
 use metrics::Readings;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Facts {
+pub(crate) struct ClusterState {
     /// The endpoints that the user has given.
     pub(crate) endpoints: Vec<Endpoint>,
     /// The cluster of the first endpoint that has responded. Only this one is examined.
@@ -114,14 +114,14 @@ impl Member {
 pub(crate) struct Observation {
     /// Where the member has responded.
     pub(crate) url: String,
-    pub(crate) first: Look,
-    pub(crate) last: Look,
+    pub(crate) first: Sample,
+    pub(crate) last: Sample,
     /// The time between the two statuses.
     pub(crate) elapsed: Duration,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Look {
+pub(crate) struct Sample {
     pub(crate) status: StatusResponse,
     pub(crate) metrics: Result<Readings, Failure>,
     /// This member's view of the membership. `None` for a learner, which does not serve it.
@@ -130,7 +130,7 @@ pub(crate) struct Look {
     pub(crate) read: Option<Result<(), Failure>>,
 }
 
-impl Look {
+impl Sample {
     pub(crate) fn revision(&self) -> i64 {
         self.status.header.unwrap_or_default().revision
     }
@@ -138,10 +138,10 @@ impl Look {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Hashes {
-    /// Why none was asked for.
+    /// Why no hash was requested.
     Skipped(String),
     /// The response of each voter and each current standby, by its ID.
-    Asked(Vec<(u64, Result<Hash, Failure>)>),
+    Requested(Vec<(u64, Result<Hash, Failure>)>),
 }
 
 /// A port with TLS.

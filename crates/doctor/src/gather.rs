@@ -1,5 +1,5 @@
-//! Collects facts from the members. Only [`crate::ask_for_users`] can append to the Raft log:
-//! alarms are read from the status, because the `Alarm` RPC needs a quorum.
+//! Collects the cluster's state from the members. Only [`crate::ask_for_users`] can append to the
+//! Raft log: alarms are read from the status, because the `Alarm` RPC needs a quorum.
 
 pub(crate) mod certificates;
 mod hashes;
@@ -16,7 +16,7 @@ use metrics::Readings;
 
 use crate::Options;
 use crate::facts::{
-    Endpoint, Facts, Failure, Identity, Look, Member, Observation, knows_successor,
+    ClusterState, Endpoint, Failure, Identity, Member, Observation, Sample, knows_successor,
 };
 
 /// The most members and URLs of each that are contacted, so that a list cannot cause any number of connections.
@@ -26,10 +26,10 @@ const URLS_MAX: usize = 8;
 /// The status at each URL that was tried.
 type Statuses = BTreeMap<String, Result<StatusResponse, Failure>>;
 
-pub(crate) async fn gather(client: &Client, options: &Options) -> Facts {
+pub(crate) async fn gather(client: &Client, options: &Options) -> ClusterState {
     let client = &client.with_timeout(options.timeout);
     let given = client.endpoints();
-    let mut statuses = ask_statuses(client, given.iter().cloned().collect()).await;
+    let mut statuses = fetch_statuses(client, given.iter().cloned().collect()).await;
     let endpoints = join_all(given.iter().map(|url| endpoint(client, url, &statuses[url]))).await;
     let first = endpoints.iter().find_map(|endpoint| endpoint.identity.as_ref().ok());
     let cluster_id = first.map_or(0, |identity| identity.cluster_id);
@@ -37,7 +37,7 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> Facts {
         Ok(entries) => {
             let advertised = entries.iter().flat_map(|entry| client_urls(client, entry));
             let new = advertised.filter(|url| !statuses.contains_key(url)).collect();
-            statuses.extend(ask_statuses(client, new).await);
+            statuses.extend(fetch_statuses(client, new).await);
             let find = |entry| find(client, entry, cluster_id, &statuses);
             Ok(observe(client, entries.into_iter().map(find).collect(), options).await)
         }
@@ -49,11 +49,11 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> Facts {
     let v2_keys = join_all(listed.iter().map(|member| v2_keys(client, member))).await;
     let v2_keys = v2_keys.into_iter().flatten().collect();
     let users = users(client, listed).await;
-    Facts { endpoints, cluster_id, members, hashes, ports, v2_keys, users }
+    ClusterState { endpoints, cluster_id, members, hashes, ports, v2_keys, users }
 }
 
-/// Asks a voter that has served a linearizable read. Without one there is no quorum, which another
-/// check reports.
+/// Queries a voter that has served a linearizable read. Without one there is no quorum, which
+/// another check reports.
 async fn users(client: &Client, members: &[Member]) -> Result<Option<Condition>, String> {
     let mut releases = Vec::new();
     let mut url = None;
@@ -99,12 +99,12 @@ impl From<client::Error> for Failure {
     }
 }
 
-async fn ask_statuses(client: &Client, urls: BTreeSet<String>) -> Statuses {
-    let ask = |url: String| async move {
+async fn fetch_statuses(client: &Client, urls: BTreeSet<String>) -> Statuses {
+    let fetch = |url: String| async move {
         let status = client.status(&url).await.map_err(Failure::from);
         (url, status)
     };
-    join_all(urls.into_iter().map(ask)).await.into_iter().collect()
+    join_all(urls.into_iter().map(fetch)).await.into_iter().collect()
 }
 
 async fn endpoint(
@@ -164,14 +164,14 @@ fn client_urls(client: &Client, entry: &Entry) -> Vec<String> {
 }
 
 /// A member, and where it responds.
-struct Found {
+struct LocatedMember {
     entry: Entry,
     wrong_urls: Vec<(String, Identity)>,
     url: Result<String, Failure>,
 }
 
 /// Chooses the URL of a member. An advertised one comes first, because a given endpoint may be a load balancer.
-fn find(client: &Client, entry: Entry, cluster_id: u64, statuses: &Statuses) -> Found {
+fn find(client: &Client, entry: Entry, cluster_id: u64, statuses: &Statuses) -> LocatedMember {
     let given = client.endpoints();
     let own = Identity { cluster_id, member_id: entry.id };
     let identity = |url: &String| statuses.get(url)?.as_ref().ok().map(Identity::of);
@@ -186,15 +186,15 @@ fn find(client: &Client, entry: Entry, cluster_id: u64, statuses: &Statuses) -> 
         },
         None => Failure::new("it advertises no URL that can be used from here"),
     });
-    Found { entry, wrong_urls, url }
+    LocatedMember { entry, wrong_urls, url }
 }
 
 /// Samples all members, waits, and samples them again.
-async fn observe(client: &Client, found: Vec<Found>, options: &Options) -> Vec<Member> {
+async fn observe(client: &Client, found: Vec<LocatedMember>, options: &Options) -> Vec<Member> {
     let firsts = join_all(found.iter().map(|it| look(client, it.entry.id, it.url.clone()))).await;
     tokio::time::sleep(options.observation).await;
-    let finish = |(found, first): (Found, Result<(Instant, Look), Failure>)| async move {
-        let Found { entry, wrong_urls, url } = found;
+    let finish = |(found, first): (LocatedMember, Result<(Instant, Sample), Failure>)| async move {
+        let LocatedMember { entry, wrong_urls, url } = found;
         let observation = async {
             let (begun, first) = first?;
             let (ended, last) = look(client, entry.id, url.clone()).await?;
@@ -210,7 +210,7 @@ async fn look(
     client: &Client,
     id: u64,
     url: Result<String, Failure>,
-) -> Result<(Instant, Look), Failure> {
+) -> Result<(Instant, Sample), Failure> {
     let url = url?;
     let status = client.status(&url).await?;
     let time = Instant::now();
@@ -218,7 +218,7 @@ async fn look(
         return Err(Failure::new(format!("different members answer at {url} in turn")));
     }
     let member = client.with_endpoint(&url)?;
-    let mut look = Look { status, metrics: metrics(client, &url).await, list: None, read: None };
+    let mut look = Sample { status, metrics: metrics(client, &url).await, list: None, read: None };
     if !look.status.is_learner {
         // The read comes first, so that the list is up to date after it.
         if look.status.leader != 0 {

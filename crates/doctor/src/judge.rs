@@ -1,4 +1,4 @@
-//! Evaluates the collected facts. Each check is a function that records its results in a [`Sheet`].
+//! Evaluates the collected facts. Each check is a function that records its results in a [`CheckResults`].
 
 mod availability;
 mod certificates;
@@ -18,29 +18,29 @@ use std::collections::BTreeSet;
 
 use metrics::Readings;
 
-use crate::facts::{Facts, Member, Observation};
+use crate::facts::{ClusterState, Member, Observation};
 use crate::{Check, Options, Report};
-use sheet::Sheet;
+use sheet::CheckResults;
 
 /// `now` is in seconds since 1970.
-pub(crate) fn judge(facts: &Facts, options: &Options, now: i64) -> Report {
+pub(crate) fn run_checks(facts: &ClusterState, options: &Options, now: i64) -> Report {
     let cluster = Cluster::new(facts, options, now);
     let mut report = Report::default();
     for check in Check::ALL {
-        let mut sheet = Sheet::new(check);
+        let mut results = CheckResults::new(check);
         if options.skip.contains(&check) {
-            sheet.skip("left out");
+            results.skip("left out");
         } else {
-            note_missing_members(&cluster, &mut sheet);
-            function(check)(&cluster, &mut sheet);
+            record_missing_members(&cluster, &mut results);
+            function(check)(&cluster, &mut results);
         }
-        sheet.add_to(&mut report);
+        results.add_to(&mut report);
     }
     report.findings.sort_by_key(|finding| Reverse(finding.severity));
     report
 }
 
-fn function(check: Check) -> fn(&Cluster<'_>, &mut Sheet) {
+fn function(check: Check) -> fn(&Cluster<'_>, &mut CheckResults) {
     match check {
         Check::Reachability => availability::reachability,
         Check::Quorum => availability::quorum,
@@ -63,34 +63,34 @@ fn function(check: Check) -> fn(&Cluster<'_>, &mut Sheet) {
 }
 
 /// No check passes while a member is missing from it.
-fn note_missing_members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+fn record_missing_members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     if let Err(failure) = &cluster.facts.members {
-        sheet.fail(&failure.text);
+        results.fail(&failure.text);
     }
     for member in cluster.members.iter().filter(|member| member.has_started()) {
         match &member.observation {
             Ok(_) => {}
-            Err(failure) if failure.is_denied => sheet.fail_for(member, &failure.text),
-            Err(_) => sheet.fail_for(member, "it does not answer. Those that do were checked"),
+            Err(failure) if failure.is_denied => results.fail_for(member, &failure.text),
+            Err(_) => results.fail_for(member, "it does not answer. Those that do were checked"),
         }
     }
 }
 
 /// The facts, arranged for the checks.
 struct Cluster<'a> {
-    facts: &'a Facts,
+    facts: &'a ClusterState,
     options: &'a Options,
     now: i64,
     members: &'a [Member],
     /// The members that have responded.
-    seen: Vec<Seen<'a>>,
+    seen: Vec<ObservedMember<'a>>,
 }
 
 impl<'a> Cluster<'a> {
-    fn new(facts: &'a Facts, options: &'a Options, now: i64) -> Self {
+    fn new(facts: &'a ClusterState, options: &'a Options, now: i64) -> Self {
         let members = facts.members.as_deref().unwrap_or_default();
         let seen = members.iter().filter_map(|member| {
-            Some(Seen { member, observation: member.observation.as_ref().ok()?, options })
+            Some(ObservedMember { member, observation: member.observation.as_ref().ok()?, options })
         });
         Self { facts, options, now, members, seen: seen.collect() }
     }
@@ -105,7 +105,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The voter that has applied the most.
-    fn newest(&self) -> Option<Seen<'a>> {
+    fn newest(&self) -> Option<ObservedMember<'a>> {
         let voters = self.seen.iter().filter(|seen| !seen.member.entry.is_learner);
         voters.max_by_key(|seen| seen.last.status.raft_applied_index).copied()
     }
@@ -184,13 +184,13 @@ pub fn command_at(endpoints: &str, variables: &[String], words: &str) -> String 
 
 /// A member that has responded.
 #[derive(Clone, Copy)]
-struct Seen<'a> {
+struct ObservedMember<'a> {
     member: &'a Member,
     observation: &'a Observation,
     options: &'a Options,
 }
 
-impl std::ops::Deref for Seen<'_> {
+impl std::ops::Deref for ObservedMember<'_> {
     type Target = Observation;
 
     fn deref(&self) -> &Observation {
@@ -198,7 +198,7 @@ impl std::ops::Deref for Seen<'_> {
     }
 }
 
-impl<'a> Seen<'a> {
+impl<'a> ObservedMember<'a> {
     fn name(self) -> String {
         self.member.name()
     }
@@ -213,25 +213,25 @@ impl<'a> Seen<'a> {
         format!("ETCDCTL_COMMAND_TIMEOUT=10m {}", self.command(words))
     }
 
-    /// Returns the metrics of the second sample of this member. Without them, records on `sheet`
+    /// Returns the metrics of the second sample of this member. Without them, records on `results`
     /// that the check could not run.
-    fn metrics(self, sheet: &mut Sheet) -> Option<&'a Readings> {
+    fn metrics(self, results: &mut CheckResults) -> Option<&'a Readings> {
         let metrics = self.observation.last.metrics.as_ref();
-        metrics.inspect_err(|failure| sheet.fail_for(self.member, &failure.text)).ok()
+        metrics.inspect_err(|failure| results.fail_for(self.member, &failure.text)).ok()
     }
 
-    /// Reads a metric from the second sample of this member. If it is missing, records on `sheet`
+    /// Reads a metric from the second sample of this member. If it is missing, records on `results`
     /// that the check could not run.
-    fn number(self, name: &str, sheet: &mut Sheet) -> Option<i64> {
-        let number = self.metrics(sheet)?.number(name);
+    fn number(self, name: &str, results: &mut CheckResults) -> Option<i64> {
+        let number = self.metrics(results)?.number(name);
         if number.is_none() {
-            sheet.fail_for(self.member, &format!("it has no metric {name}"));
+            results.fail_for(self.member, &format!("it has no metric {name}"));
         }
         number
     }
 
     /// Its uptime in seconds.
-    fn uptime(self, now: i64, sheet: &mut Sheet) -> Option<i64> {
-        Some(now.saturating_sub(self.number("process_start_time_seconds", sheet)?).max(0))
+    fn uptime(self, now: i64, results: &mut CheckResults) -> Option<i64> {
+        Some(now.saturating_sub(self.number("process_start_time_seconds", results)?).max(0))
     }
 }

@@ -1,8 +1,9 @@
 //! Read-only diagnostics for an etcd 3.4 to 3.7 or quorate cluster, used by `etcdctl doctor` and
 //! the web UI.
 //!
-//! [`examine`] has two steps. `gather` asks the members and returns `facts`, without drawing conclusions. `judge` turns
-//! the facts into a [`Report`], without a network or a clock. `docs/reference/doctor.md` lists the checks with their thresholds.
+//! [`examine`] has two steps. `gather` queries the members and returns the cluster's state, without
+//! drawing conclusions. `judge` runs the checks on that state and returns a [`Report`], without a
+//! network or a clock. `docs/reference/doctor.md` lists the checks with their thresholds.
 
 mod check;
 mod facts;
@@ -65,5 +66,5 @@ impl Default for Options {
 pub async fn examine(client: &client::Client, options: &Options) -> Report {
     // Boxed, so that the future of each caller stays small.
     let facts = Box::pin(gather::gather(client, options)).await;
-    judge::judge(&facts, options, jiff::Timestamp::now().as_second())
+    judge::run_checks(&facts, options, jiff::Timestamp::now().as_second())
 }

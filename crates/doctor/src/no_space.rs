@@ -1,4 +1,5 @@
-//! Says why writes fail with "database space exceeded": because of a database, a disk or a prefix, and on which member.
+//! Explains why writes fail with "database space exceeded": because of a database, a disk or a
+//! prefix, and on which member.
 
 use std::collections::BTreeSet;
 
@@ -44,8 +45,8 @@ impl Fullness {
     }
 }
 
-/// Says why the member `name` has the alarm NOSPACE. `status` and `metrics` are that member's own,
-/// if it has responded.
+/// Explains why the member `name` has the NOSPACE alarm. `status` and `metrics` are that member's
+/// own, if it has responded.
 #[must_use]
 pub fn alarm_cause(
     name: &str,
@@ -89,14 +90,14 @@ fn prefix_causes(name: &str, metrics: &Readings) -> Vec<String> {
 
 /// A member's responses at a URL. The metrics need no authentication, so a user may get them
 /// without the status.
-struct Answer {
+struct MemberSpace {
     url: String,
     status: Option<StatusResponse>,
     metrics: Option<Readings>,
 }
 
-impl Answer {
-    async fn ask(client: &Client, url: String) -> Self {
+impl MemberSpace {
+    async fn fetch(client: &Client, url: String) -> Self {
         let (status, metrics) =
             Box::pin(join(client.status(&url), gather::metrics(client, &url))).await;
         Self { url, status: status.ok(), metrics: metrics.ok() }
@@ -107,11 +108,13 @@ impl Answer {
     }
 }
 
-/// Asks the members why the endpoints of `client` refuse writes for lack of space, and returns a clause for each cause.
-/// Prefixes are named only if there is no alarm, which stops all writes. Each call has the client's timeout.
+/// Queries the members to find out why the endpoints of `client` reject writes for lack of space,
+/// and returns a clause for each cause. Prefixes are named only if there is no alarm, which stops
+/// all writes. Each RPC has the client's timeout.
 pub async fn no_space_causes(client: &Client) -> Vec<String> {
-    let asking = join_all(client.endpoints().into_iter().map(|url| Answer::ask(client, url)));
-    let (mut answers, list) = Box::pin(join(asking, client.member_list_serializable())).await;
+    let fetching =
+        join_all(client.endpoints().into_iter().map(|url| MemberSpace::fetch(client, url)));
+    let (mut responses, list) = Box::pin(join(fetching, client.member_list_serializable())).await;
     let members = list.map(|list| list.members).unwrap_or_default();
     let member = |id: u64| members.iter().find(|member| member.id == id);
     let name = |id: u64| match member(id) {
@@ -119,7 +122,7 @@ pub async fn no_space_causes(client: &Client) -> Vec<String> {
         _ => format!("{id:x}"),
     };
     let mut alarmed = BTreeSet::new();
-    for status in answers.iter().filter_map(|answer| answer.status.as_ref()) {
+    for status in responses.iter().filter_map(|response| response.status.as_ref()) {
         for error in &status.errors {
             if let Some(("NOSPACE", id)) = parse_alarm(error) {
                 alarmed.insert(id);
@@ -128,19 +131,19 @@ pub async fn no_space_causes(client: &Client) -> Vec<String> {
     }
     let mut causes = Vec::new();
     if alarmed.is_empty() {
-        for answer in &answers {
-            let Some(metrics) = &answer.metrics else { continue };
-            let name = answer.id().map_or_else(|| answer.url.clone(), name);
+        for response in &responses {
+            let Some(metrics) = &response.metrics else { continue };
+            let name = response.id().map_or_else(|| response.url.clone(), name);
             causes.extend(prefix_causes(&name, metrics));
         }
     }
     for id in alarmed.into_iter().take(NAMED_MAX) {
-        if answers.iter().all(|answer| answer.id() != Some(id))
+        if responses.iter().all(|response| response.id() != Some(id))
             && let Some(url) = member(id).and_then(|it| client.urls_of(it).into_iter().next())
         {
-            answers.push(Answer::ask(client, url).await);
+            responses.push(MemberSpace::fetch(client, url).await);
         }
-        let own = answers.iter().find(|answer| answer.id() == Some(id));
+        let own = responses.iter().find(|response| response.id() == Some(id));
         let status = own.and_then(|it| it.status.as_ref());
         causes.push(alarm_cause(&name(id), status, own.and_then(|it| it.metrics.as_ref())));
     }

@@ -1,5 +1,5 @@
-//! Says which members run a release of etcd that is not safe in a mixed cluster with quorate, given
-//! what the cluster does.
+//! Reports which members run a release of etcd that is not safe in a mixed cluster with quorate,
+//! given what the cluster does.
 
 use std::collections::BTreeMap;
 
@@ -95,9 +95,9 @@ fn parse(release: &str) -> Option<Version> {
 /// members that are down.
 ///
 /// # Errors
-/// A message, if the voter does not tell.
+/// A message, if the voter's auth status cannot be determined.
 pub async fn ask_for_users(voter: &Client, releases: &[&str]) -> Result<Option<Condition>, String> {
-    if !may_ask_for_users(releases)? {
+    if !may_query_auth(releases)? {
         return Ok(None);
     }
     match voter.auth_status().await.map_err(Failure::from) {
@@ -110,7 +110,7 @@ pub async fn ask_for_users(voter: &Client, releases: &[&str]) -> Result<Option<C
 
 /// Whether the auth status request is needed. Fails if it is, and a member may run etcd 3.4, which
 /// would stop at its entry.
-fn may_ask_for_users(releases: &[&str]) -> Result<bool, String> {
+fn may_query_auth(releases: &[&str]) -> Result<bool, String> {
     let matters = |release: &&str| {
         parse(release).is_some_and(|version| Verdict::depends_on(version, Condition::Users))
     };
@@ -144,10 +144,10 @@ mod tests {
 
     #[test]
     fn no_question_enters_the_log_of_a_cluster_that_may_have_etcd_3_4() {
-        assert_eq!(may_ask_for_users(&["3.5.21", "3.5"]), Ok(true));
-        assert_eq!(may_ask_for_users(&["3.4.23", "3.4"]), Ok(false));
+        assert_eq!(may_query_auth(&["3.5.21", "3.5"]), Ok(true));
+        assert_eq!(may_query_auth(&["3.4.23", "3.4"]), Ok(false));
         for old in ["3.4.23", "3.4"] {
-            assert!(may_ask_for_users(&["3.5.21", old]).is_err(), "{old}");
+            assert!(may_query_auth(&["3.5.21", old]).is_err(), "{old}");
         }
     }
 

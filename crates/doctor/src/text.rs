@@ -7,8 +7,9 @@ pub(crate) const MINUTE: i64 = 60;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
 pub(crate) const DAY: i64 = 24 * HOUR;
 
-/// A line of a remedy that only explains. An interactive zsh has no comments: it looks for a command `#`, and first expands the
-/// rest of the line. So a text with anything that a shell acts on is quoted.
+/// A line of a remedy that only explains. An interactive zsh has no comments: it looks for a
+/// command `#`, and first expands the rest of the line. So a string with anything that a shell acts
+/// on is quoted.
 #[must_use]
 pub fn comment(text: &str) -> String {
     if text.chars().all(|c| c.is_alphanumeric() || " /:.,_-=%+@".contains(c)) {

@@ -18,7 +18,7 @@ pub(crate) enum Credentials {
 
 /// The settings for access to a cluster.
 #[derive(Clone)]
-pub(crate) struct Access {
+pub(crate) struct SecurityConfig {
     pub(crate) credentials: Credentials,
     /// For endpoints that do not begin with `http://`.
     pub(crate) tls: Option<Options>,
@@ -34,7 +34,7 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    /// The value of this cluster's flag, as text.
+    /// The value of this cluster's flag, as a string.
     fn text(self, input: &Input, name: &str) -> String {
         input.text(&self.flag(name))
     }
@@ -44,7 +44,7 @@ impl Target {
     }
 }
 
-impl Access {
+impl SecurityConfig {
     /// Access without credentials and TLS.
     pub(crate) const NONE: Self = Self { credentials: Credentials::Anonymous, tls: None };
 
@@ -165,7 +165,7 @@ fn credentials(input: &Input, target: Target) -> Result<Credentials, Exit> {
     } else if let Some((name, password)) = user.split_once(':') {
         (name.to_owned(), password.to_owned())
     } else {
-        (user, terminal::ask(prompt, |error| Exit::new(ERROR, error))?)
+        (user, terminal::read_password(prompt, |error| Exit::new(ERROR, error))?)
     };
     // As in upstream etcdctl, authentication requires both a name and a password.
     Ok(match name.is_empty() || password.is_empty() {
@@ -176,15 +176,15 @@ fn credentials(input: &Input, target: Target) -> Result<Credentials, Exit> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Access, Credentials, Target};
+    use super::{Credentials, SecurityConfig, Target};
     use crate::exit::Exit;
     use crate::table::PROGRAM;
     use cobra::Outcome;
 
-    fn read(line: &str, target: Target) -> Result<Access, Exit> {
+    fn read(line: &str, target: Target) -> Result<SecurityConfig, Exit> {
         let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
         let Outcome::Run(_, input) = PROGRAM.interpret(&words) else { panic!("{line}") };
-        Access::read(&input, target)
+        SecurityConfig::read(&input, target)
     }
 
     /// The credentials that result from a command line, and whether TLS is used for an endpoint without a scheme.

@@ -26,7 +26,7 @@ pub(crate) struct Watched {
 
 /// Everything that can be printed in the five formats.
 #[derive(Debug)]
-pub(crate) enum Answer<'a> {
+pub(crate) enum CommandOutput<'a> {
     Put(&'a pb::PutResponse),
     Get(&'a pb::RangeResponse),
     Delete(&'a pb::DeleteRangeResponse),
@@ -35,7 +35,7 @@ pub(crate) enum Answer<'a> {
     Grant(&'a pb::LeaseGrantResponse),
     Revoke(i64, &'a pb::LeaseRevokeResponse),
     KeepAlive(&'a pb::LeaseKeepAliveResponse),
-    /// The second value tells whether the keys were requested.
+    /// The second value is whether the keys were requested.
     TimeToLive(&'a pb::LeaseTimeToLiveResponse, bool),
     Leases(&'a pb::LeaseLeasesResponse),
     MemberAdd(&'a pb::MemberAddResponse),

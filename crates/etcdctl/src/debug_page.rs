@@ -13,7 +13,7 @@ const EXPLANATION_COLUMNS_MAX: usize = 600;
 
 /// An HTTP endpoint that upstream etcd does not have.
 #[derive(Debug)]
-pub(crate) struct DebugPage {
+pub(crate) struct DebugEndpoint {
     pub(crate) path: &'static str,
     /// The largest accepted body.
     pub(crate) bytes_max: usize,
@@ -21,12 +21,12 @@ pub(crate) struct DebugPage {
     pub(crate) alternative: &'static str,
 }
 
-impl DebugPage {
+impl DebugEndpoint {
     /// Sends the request, with POST if there is a `json_body`.
     ///
     /// # Errors
     /// A printable line, without the endpoint.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn query<T: DeserializeOwned>(
         &self,
         client: &Client,
         endpoint: &str,
@@ -41,7 +41,7 @@ impl DebugPage {
         }
     }
 
-    /// Reads the response. The errors are those of [`Self::ask`].
+    /// Reads the response. The errors are those of [`Self::query`].
     pub(crate) fn interpret<T: DeserializeOwned>(
         &self,
         result: Result<HttpResponse, Error>,
@@ -75,7 +75,7 @@ impl DebugPage {
             403 if text().contains("permission denied") => {
                 format!("denies access (403: {}): log in as a user with the role root", text())
             }
-            // The member's text says what to do.
+            // The member's message says what to do.
             403 => format!("denies access (403): {}", text()),
             404 => format!(
                 "has no {path} (404), like Go's etcd: {alternative}. Quorate has none with --enable-debug-pages=false, or on a port without the KV API"

@@ -40,7 +40,8 @@ impl From<Error> for Exit {
     }
 }
 
-/// Returns the error with etcd's text. For a timeout, that omits the reason, which is in the log.
+/// Returns the error with etcd's message. For a timeout, that omits the reason, which is in the
+/// log.
 pub(crate) fn as_in_etcd(error: Error) -> Error {
     match error {
         Error::DeadlineExceeded { .. } => Error::DeadlineExceeded { connection: None },

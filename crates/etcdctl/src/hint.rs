@@ -32,12 +32,12 @@ const KNOWN: [(&str, &str); 7] = [
     ("no available endpoints", "name one with --endpoints, such as 127.0.0.1:2379"),
 ];
 
-/// Parts of the texts of Go and gRPC for an RPC that got no response.
-const UNANSWERED: [&str; 4] = ["deadline exceeded", "connection", "Unavailable", "transport"];
+/// Substrings of the Go and gRPC error messages for an RPC that got no response.
+const NO_RESPONSE: [&str; 4] = ["deadline exceeded", "connection", "Unavailable", "transport"];
 
 /// What a probe has found at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Found {
+enum ProbeResult {
     /// A server that wants TLS.
     Tls,
     /// A member's port for clients, without TLS.
@@ -46,10 +46,10 @@ enum Found {
     PeerPort,
     WebServer,
     /// A port that takes connections and sends nothing that is known.
-    Silence,
+    NoResponse,
 }
 
-/// Asks the members for the cause if the error is "database space exceeded", and writes it.
+/// Queries the members for the cause if the error is "database space exceeded", and prints it.
 fn write_space_causes(message: &str, session: &Session) {
     if !message.contains(client::EtcdError::NoSpace.message()) {
         return;
@@ -93,7 +93,7 @@ fn hints(
         return vec![hint.to_owned()];
     }
     let wants_tls = cause.is_some_and(|cause| cause.kind() == ConnectErrorKind::WantsTls);
-    if !wants_tls && !UNANSWERED.iter().any(|text| message.contains(text)) {
+    if !wants_tls && !NO_RESPONSE.iter().any(|text| message.contains(text)) {
         return Vec::new();
     }
     peers
@@ -127,7 +127,7 @@ fn tls_hint(failure: TlsFailure) -> Option<&'static str> {
     })
 }
 
-/// Probes an endpoint, and says what is there.
+/// Probes an endpoint, and describes what is listening there.
 fn look_at(peer: &Peer, limit: Duration) -> String {
     let address = authority(&peer.endpoint);
     let runtime = Builder::new_current_thread().enable_all().build();
@@ -143,17 +143,17 @@ fn look_at(peer: &Peer, limit: Duration) -> String {
 }
 
 /// Determines the kind of server with plain HTTP requests.
-async fn probe(address: &str, limit: Duration) -> io::Result<Found> {
+async fn probe(address: &str, limit: Duration) -> io::Result<ProbeResult> {
     let found = get(address, PeerPage::Version.path(), limit)
         .await?
-        .map_or(Found::Silence, |it| judge(&it));
-    if found != Found::ClientPort {
+        .map_or(ProbeResult::NoResponse, |it| classify(&it));
+    if found != ProbeResult::ClientPort {
         return Ok(found);
     }
     // Both ports of a member serve `/version`, but only the peer port serves this path.
-    let answer = get(address, PeerPage::Probe.path(), limit).await?.unwrap_or_default();
-    let status = answer.split(|byte| *byte == b' ').nth(1);
-    Ok(if status == Some(b"200") { Found::PeerPort } else { Found::ClientPort })
+    let response = get(address, PeerPage::Probe.path(), limit).await?.unwrap_or_default();
+    let status = response.split(|byte| *byte == b' ').nth(1);
+    Ok(if status == Some(b"200") { ProbeResult::PeerPort } else { ProbeResult::ClientPort })
 }
 
 /// The beginning of the response to a request, as far as it arrives in time. It is empty if the
@@ -167,24 +167,24 @@ async fn get(address: &str, path: &str, limit: Duration) -> io::Result<Option<Ve
 }
 
 /// Determines the kind of server from its response to a request for the versions.
-fn judge(answer: &[u8]) -> Found {
+fn classify(response: &[u8]) -> ProbeResult {
     /// The first byte of a TLS alert record.
     const TLS_ALERT: u8 = 21;
-    let text = String::from_utf8_lossy(answer);
+    let text = String::from_utf8_lossy(response);
     // A member's port with TLS closes the connection without a response.
-    if matches!(answer.first(), None | Some(&TLS_ALERT)) || text.contains("HTTPS server") {
-        Found::Tls
+    if matches!(response.first(), None | Some(&TLS_ALERT)) || text.contains("HTTPS server") {
+        ProbeResult::Tls
     } else if text.contains("etcdserver") {
-        Found::ClientPort
+        ProbeResult::ClientPort
     } else if text.starts_with("HTTP/") {
-        Found::WebServer
+        ProbeResult::WebServer
     } else {
-        Found::Silence
+        ProbeResult::NoResponse
     }
 }
 
-impl Found {
-    /// The text after the address. `used_tls` is how the failed RPC has connected.
+impl ProbeResult {
+    /// The part of the hint after the address. `used_tls` is how the failed RPC has connected.
     fn hint(self, used_tls: bool) -> &'static str {
         match self {
             Self::Tls if used_tls => {
@@ -203,7 +203,7 @@ impl Found {
                 "is a member's port for peers: use that of its --listen-client-urls, which is 2379 by default"
             }
             Self::WebServer => "is a web server, not a cluster member",
-            Self::Silence => {
+            Self::NoResponse => {
                 "accepts connections, and does not answer. A member does that from its start until its cluster has a leader: start a majority of the members, and look for \"cluster ID mismatch\" in their logs. If it is no member, correct --endpoints"
             }
         }
@@ -212,7 +212,7 @@ impl Found {
 
 #[cfg(test)]
 mod tests {
-    use super::{Found, Peer, hints, judge};
+    use super::{Peer, ProbeResult, classify, hints};
     use std::io::{Read, Write};
     use std::net::TcpListener;
     use std::time::Duration;
@@ -246,15 +246,15 @@ mod tests {
 
     #[test]
     fn probe_responses_identify_the_kind_of_server() {
-        for (answer, expected) in [
-            (&b"\x15\x03\x01\0\x02\x02\x46"[..], Found::Tls),
-            (b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n", Found::Tls),
-            (b"HTTP/1.0 200 OK\r\n\r\n{\"etcdserver\":\"3.7.5\"}", Found::ClientPort),
-            (b"HTTP/1.0 404 Not Found\r\n\r\n", Found::WebServer),
-            (b"", Found::Tls),
-            (b"SSH-2.0", Found::Silence),
+        for (response, expected) in [
+            (&b"\x15\x03\x01\0\x02\x02\x46"[..], ProbeResult::Tls),
+            (b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n", ProbeResult::Tls),
+            (b"HTTP/1.0 200 OK\r\n\r\n{\"etcdserver\":\"3.7.5\"}", ProbeResult::ClientPort),
+            (b"HTTP/1.0 404 Not Found\r\n\r\n", ProbeResult::WebServer),
+            (b"", ProbeResult::Tls),
+            (b"SSH-2.0", ProbeResult::NoResponse),
         ] {
-            assert_eq!(judge(answer), expected, "{answer:?}");
+            assert_eq!(classify(response), expected, "{response:?}");
         }
     }
 
@@ -279,7 +279,7 @@ mod tests {
         });
         let peers = plain(&format!("http://{address}"));
         let found = hints("context deadline exceeded", "", None, &peers, PATIENCE);
-        assert_eq!(found, [format!("{address} {}", Found::Tls.hint(false))]);
+        assert_eq!(found, [format!("{address} {}", ProbeResult::Tls.hint(false))]);
         let closed = testkit::Port::reserve();
         let address = closed.address();
         let found = hints("context deadline exceeded", "", None, &plain(&address), PATIENCE);

@@ -90,18 +90,18 @@ pub(crate) fn failed_call(
     write(record);
 }
 
-/// Why there is no connection to an endpoint, if that made the call fail.
+/// Why there is no connection to an endpoint, if that made the RPC fail.
 fn unconnected(error: &Error) -> Option<&str> {
     let Error::DeadlineExceeded { connection: Some(why) } = error else { return None };
-    // Otherwise, the text is the error of an attempt that reached a server.
-    let is_answer = why.starts_with("etcdserver: ") || why.starts_with("rpc error: ");
-    (!is_answer).then_some(why)
+    // Otherwise, the message is the error of an attempt that reached a server.
+    let is_server_error = why.starts_with("etcdserver: ") || why.starts_with("rpc error: ");
+    (!is_server_error).then_some(why)
 }
 
 /// gRPC's error message for a missing connection, with the reason.
 fn balancer_error(why: &str, cause: Option<&ConnectError>) -> String {
     let in_go = cause.and_then(|cause| {
-        // The client adds a note to the cause if the call may have taken effect.
+        // The client adds a note to the cause if the RPC may have taken effect.
         let note = why.strip_prefix(&cause.to_string())?;
         let network = if cause.is_unix_socket() { "unix" } else { "tcp" };
         let detail = format!("{}{note}", cause.cause());
@@ -112,7 +112,7 @@ fn balancer_error(why: &str, cause: Option<&ConnectError>) -> String {
 }
 
 /// Whether a server returned this error, rather than the connection having failed.
-pub(crate) fn is_answer(error: &Error) -> bool {
+pub(crate) fn is_server_error(error: &Error) -> bool {
     matches!(error, Error::Etcd(_) | Error::Status(_))
 }
 

@@ -5,7 +5,7 @@
 //! `cargo xtask conformance ctl` compares it with upstream etcdctl.
 //!
 //! A command is a function that takes a session and may return an [`exit::Exit`]. It reads its flags and arguments,
-//! calls the server through `client`, and passes the result as an [`answer::Answer`] to one of five printers.
+//! calls the server through `client`, and passes the result as an [`answer::CommandOutput`] to one of five printers.
 //!
 //! etcd's commands print etcd's bytes, also on a terminal, where scripts read them under `kubectl exec -t`. Only the
 //! [`progress`] of a slow command is added. Colours and hints are for our own commands.

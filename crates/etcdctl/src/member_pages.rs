@@ -1,4 +1,4 @@
-//! Reads the same [`DebugPage`] from each endpoint of a command, and prints the responses in the
+//! Reads the same [`DebugEndpoint`] from each endpoint of a command, and prints the responses in the
 //! simple, table or JSON format.
 
 use gotext::json;
@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::command::endpoint::safe_endpoints;
-use crate::debug_page::{self, DebugPage};
+use crate::debug_page::{self, DebugEndpoint};
 use crate::exit::{BAD_ARGUMENTS, BAD_FEATURE, ERROR, Exit};
 use crate::output;
 use crate::printable::{escape, escape_json, shorten};
@@ -19,14 +19,14 @@ const CELL_COLUMNS_MAX: usize = 200;
 
 /// The response of one endpoint.
 #[derive(Debug, Serialize)]
-pub(crate) struct Answer<T> {
+pub(crate) struct MemberResponse<T> {
     pub(crate) endpoint: String,
     #[serde(flatten)]
     pub(crate) page: T,
 }
 
 /// The responses of the endpoints that gave one, and how the command ends.
-pub(crate) type Answers<T> = (Vec<Answer<T>>, Result<(), Exit>);
+pub(crate) type Responses<T> = (Vec<MemberResponse<T>>, Result<(), Exit>);
 
 /// A fact about an endpoint, as the simple format and the table show it.
 pub(crate) struct Row<'a> {
@@ -43,11 +43,11 @@ impl<'a> Row<'a> {
 
 /// Queries each endpoint in turn. A failure is printed and does not stop the others, so that a
 /// member that is down does not block a change to the rest.
-pub(crate) fn ask_each<T: DeserializeOwned>(
+pub(crate) fn query_each<T: DeserializeOwned>(
     session: &mut Session,
-    page: &DebugPage,
+    page: &DebugEndpoint,
     json_body: Option<&str>,
-) -> Result<Answers<T>, Exit> {
+) -> Result<Responses<T>, Exit> {
     session.configure(&[])?;
     if matches!(session.printer.format, Format::Fields | Format::Protobuf) {
         let what = "only simple, table and json are supported as output formats";
@@ -56,16 +56,16 @@ pub(crate) fn ask_each<T: DeserializeOwned>(
     let mut answers = Vec::new();
     let mut result = Ok(());
     for endpoint in safe_endpoints(session).map_err(Exit::printable)? {
-        let answer = match session.client_at(&endpoint) {
+        let response = match session.client_at(&endpoint) {
             Ok(client) => {
-                session.wait(page.ask(&client, &endpoint, json_body)).map_err(|why| (ERROR, why))
+                session.wait(page.query(&client, &endpoint, json_body)).map_err(|why| (ERROR, why))
             }
             // The TLS files are wrong, for all endpoints alike.
             Err(exit) if exit.code == BAD_ARGUMENTS => return Err(exit),
             Err(exit) => Err((exit.code, debug_page::without_client(&exit))),
         };
-        match answer {
-            Ok(page) => answers.push(Answer { endpoint, page }),
+        match response {
+            Ok(page) => answers.push(MemberResponse { endpoint, page }),
             Err((code, why)) => {
                 let line = format!("{}: {why}", escape(&endpoint));
                 output::stderr(&(Paint::stderr().on(Style::Bad, &line) + "\n"));

@@ -8,7 +8,7 @@ use crate::exit::as_in_etcd;
 /// Scrapes and parses a member's metrics.
 ///
 /// # Errors
-/// The text to print if there is no valid response, in the words of upstream etcdctl.
+/// The message to print if there is no valid response, in the words of upstream etcdctl.
 pub(crate) async fn fetch(client: &Client, endpoint: &str) -> Result<Readings, String> {
     // DIFF(etcd): upstream etcdctl ignores the user's CAs here.
     read(client.http(endpoint, "/metrics", None).await.map_err(as_in_etcd))
@@ -17,7 +17,7 @@ pub(crate) async fn fetch(client: &Client, endpoint: &str) -> Result<Readings, S
 /// Parses a `/metrics` response.
 ///
 /// # Errors
-/// The text to print if there is no valid response.
+/// The message to print if there is no valid response.
 pub(crate) fn read(response: client::Result<HttpResponse>) -> Result<Readings, String> {
     let response = response.map_err(|error| error.to_string())?;
     Readings::from_response(response.status, &response.body)

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 pub(crate) use gotext::escape;
 use gotext::is_print;
 
-/// Replaces the middle of a shortened text.
+/// Replaces the middle of a shortened string.
 const ELLIPSIS: char = '…';
 
 /// Escapes the characters of compact JSON that are not printable. JSON allows most of them in strings. The value does

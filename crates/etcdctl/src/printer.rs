@@ -11,7 +11,7 @@ mod tests;
 
 pub(crate) use simple::range_text;
 
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::exit::{BAD_FEATURE, Exit};
 
 /// An output format, named as in `--write-out`.
@@ -24,7 +24,7 @@ pub(crate) enum Format {
     Table,
 }
 
-/// The settings for printing answers.
+/// The output settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Printer {
     pub(crate) format: Format,
@@ -56,20 +56,20 @@ impl Printer {
     ///
     /// # Errors
     /// If the format does not support this response.
-    pub(crate) fn print(&self, answer: &Answer<'_>) -> Result<Vec<u8>, Exit> {
+    pub(crate) fn print(&self, output: &CommandOutput<'_>) -> Result<Vec<u8>, Exit> {
         let unsupported = |format: &str| {
             Exit::new(BAD_FEATURE, format!("{format} not supported as output format"))
         };
         match self.format {
-            Format::Simple => Ok(simple::print(*self, answer)),
-            Format::Fields => fields::print(self.hex, answer).ok_or_else(|| unsupported("fields")),
-            Format::Json => Ok(json::print(self.hex, answer)),
-            Format::Protobuf => match protobuf::print(answer) {
+            Format::Simple => Ok(simple::print(*self, output)),
+            Format::Fields => fields::print(self.hex, output).ok_or_else(|| unsupported("fields")),
+            Format::Json => Ok(json::print(self.hex, output)),
+            Format::Protobuf => match protobuf::print(output) {
                 Ok(bytes) => Ok(bytes),
                 Err(None) => Err(unsupported("protobuf")),
                 Err(Some(why)) => Err(Exit::new(BAD_FEATURE, why)),
             },
-            Format::Table => table::print(answer).ok_or_else(|| unsupported("table")),
+            Format::Table => table::print(output).ok_or_else(|| unsupported("table")),
         }
     }
 }

@@ -9,8 +9,8 @@ use client::{Client, Config, ConnectError, EtcdError, ResponseHeader};
 use cobra::Input;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::access::{Access, Credentials, Target};
-use crate::answer::Answer;
+use crate::access::{Credentials, SecurityConfig, Target};
+use crate::answer::CommandOutput;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit, as_in_etcd};
 use crate::log::Peer;
 use crate::printer::{Format, Printer};
@@ -29,13 +29,13 @@ const PREFIX: &str = "ETCDCTL";
 /// One run of a command.
 pub(crate) struct Session {
     pub(crate) input: Input,
-    /// The whole command line, including the program's name.
+    /// The whole command line, including the binary's name.
     pub(crate) words: Vec<Vec<u8>>,
     pub(crate) printer: Printer,
     endpoints: Vec<String>,
-    access: Access,
+    access: SecurityConfig,
     reason: RefCell<String>,
-    /// The client that was made last. It knows why its calls found no connection.
+    /// The most recently created client. It records why its RPCs failed to connect.
     last_client: RefCell<Option<Client>>,
     /// The last such cause of the clients before it.
     earlier_connect_error: RefCell<Option<ConnectError>>,
@@ -43,14 +43,14 @@ pub(crate) struct Session {
 }
 
 /// The configuration and credentials for connecting to a cluster.
-pub(crate) struct Entry {
+pub(crate) struct Connector {
     config: Config,
     credentials: Credentials,
     login_timeout: Duration,
     pub(crate) peer: Peer,
 }
 
-impl Entry {
+impl Connector {
     /// Connects and authenticates.
     pub(crate) async fn client(self, logger: &str) -> client::Result<Client> {
         let client = Client::connect(self.config.clone()).await?;
@@ -90,7 +90,7 @@ impl Session {
             words,
             printer: Printer { format: Format::Simple, hex: false, values_only: false },
             endpoints: Vec::new(),
-            access: Access::NONE,
+            access: SecurityConfig::NONE,
             reason: RefCell::default(),
             last_client: RefCell::default(),
             earlier_connect_error: RefCell::default(),
@@ -102,7 +102,7 @@ impl Session {
         &self.input.args
     }
 
-    /// An argument as text; empty if it is missing.
+    /// An argument as a string; empty if it is missing.
     pub(crate) fn arg(&self, index: usize) -> String {
         let bytes = self.args().get(index).map(Vec::as_slice).unwrap_or_default();
         String::from_utf8_lossy(bytes).into_owned()
@@ -128,7 +128,7 @@ impl Session {
         }
         let limit = self.dial_timeout() + self.timeout();
         self.endpoints = discovery::endpoints(&self.input, limit)?;
-        self.access = Access::read(&self.input, Target::Own)?;
+        self.access = SecurityConfig::read(&self.input, Target::Own)?;
         self.printer = Printer::new(&self.input.text("write-out"), self.input.bool("hex"))?;
         Ok(())
     }
@@ -195,7 +195,7 @@ impl Session {
         self.connect(&self.endpoints)
     }
 
-    /// Like [`Self::client`], but calls time out after `--command-timeout`.
+    /// Like [`Self::client`], but RPCs time out after `--command-timeout`.
     pub(crate) fn timed_client(&mut self) -> Result<Client, Exit> {
         Ok(self.client()?.with_timeout(self.timeout()))
     }
@@ -214,14 +214,14 @@ impl Session {
         Duration::from_nanos(u64::try_from(self.input.nanos(name)).unwrap_or_default())
     }
 
-    /// Connects to one endpoint. Calls time out after `--command-timeout`.
+    /// Connects to one endpoint. RPCs time out after `--command-timeout`.
     pub(crate) fn client_at(&self, endpoint: &str) -> Result<Client, Exit> {
         Ok(self.connect(&[endpoint.to_owned()])?.with_timeout(self.timeout()))
     }
 
     /// Like [`Self::client_at`], without credentials.
     pub(crate) fn anonymous_client_at(&self, endpoint: &str) -> Result<Client, Exit> {
-        let access = Access { credentials: Credentials::Anonymous, ..self.access.clone() };
+        let access = SecurityConfig { credentials: Credentials::Anonymous, ..self.access.clone() };
         Ok(self.connect_as(&[endpoint.to_owned()], &access)?.with_timeout(self.timeout()))
     }
 
@@ -231,19 +231,23 @@ impl Session {
     }
 
     /// Like [`Self::connect`], with other access settings.
-    pub(crate) fn connect_as(&self, endpoints: &[String], access: &Access) -> Result<Client, Exit> {
+    pub(crate) fn connect_as(
+        &self,
+        endpoints: &[String],
+        access: &SecurityConfig,
+    ) -> Result<Client, Exit> {
         access.check()?;
-        let entry = self.entry(endpoints, access);
-        self.wait(self.enter(entry))
+        let connector = self.connector(endpoints, access);
+        self.wait(self.enter(connector))
             .map_err(|error| Exit::new(BAD_CONNECTION, self.without_reason(error)))
     }
 
-    /// Like [`Entry::client`]. The session keeps the client, to explain its failures to connect.
-    pub(crate) async fn enter(&self, entry: Entry) -> client::Result<Client> {
-        let client = Client::connect(entry.config.clone()).await?;
+    /// Like [`Connector::client`]. The session keeps the client, to explain its failures to connect.
+    pub(crate) async fn enter(&self, connector: Connector) -> client::Result<Client> {
+        let client = Client::connect(connector.config.clone()).await?;
         self.earlier_connect_error.replace(self.connect_error());
         self.last_client.replace(Some(client.clone()));
-        entry.log_in(client, CLIENT_LOG).await
+        connector.log_in(client, CLIENT_LOG).await
     }
 
     /// The client that was made last.
@@ -258,34 +262,34 @@ impl Session {
     }
 
     /// The configured credentials and TLS options.
-    pub(crate) fn access(&self) -> &Access {
+    pub(crate) fn access(&self) -> &SecurityConfig {
         &self.access
     }
 
-    /// See [`Access::destination`].
-    pub(crate) fn destination_access(&self) -> Result<Access, Exit> {
+    /// See [`SecurityConfig::destination`].
+    pub(crate) fn destination_access(&self) -> Result<SecurityConfig, Exit> {
         self.access.destination(&self.input)
     }
 
-    /// See [`Access::user_name`].
+    /// See [`SecurityConfig::user_name`].
     pub(crate) fn user_name(&self) -> Option<String> {
         self.access.user_name()
     }
 
     /// The configuration for connecting to one endpoint.
-    pub(crate) fn entry_of(&self, endpoint: &str) -> Result<Entry, Exit> {
+    pub(crate) fn connector_for(&self, endpoint: &str) -> Result<Connector, Exit> {
         self.access.check()?;
-        Ok(self.entry(&[endpoint.to_owned()], &self.access))
+        Ok(self.connector(&[endpoint.to_owned()], &self.access))
     }
 
-    fn entry(&self, endpoints: &[String], access: &Access) -> Entry {
+    fn connector(&self, endpoints: &[String], access: &SecurityConfig) -> Connector {
         let credentials = access.credentials.clone();
         let login_timeout = self.dial_timeout();
         let peer = access.peer(endpoints.first().map(String::as_str).unwrap_or_default());
-        Entry { config: self.config(endpoints, access), credentials, login_timeout, peer }
+        Connector { config: self.config(endpoints, access), credentials, login_timeout, peer }
     }
 
-    fn config(&self, endpoints: &[String], access: &Access) -> Config {
+    fn config(&self, endpoints: &[String], access: &SecurityConfig) -> Config {
         let mut config =
             Config::new(endpoints.iter().map(String::as_str)).dial_timeout(self.dial_timeout());
         // Servers reject more frequent pings, and Go's library does not send them more often
@@ -319,17 +323,17 @@ impl Session {
 
     /// Waits for an RPC of the client that was made last, and logs its failure as etcd's client
     /// library does.
-    pub(crate) fn ask<T>(
+    pub(crate) fn rpc<T>(
         &self,
         method: &str,
         work: impl IntoFuture<Output = client::Result<T>>,
     ) -> client::Result<T> {
         let endpoint = self.endpoints.first().map(String::as_str).unwrap_or_default();
-        self.ask_at(CLIENT_LOG, endpoint, method, work)
+        self.rpc_at(CLIENT_LOG, endpoint, method, work)
     }
 
-    /// Like [`Self::ask`], for an RPC to one endpoint.
-    pub(crate) fn ask_at<T>(
+    /// Like [`Self::rpc`], for an RPC to one endpoint.
+    pub(crate) fn rpc_at<T>(
         &self,
         logger: &str,
         endpoint: &str,
@@ -344,7 +348,7 @@ impl Session {
         })
     }
 
-    /// Returns the error with etcd's text, and keeps the reason that this omits for the hint.
+    /// Returns the error with etcd's message, and keeps the reason that this omits for the hint.
     fn without_reason(&self, error: client::Error) -> client::Error {
         if let client::Error::DeadlineExceeded { connection: Some(reason) } = &error {
             self.reason.replace(reason.clone());
@@ -352,24 +356,24 @@ impl Session {
         as_in_etcd(error)
     }
 
-    /// Why the last call timed out.
+    /// Why the last RPC timed out.
     pub(crate) fn reason(&self) -> String {
         self.reason.borrow().clone()
     }
 
     /// Prints a response in the selected format.
-    pub(crate) fn print(&self, answer: &Answer<'_>) -> Result<(), Exit> {
+    pub(crate) fn print(&self, answer: &CommandOutput<'_>) -> Result<(), Exit> {
         output::stdout(&self.printer.print(answer)?);
         Ok(())
     }
 
-    /// Prints a response that has nothing but a header. `line` is what the simple format says.
+    /// Prints a response that has nothing but a header. `line` is what the simple format prints.
     pub(crate) fn print_done(
         &self,
         line: impl AsRef<[u8]>,
         header: Option<ResponseHeader>,
     ) -> Result<(), Exit> {
-        self.print(&Answer::Done(line.as_ref(), header))
+        self.print(&CommandOutput::Done(line.as_ref(), header))
     }
 
     /// Whether the simple format is selected.

@@ -1,4 +1,4 @@
-//! The command line as data: all commands and flags, with etcd's texts.
+//! The command line as data: all commands and flags, with etcd's help text.
 
 use cobra::{Command, Flag, Kind, Program};
 
@@ -15,7 +15,7 @@ const CONCURRENCY: &str = "Concurrency commands";
 const AUTHENTICATION: &str = "Authentication commands";
 const UTILITY: &str = "Utility commands";
 
-/// The program with all its commands.
+/// The root command, with all its subcommands.
 pub(crate) const PROGRAM: Program<Action> = Program {
     root: Command {
         persistent: GLOBAL,

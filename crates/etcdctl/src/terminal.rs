@@ -71,7 +71,10 @@ impl Paint {
 }
 
 /// Prompts for a password. Canceling the prompt has its own exit code; `failed` converts other errors.
-pub(crate) fn ask(prompt: &str, failed: impl Fn(io::Error) -> Exit) -> Result<String, Exit> {
+pub(crate) fn read_password(
+    prompt: &str,
+    failed: impl Fn(io::Error) -> Exit,
+) -> Result<String, Exit> {
     stdio::prompt::ask(prompt).map_err(|error| match error.kind() {
         ErrorKind::Interrupted => Exit::silent(GIVEN_UP),
         _ => failed(error),

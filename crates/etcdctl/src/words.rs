@@ -37,7 +37,7 @@ pub(crate) fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | b'\x0c')
 }
 
-/// The length of the double-quoted text at the beginning, including its quotes.
+/// The length of the double-quoted string at the beginning, including its quotes.
 fn double_quoted(text: &[u8]) -> Option<usize> {
     let mut at = 1;
     loop {
@@ -120,7 +120,7 @@ pub(crate) struct Condition {
     pub(crate) value: Vec<u8>,
 }
 
-/// Parses a condition; the error is the text to print.
+/// Parses a condition; the error is the message to print.
 pub(crate) fn condition(line: &[u8]) -> Result<Condition, String> {
     let shown = String::from_utf8_lossy(line);
     let Some(at) = line.iter().position(|&byte| byte == b'(') else {

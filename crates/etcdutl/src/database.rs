@@ -101,11 +101,11 @@ pub(crate) fn lock(path: &Path, timeout: LockTimeout) -> Result<Option<RawFile>>
 }
 
 /// Opens and locks a database for page repair. Returns `None` if it is missing or cannot be opened.
-pub(crate) fn open_to_mend(path: &Path, timeout: LockTimeout) -> Result<Option<bolt::ReadTx>> {
+pub(crate) fn open_for_repair(path: &Path, timeout: LockTimeout) -> Result<Option<bolt::ReadTx>> {
     if !path.is_file() {
         return Ok(None);
     }
-    timeout.retry(|| match bolt::open_to_mend(&OsDisk, path) {
+    timeout.retry(|| match bolt::open_for_repair(&OsDisk, path) {
         Err(bolt::Error::Damaged(_)) => Ok(None),
         file => Ok(Some(file?)),
     })

@@ -30,7 +30,7 @@ impl Failure {
         }
     }
 
-    /// For `map_err`: says what has failed before the reason.
+    /// For `map_err`: prefixes the error with the operation that failed.
     pub(crate) fn context<E: Into<Self>>(what: &str) -> impl FnOnce(E) -> Self {
         move |error| {
             let failure = error.into();

@@ -78,7 +78,7 @@ pub(crate) fn plan_for_any(file: &RawFile) -> Salvage<'_> {
     progress::step("finding the rows that can be kept", || Salvage::plan(file, &()))
 }
 
-/// Says what a salvage corrects, and names each range of records that it may lose.
+/// Describes what a salvage corrects, and names each range of records that it may lose.
 pub(crate) fn describe(salvage: &Salvage<'_>, out: Out<'_>) -> Result {
     for page in &salvage.corrected {
         writeln!(out, "Page {page} is damaged, and the salvage corrects it.")?;

@@ -15,7 +15,7 @@ use super::Context;
 use super::clock::Probe;
 use super::members::Member;
 use super::recorder::Stored;
-use super::start::Past;
+use super::start::SessionHistory;
 use super::status::Failure;
 use super::votes::{Ballot, Votes};
 use crate::hash::RecordedHash;
@@ -34,7 +34,7 @@ const SPACING: Duration = Duration::from_secs(2 * 3600);
 /// How long a hash check may delay the start or the stop of a session.
 const DELAY_MAX: Duration = Duration::from_secs(3);
 
-pub(super) struct Audit<'a> {
+pub(super) struct HashChecker<'a> {
     context: Context<'a>,
     /// A probe of the member that sends the revisions.
     source: Probe,
@@ -42,16 +42,16 @@ pub(super) struct Audit<'a> {
     revision: i64,
     stored: watch::Receiver<Stored>,
     hashes: watch::Sender<Vec<RecordedHash>>,
-    past: &'a Past,
+    past: &'a SessionHistory,
 }
 
-impl<'a> Audit<'a> {
+impl<'a> HashChecker<'a> {
     pub(super) fn new(
         context: Context<'a>,
         source: Probe,
         stored: watch::Receiver<Stored>,
         hashes: watch::Sender<Vec<RecordedHash>>,
-        past: &'a Past,
+        past: &'a SessionHistory,
     ) -> Self {
         let revision = hashes.borrow().last().map_or(0, |hash| hash.revision);
         Self { context, source, revision, stored, hashes, past }
@@ -63,9 +63,9 @@ impl<'a> Audit<'a> {
         let pause_min = options.flush_interval.saturating_mul(2);
         // A new source is compared soon, but the start of a session postpones nothing.
         let soon = Instant::now() + pause_min.min(pause_max);
-        let mut due = self.past.audit_due.get().map_or(soon, |due| due.min(soon));
+        let mut due = self.past.hash_check_due.get().map_or(soon, |due| due.min(soon));
         loop {
-            self.past.audit_due.set(Some(due));
+            self.past.hash_check_due.set(Some(due));
             sleep_until(due).await;
             let changed = self.stored.wait_for(|stored| stored.revision > self.revision);
             changed.await.map(drop).expect("the recorder outlives this loop");
@@ -108,7 +108,7 @@ impl<'a> Audit<'a> {
         if !votes.tally().is_empty() {
             self.revision = choose(&members);
         }
-        let (majority, dissenters) = judge(self.context, &votes);
+        let (majority, dissenters) = check_votes(self.context, &votes);
         if dissenters.contains(&self.source.member) {
             self.past.needs_base.set(Some("segments came from a damaged member"));
             return Err(Error::Disputed(format!(
@@ -147,7 +147,7 @@ pub(super) async fn dissenters(context: Context<'_>, members: &[Member]) -> Vec<
     let limit = DELAY_MAX + distances.sum::<Duration>();
     let votes = timeout(limit, Votes::collect(members, common_revision(members), 0)).await;
     let Ok(votes) = votes else { return Vec::new() };
-    let (_, dissenters) = judge(context, &votes);
+    let (_, dissenters) = check_votes(context, &votes);
     dissenters
 }
 
@@ -157,7 +157,7 @@ fn common_revision(members: &[Member]) -> i64 {
 }
 
 /// Returns the hash of the majority and the members that contradict it. Reports any disagreement.
-fn judge(context: Context<'_>, votes: &Votes) -> (Option<ClusterHash>, Vec<u64>) {
+fn check_votes(context: Context<'_>, votes: &Votes) -> (Option<ClusterHash>, Vec<u64>) {
     if let Some(hash) = votes.tally().first().filter(|hash| !votes.against(hash).is_empty()) {
         context.status.count(Failure::Dispute);
         warn!(

@@ -11,9 +11,9 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::Context;
-use super::patrol::Patrol;
+use super::patrol::LossDetector;
 use super::recorder::Stored;
-use super::start::Past;
+use super::start::SessionHistory;
 use super::transfer::{PAUSE_MAX, Transfer, Transferred};
 use crate::format::BaseList;
 use crate::name::{Kind, Name};
@@ -30,7 +30,7 @@ const HEAD_BASES_MIN: usize = 2;
 /// A base snapshot in progress. It outlives sessions, since a large one may span a leader change.
 pub(super) struct Pending<'a> {
     transfer: LocalBoxFuture<'a, Result<Transferred>>,
-    /// The request in [`Past::needs_base`] that it fulfils.
+    /// The request in [`SessionHistory::needs_base`] that it fulfils.
     request: Option<&'static str>,
     /// See [`Transfer::revision_max`].
     revision_max: Rc<Cell<i64>>,
@@ -43,17 +43,17 @@ impl Pending<'_> {
         self.revision_max.update(|max| max.min(revision));
     }
 
-    pub(super) fn abandon(self, past: &Past) {
+    pub(super) fn abandon(self, past: &SessionHistory) {
         past.needs_base.set(past.needs_base.get().or(self.request));
     }
 }
 
 pub(super) struct Bases<'a, 'session> {
     context: Context<'a>,
-    past: &'session Past,
+    past: &'session SessionHistory,
     id: TimelineId,
     newest: Option<Base>,
-    patrol: Patrol,
+    patrol: LossDetector,
     /// When the newest base was taken, or last found to be still in the store.
     renewed: Nanos,
     /// The value of [`Stored::bytes`] at which the next base is due.
@@ -69,7 +69,7 @@ impl<'a, 'session> Bases<'a, 'session> {
         mut timeline: Timeline,
         stored: watch::Receiver<Stored>,
         marks: watch::Sender<Vec<Mark>>,
-        past: &'session Past,
+        past: &'session SessionHistory,
     ) -> Self {
         let newest = timeline.bases.pop();
         let due_at_bytes = newest.as_ref().map_or(0, |base| {
@@ -87,7 +87,7 @@ impl<'a, 'session> Bases<'a, 'session> {
             past,
             id: timeline.id,
             newest,
-            patrol: Patrol::default(),
+            patrol: LossDetector::default(),
             renewed,
             due_at_bytes,
             stored,
@@ -172,7 +172,7 @@ impl<'a, 'session> Bases<'a, 'session> {
             // The last session may have written the description just before its end.
             marks.dedup();
         });
-        self.context.status.note_base(&base);
+        self.context.status.record_base(&base);
         self.past.checked_part.set(Some(Name::Part(base.mark, base.parts().saturating_sub(1))));
         self.renewed = base.mark.reached;
         self.newest = Some(base);
@@ -198,7 +198,7 @@ impl<'a, 'session> Bases<'a, 'session> {
             self.patrol.find_loss(self.context, self.past, self.id, base, stored).await
         {
             warn!(loss, "the store has lost a piece that the newest revision needs");
-            self.context.status.note_loss(loss);
+            self.context.status.record_loss(loss);
             self.past.needs_base.set(Some("the store has lost a piece"));
             return self.past.needs_base.get();
         }

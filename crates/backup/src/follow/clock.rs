@@ -64,8 +64,8 @@ pub(super) struct Clock {
     /// One mark for each probed revision, from the last that the recorder has passed. Never empty.
     marks: RefCell<VecDeque<Mark>>,
     newest: Cell<Probe>,
-    /// Whether the last probe was answered.
-    is_answered: Cell<bool>,
+    /// Whether the last probe got a response.
+    has_response: Cell<bool>,
 }
 
 impl Clock {
@@ -73,7 +73,7 @@ impl Clock {
         let clock = Self {
             marks: RefCell::new([start].into()),
             newest: Cell::new(probe),
-            is_answered: Cell::new(true),
+            has_response: Cell::new(true),
         };
         clock.add(probe.mark);
         clock
@@ -93,7 +93,7 @@ impl Clock {
                 Err(error) if is_fatal(&error) => return Err(error),
                 Err(error) => {
                     status.count(Failure::Cluster);
-                    let was_answered = self.is_answered.replace(false);
+                    let was_answered = self.has_response.replace(false);
                     if was_answered {
                         warn!(%error, "the member does not answer; times will be imprecise");
                     }
@@ -114,15 +114,15 @@ impl Clock {
             }
             let earlier = self.newest.replace(probe);
             probe.check_follows(earlier)?;
-            self.is_answered.set(true);
+            self.has_response.set(true);
             self.add(probe.mark);
-            status.note_probe(probe.mark);
+            status.record_probe(probe.mark);
         }
     }
 
-    /// Whether the last probe was answered, and has found no revision after this one.
+    /// Whether the last probe succeeded, and found no revision after this one.
     pub(super) fn confirms(&self, revision: i64) -> bool {
-        self.is_answered.get() && self.cluster_revision() <= revision
+        self.has_response.get() && self.cluster_revision() <= revision
     }
 
     fn add(&self, mark: Mark) {

@@ -64,12 +64,12 @@ impl Member {
 /// Connects to the members of the first of `clusters` that responds, or of any cluster if that list
 /// is empty. The result is in the order of the endpoints, and not empty.
 pub(super) async fn survey(options: &FollowOptions, clusters: &[u64]) -> Result<Vec<Member>> {
-    survey_until(options, clusters, Answered::Most).await
+    survey_until(options, clusters, Responded::Most).await
 }
 
 /// Which endpoints a survey waits for. One that is down takes its whole timeout.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Answered {
+pub(super) enum Responded {
     Most,
     All,
 }
@@ -78,7 +78,7 @@ pub(super) enum Answered {
 pub(super) async fn survey_until(
     options: &FollowOptions,
     clusters: &[u64],
-    answered: Answered,
+    answered: Responded,
 ) -> Result<Vec<Member>> {
     let begun = Instant::now();
     let attempts = options.endpoints.iter().enumerate();
@@ -105,7 +105,7 @@ pub(super) async fn survey_until(
             |member: &Member| clusters.first().is_none_or(|it| *it == member.probe.cluster);
         let wanted = answers.iter().filter(|(_, member)| is_wanted(member)).count();
         let have_most_answered = 2 * wanted > options.endpoints.len();
-        if have_most_answered && answered == Answered::Most {
+        if have_most_answered && answered == Responded::Most {
             deadline.get_or_insert_with(|| Instant::now() + begun.elapsed().max(GRACE_MIN));
         }
     }

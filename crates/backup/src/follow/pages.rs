@@ -64,12 +64,12 @@ async fn accept(listener: TcpListener, status: Arc<Status>) {
         if open.len() >= CONNECTIONS_MAX {
             open.pop_front().iter().for_each(AbortHandle::abort);
         }
-        open.push_back(tasks.spawn(answer(socket, Arc::clone(&status))));
+        open.push_back(tasks.spawn(respond(socket, Arc::clone(&status))));
         tokio::task::yield_now().await;
     }
 }
 
-async fn answer(socket: TcpStream, status: Arc<Status>) {
+async fn respond(socket: TcpStream, status: Arc<Status>) {
     let service = service_fn(|request| ready(Ok::<_, Infallible>(page(&request, &status))));
     let mut builder = http1::Builder::new();
     builder.keep_alive(false).max_buf_size(HEAD_BYTES_MAX).header_read_timeout(None);

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::Context;
-use super::start::Past;
+use super::start::SessionHistory;
 use crate::name::Name;
 use crate::{Base, Result, Store, Timeline, TimelineId, base};
 
@@ -17,7 +17,7 @@ const FLUSHES_MIN: u32 = 60;
 const FLUSHES_MAX: u32 = 360;
 
 #[derive(Default)]
-pub(super) struct Patrol {
+pub(super) struct LossDetector {
     last: Option<Round>,
 }
 
@@ -28,13 +28,13 @@ struct Round {
     revision: i64,
 }
 
-impl Patrol {
+impl LossDetector {
     /// Runs a check if one is due, and returns what is lost. `stored` is the newest revision that
     /// was written.
     pub(super) async fn find_loss(
         &mut self,
         context: Context<'_>,
-        past: &Past,
+        past: &SessionHistory,
         id: TimelineId,
         base: &Base,
         stored: i64,
@@ -87,7 +87,7 @@ async fn inspect(
 /// on a slow store delays no other, and a new session continues the check.
 async fn check_parts(
     Context { options, writer, .. }: Context<'_>,
-    past: &Past,
+    past: &SessionHistory,
     id: TimelineId,
     base: &Base,
 ) -> Result<Option<String>> {

@@ -18,7 +18,7 @@ use super::Context;
 use super::clock::Clock;
 use super::feed::Feed;
 use super::heartbeat::Heartbeat;
-use super::start::Past;
+use super::start::SessionHistory;
 use crate::format::{Head, Segment};
 use crate::hash::RecordedHash;
 use crate::idle::Presence;
@@ -98,7 +98,11 @@ impl<'a> Recorder<'a> {
         self.stored.subscribe()
     }
 
-    pub(super) async fn run(&mut self, feed: &mut Feed, past: &Past) -> Result<Infallible> {
+    pub(super) async fn run(
+        &mut self,
+        feed: &mut Feed,
+        past: &SessionHistory,
+    ) -> Result<Infallible> {
         let interval = self.context.options.flush_interval;
         let mut silence = Duration::ZERO;
         while silence < past.read_timeout() {
@@ -111,7 +115,7 @@ impl<'a> Recorder<'a> {
             self.write_segment().await?;
             self.update_head().await?;
         }
-        Err(past.note_stall())
+        Err(past.record_stall())
     }
 
     async fn collect(&mut self, feed: &mut Feed, deadline: Instant) -> Result {
@@ -173,7 +177,7 @@ impl<'a> Recorder<'a> {
         if let Some(first) = self.segment.revisions.first() {
             let name = Name::Segment(Extent { first: first.number, last: *mark });
             self.context.writer.put(&self.id.path(name), &self.segment).await?;
-            self.context.status.note_segment(*mark);
+            self.context.status.record_segment(*mark);
             let bytes = self.head.recorded_bytes.saturating_add(self.segment_bytes as u64);
             self.head.recorded_bytes = bytes;
             self.stored.send_replace(Stored { revision: mark.revision, bytes });

@@ -1,7 +1,7 @@
 //! Fetches a snapshot from a member into a local file, and verifies it.
 //!
-//! Only the database itself tells a snapshot's revision. The local file also keeps a slow store from holding a read
-//! transaction open on the member.
+//! A snapshot's revision can only be read from its database. The local file also keeps a slow store
+//! from holding a read transaction open on the member.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -30,7 +30,7 @@ const ROUTES_MAX: usize = 64;
 
 /// State carried from one session to the next.
 #[derive(Default)]
-pub(super) struct Past {
+pub(super) struct SessionHistory {
     /// Why it must start a new timeline.
     pub(super) discontinuity: Option<Discontinuity>,
     /// Why later points need another base.
@@ -38,7 +38,7 @@ pub(super) struct Past {
     /// The last part of a base that this process has written, or whose checksum it has checked.
     pub(super) checked_part: Cell<Option<Name>>,
     /// When the next comparison of the members is due.
-    pub(super) audit_due: Cell<Option<Instant>>,
+    pub(super) hash_check_due: Cell<Option<Instant>>,
     /// The routes that sessions were tried on, the most recent last.
     tried: RefCell<Vec<Route>>,
     stalls: Cell<u32>,
@@ -51,14 +51,14 @@ struct Route {
     endpoint: String,
 }
 
-impl Past {
+impl SessionHistory {
     /// The current read timeout. It grows with each stall, since a large backlog slows down all
     /// members.
     pub(super) fn read_timeout(&self) -> Duration {
         READ_TIMEOUT_MIN.saturating_mul(self.stalls.get().saturating_add(1)).min(STALL_TIMEOUT)
     }
 
-    pub(super) fn note_stall(&self) -> Error {
+    pub(super) fn record_stall(&self) -> Error {
         self.stalls.set(self.stalls.get().saturating_add(1));
         stalled()
     }
@@ -111,7 +111,7 @@ impl Start {
     pub(super) async fn new(
         context: Context<'_>,
         newest: Option<TimelineId>,
-        past: &Past,
+        past: &SessionHistory,
     ) -> Result<Self> {
         let Context { options, writer, .. } = context;
         let clusters = newest.map(|id| id.cluster).into_iter().chain(options.accepted_cluster);
@@ -122,10 +122,10 @@ impl Start {
             Some(id) => Some(Timeline::load_recent(writer.store, id).await?),
             None => None,
         };
-        let has_rival =
+        let has_other_writer =
             !writer.has_claimed() && previous.as_ref().is_some_and(Timeline::is_followed);
         if !writer.has_claimed() {
-            check_takeover(context, previous.as_ref(), &members, has_rival).await?;
+            check_takeover(context, previous.as_ref(), &members, has_other_writer).await?;
         }
         let end = previous.as_ref().map_or(0, |timeline| timeline.end().revision);
         let source = past.choose(members, &dissenters, end);
@@ -149,19 +149,19 @@ impl Start {
         let connections = Connections { source, member };
         match previous {
             Some(timeline) if past.discontinuity.is_none() => {
-                Self::resume(context, connections, timeline, past, has_rival).await
+                Self::resume(context, connections, timeline, past, has_other_writer).await
             }
-            previous => Self::begin(context, connections, previous, past, has_rival).await,
+            previous => Self::begin(context, connections, previous, past, has_other_writer).await,
         }
     }
 
-    /// `has_rival` says that another backup process seems to be writing to the timeline.
+    /// `has_other_writer` says that another backup process seems to be writing to the timeline.
     async fn resume(
         Context { options, writer, .. }: Context<'_>,
         Connections { source, member }: Connections,
         timeline: Timeline,
-        past: &Past,
-        has_rival: bool,
+        past: &SessionHistory,
+        has_other_writer: bool,
     ) -> Result<Self> {
         let id = timeline.id;
         let probe = member.probe;
@@ -169,7 +169,7 @@ impl Start {
         // apart.
         let refuse_if_rival = |error| match error {
             Error::Discontinuity(reason)
-                if has_rival && options.accepted_cluster != Some(probe.cluster) =>
+                if has_other_writer && options.accepted_cluster != Some(probe.cluster) =>
             {
                 Error::OtherCluster(format!(
                     "another follower seems to be at work on the store, and this cluster does not continue its backup: \
@@ -198,7 +198,7 @@ impl Start {
         {
             // The directory of the timeline may have other permissions than the store.
             writer.store.put(&id.path(Name::Head), stored).await?;
-            writer.claim(has_rival.then_some(stored.upkeep)).await?;
+            writer.claim(has_other_writer.then_some(stored.upkeep)).await?;
             writer.put(&id.path(Name::Head), &with_presence(stored, options)).await?;
         }
         Ok(Self { member, feed, timeline, head, is_same_log })
@@ -208,8 +208,8 @@ impl Start {
         Context { options, writer, .. }: Context<'_>,
         Connections { source, member }: Connections,
         previous: Option<Timeline>,
-        past: &Past,
-        has_rival: bool,
+        past: &SessionHistory,
+        has_other_writer: bool,
     ) -> Result<Self> {
         let number = previous.as_ref().map_or(1, |it| it.id.number.saturating_add(1));
         let id = TimelineId { number, cluster: member.probe.cluster };
@@ -234,7 +234,7 @@ impl Start {
         if !writer.has_claimed() {
             let stored = previous.as_ref().and_then(|timeline| timeline.head.as_ref());
             let upkeep = stored.map_or_else(Upkeep::default, |head| head.upkeep);
-            writer.claim(has_rival.then_some(upkeep)).await?;
+            writer.claim(has_other_writer.then_some(upkeep)).await?;
         }
         writer.put(&id.path(Name::Head), &with_presence(&head, options)).await?;
         match previous {
@@ -260,14 +260,14 @@ async fn check_takeover(
     Context { options, writer, .. }: Context<'_>,
     previous: Option<&Timeline>,
     members: &[Member],
-    has_rival: bool,
+    has_other_writer: bool,
 ) -> Result {
     check_recipients(writer.store).await?;
     let recipients = writer.store.encryption().labels();
     if let Some(base) = previous.and_then(|timeline| timeline.bases.last())
         && base.recipients != recipients
     {
-        if has_rival {
+        if has_other_writer {
             return Err(Error::Refused(
                 "another follower seems to be at work on the store, with other recipients. Correct --recipient, \
                  or stop that follower first to change the keys"
@@ -277,7 +277,7 @@ async fn check_takeover(
         warn_of_other_keys(&base.recipients, &recipients);
     }
     match try_snapshot(options, members).await {
-        Err(error) if has_rival || is_fatal(&error) => return Err(error),
+        Err(error) if has_other_writer || is_fatal(&error) => return Err(error),
         // Without another backup process, segments alone are better than nothing.
         Err(error) => warn!(%error, "taking a base may fail"),
         Ok(()) => {}
@@ -368,7 +368,7 @@ async fn feed_after(
     store: &Store,
     source: Member,
     last: LastRevision<'_>,
-    past: &Past,
+    past: &SessionHistory,
 ) -> Result<Feed> {
     let Member { client, probe: Probe { cluster, .. }, .. } = source;
     let LastRevision { revision, fingerprint, is_same_log } = last;
@@ -390,5 +390,5 @@ async fn feed_after(
         }
         Feed::open(client, cluster, revision.saturating_add(1)).await
     };
-    timeout(past.read_timeout(), Box::pin(opening)).await.map_err(|_| past.note_stall())?
+    timeout(past.read_timeout(), Box::pin(opening)).await.map_err(|_| past.record_stall())?
 }

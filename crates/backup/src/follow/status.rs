@@ -85,7 +85,7 @@ impl Status {
         self.failures.with_label_values(&[KINDS[failure as usize]]).inc();
     }
 
-    pub(super) fn note_start(&self, timeline: TimelineId, stored: Mark, base: Option<&Base>) {
+    pub(super) fn record_start(&self, timeline: TimelineId, stored: Mark, base: Option<&Base>) {
         let mut state = self.state();
         // Only a new base snapshot clears a reported loss.
         let is_same_base = state.base.as_ref() == base;
@@ -101,7 +101,7 @@ impl Status {
     }
 
     /// Records why a session has ended, or could not start.
-    pub(super) fn note_interruption(&self, error: &Error) {
+    pub(super) fn record_interruption(&self, error: &Error) {
         self.count(match error {
             Error::OtherCluster(_) => Failure::OtherCluster,
             Error::Discontinuity(_) => Failure::Gap,
@@ -114,7 +114,7 @@ impl Status {
         state.is_other_cluster = matches!(error, Error::OtherCluster(_));
     }
 
-    pub(super) fn note_probe(&self, probe: Mark) {
+    pub(super) fn record_probe(&self, probe: Mark) {
         let mut state = self.state();
         state.cluster_revision = probe.revision;
         if probe.revision <= state.stored.revision {
@@ -122,40 +122,40 @@ impl Status {
         }
     }
 
-    pub(super) fn note_segment(&self, last: Mark) {
+    pub(super) fn record_segment(&self, last: Mark) {
         self.state().stored = last;
     }
 
-    pub(super) fn note_base(&self, base: &Base) {
+    pub(super) fn record_base(&self, base: &Base) {
         let mut state = self.state();
         state.base = Some(base.clone());
         state.loss = None;
     }
 
-    pub(super) fn note_loss(&self, loss: String) {
+    pub(super) fn record_loss(&self, loss: String) {
         self.count(Failure::Store);
         self.state().loss = Some(loss);
     }
 
-    pub(super) fn note_failed_write(&self, error: &Error) {
+    pub(super) fn record_failed_write(&self, error: &Error) {
         self.count(Failure::Store);
         self.state().failed_write = Some(error.to_string());
     }
 
-    pub(super) fn note_write(&self, bytes: usize) {
+    pub(super) fn record_write(&self, bytes: usize) {
         self.state().failed_write = None;
         self.written_objects.inc();
         self.written_bytes.inc_by(bytes as u64);
     }
 
-    pub(super) fn note_prune(&self, pruned: &Pruned) {
+    pub(super) fn record_prune(&self, pruned: &Pruned) {
         self.pruned_objects.inc_by(pruned.objects);
         self.pruned_bytes.inc_by(pruned.bytes);
         self.state().pruned_at = now();
     }
 
     /// The timeline of the running session, if it has a base that no member has contradicted.
-    pub(super) fn sound_timeline(&self) -> Option<TimelineId> {
+    pub(super) fn healthy_timeline(&self) -> Option<TimelineId> {
         let state = self.state();
         let has_base = state.base.as_ref().is_some_and(|base| !base.is_disputed);
         let is_restorable = has_base && state.loss.is_none() && state.interruption.is_none();

@@ -14,7 +14,7 @@ use tracing::warn;
 
 use super::members::{self, Member};
 use super::status::Failure;
-use super::verdict::{self, Verdict};
+use super::verdict::{self, SnapshotCheck};
 use super::{Backoff, Context, is_fatal, snapshot};
 use crate::format::PART_BYTES;
 use crate::hash::RecordedHash;
@@ -54,7 +54,8 @@ impl Transfer<'_> {
         Ok(Transferred { base, cost })
     }
 
-    /// Asks the members in turn until one sends a snapshot that the others confirm. Also returns how long that one took.
+    /// Tries each member until one sends a snapshot that the others confirm. Also returns how long
+    /// that one took.
     ///
     /// After the first round, a snapshot that cannot be compared is accepted. One with a hash
     /// mismatch is accepted only for a timeline without a base: otherwise the earlier base and the
@@ -86,20 +87,20 @@ impl Transfer<'_> {
                     }
                 };
                 match verdict {
-                    Verdict::Confirmed(hash) => {
+                    SnapshotCheck::Confirmed(hash) => {
                         base.hash = Some(RecordedHash::seal(writer.store, hash).await?)
                     }
-                    Verdict::Unknown if accepts_unknown => {
+                    SnapshotCheck::Unknown if accepts_unknown => {
                         warn!(
                             endpoint,
                             "storing a base that could not be compared with other members"
                         );
                     }
-                    Verdict::Unknown => {
+                    SnapshotCheck::Unknown => {
                         accepts_unknown = true;
                         continue;
                     }
-                    Verdict::Contradicted { hashes, is_tie } => {
+                    SnapshotCheck::Contradicted { hashes, is_tie } => {
                         status.count(Failure::Dispute);
                         base.is_disputed = is_tie && had_only_ties && self.is_first;
                         has_tie |= is_tie;
@@ -125,7 +126,7 @@ impl Transfer<'_> {
         }
     }
 
-    async fn fetch_from(&self, member: &Member) -> Result<(File, Base, Verdict)> {
+    async fn fetch_from(&self, member: &Member) -> Result<(File, Base, SnapshotCheck)> {
         let options = self.context.options;
         self.revision_max.set(i64::MAX);
         let (file, base) =

@@ -43,7 +43,7 @@ async fn next_run(
     sleep_until(*due).await;
     loop {
         // The recorder reports a store that fails, or has another owner.
-        if let Some(id) = status.sound_timeline()
+        if let Some(id) = status.healthy_timeline()
             && writer.check_owner().await.is_ok()
         {
             *due = Instant::now() + period.max(options.flush_interval);
@@ -74,8 +74,8 @@ async fn keep_pruning(context: Context<'_>) -> Infallible {
         let mut thinned_to = writer.upkeep(id).thinned_to;
         match Box::pin(expire(writer.store, id, retention, clock.now(), &mut thinned_to)).await {
             Ok(pruned) => {
-                writer.note_upkeep(id, |upkeep| upkeep.thinned_to = thinned_to);
-                status.note_prune(&pruned);
+                writer.record_upkeep(id, |upkeep| upkeep.thinned_to = thinned_to);
+                status.record_prune(&pruned);
                 if pruned.objects > 0 {
                     let size = gotext::size(pruned.bytes);
                     info!(objects = pruned.objects, size, "pruned the timeline");
@@ -109,7 +109,7 @@ async fn merge(Context { writer, .. }: Context<'_>, id: TimelineId, age: Duratio
     let mut has_more = true;
     while has_more {
         has_more = merge_next(writer.store, &head, &mut from, before, false, &mut total).await?;
-        writer.note_upkeep(id, |upkeep| upkeep.merged_to = from);
+        writer.record_upkeep(id, |upkeep| upkeep.merged_to = from);
     }
     if total.removed > 0 {
         info!(removed = total.removed, written = total.written, "merged segments");

@@ -8,7 +8,7 @@ use super::votes::Ballot;
 use super::{FollowOptions, snapshot};
 use crate::{ClusterHash, Result, hash, resident};
 
-pub(super) enum Verdict {
+pub(super) enum SnapshotCheck {
     /// More members have the snapshot's hash than another.
     Confirmed(ClusterHash),
     /// At least as many members have another hash.
@@ -27,9 +27,9 @@ pub(super) async fn of(
     cluster: u64,
     file: &File,
     revision: i64,
-) -> Result<Verdict> {
+) -> Result<SnapshotCheck> {
     let compact = hash::compact_revision(&resident::open(file)?)?;
-    // A member that answers the survey's probe has applied the revision.
+    // A member that responds to the survey's probe has applied the revision.
     let Ballot { members, voters, votes } =
         Ballot::hold(options, cluster, |_| revision, compact).await?;
     let tally = votes.tally();
@@ -48,7 +48,7 @@ pub(super) async fn of(
     let differing: u32 = hashes_where(false).map(|hash| hash.members).sum();
     if differing > 0 && differing >= agreeing {
         let is_tie = hashes_where(false).all(|hash| hash.members <= agreeing.max(1));
-        return Ok(Verdict::Contradicted { hashes: votes.describe(), is_tie });
+        return Ok(SnapshotCheck::Contradicted { hashes: votes.describe(), is_tie });
     }
     let has_others = members.iter().any(|it| it.probe.member != members[0].probe.member);
     Ok(match hashes_where(true).next() {
@@ -56,8 +56,8 @@ pub(super) async fn of(
             if agreeing == 1 && voters > 1 {
                 warn!("only its own member confirms the snapshot. List all members in --endpoints");
             }
-            Verdict::Confirmed(ClusterHash { members: agreeing, ..hash })
+            SnapshotCheck::Confirmed(ClusterHash { members: agreeing, ..hash })
         }
-        _ => Verdict::Unknown,
+        _ => SnapshotCheck::Unknown,
     })
 }

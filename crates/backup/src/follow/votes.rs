@@ -8,7 +8,7 @@ use prost::Message;
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::members::{self, Answered, Member};
+use super::members::{self, Member, Responded};
 use super::{FollowOptions, STALL_TIMEOUT, stalled};
 use crate::{ClusterHash, Result};
 
@@ -25,7 +25,7 @@ pub(super) struct Ballot {
 }
 
 impl Ballot {
-    /// Finds the members, and asks them for their hashes at the revision that `choose` returns. A
+    /// Finds the members, and requests their hashes at the revision that `choose` returns. A
     /// high-latency member may be too late for the survey, so a tie is retried with a survey that
     /// waits for all.
     pub(super) async fn hold(
@@ -34,17 +34,18 @@ impl Ballot {
         choose: impl Fn(&[Member]) -> i64,
         compact_min: i64,
     ) -> Result<Self> {
-        let mut answered = Answered::Most;
+        let mut answered = Responded::Most;
         loop {
             let mut members =
                 Box::pin(members::survey_until(options, &[cluster], answered)).await?;
-            let is_complete = answered == Answered::All || members.len() == options.endpoints.len();
+            let is_complete =
+                answered == Responded::All || members.len() == options.endpoints.len();
             let voters = members::discover(options, &mut members).await;
             let votes = Votes::collect(&members, choose(&members), compact_min).await;
             if is_complete || votes.0.is_empty() || votes.majority().is_some() {
                 return Ok(Self { members, voters, votes });
             }
-            answered = Answered::All;
+            answered = Responded::All;
         }
     }
 }
@@ -61,10 +62,10 @@ impl Votes {
             let is_usable = |hash: &Hash| {
                 hash.revision == revision && hash.compact_revision.max(0) >= compact_min
             };
-            let mut answer = ask(member, revision).await;
+            let mut answer = request_hash(member, revision).await;
             // A member that has repeated the hash of a compaction may still stand at that revision.
             if answer.as_ref().is_ok_and(|(_, hash)| !is_usable(hash)) {
-                answer = ask(member, NEWEST).await;
+                answer = request_hash(member, NEWEST).await;
             }
             match answer {
                 Ok((id, hash)) => {
@@ -114,7 +115,7 @@ impl Votes {
 
 /// Returns the ID of the member that has responded, and its hash. `Client::hash_kv` would make a
 /// new connection, which a load balancer may route to another member.
-async fn ask(member: &Member, revision: i64) -> Result<(u64, Hash)> {
+async fn request_hash(member: &Member, revision: i64) -> Result<(u64, Hash)> {
     let relay = Relay::new(&member.client, None, false);
     let request = HashKvRequest { revision }.encode_to_vec().into();
     let call = Box::pin(relay.unary(Rpc::MaintenanceHashKv, Retry::IfUnsent, request));

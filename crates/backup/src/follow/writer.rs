@@ -89,7 +89,7 @@ impl<'a> Writer<'a> {
         if self.timeline() == Some(id) { self.upkeep.get() } else { Upkeep::default() }
     }
 
-    pub(super) fn note_upkeep(&self, id: TimelineId, change: impl FnOnce(&mut Upkeep)) {
+    pub(super) fn record_upkeep(&self, id: TimelineId, change: impl FnOnce(&mut Upkeep)) {
         if self.timeline() == Some(id) {
             let mut upkeep = self.upkeep.get();
             change(&mut upkeep);
@@ -125,7 +125,7 @@ impl<'a> Writer<'a> {
         loop {
             match self.try_put(name, message).await {
                 Err(error @ Error::Store { .. }) => {
-                    self.status.note_failed_write(&error);
+                    self.status.record_failed_write(&error);
                     warn!(%error, "the backup is falling behind; trying again");
                 }
                 Ok(()) if failures > 0 => break,
@@ -141,7 +141,7 @@ impl<'a> Writer<'a> {
     async fn try_put(&self, name: &str, message: &impl Message) -> Result {
         self.check_owner().await?;
         self.store.put(name, message).await?;
-        self.status.note_write(message.encoded_len());
+        self.status.record_write(message.encoded_len());
         Ok(())
     }
 

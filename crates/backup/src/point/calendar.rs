@@ -13,7 +13,7 @@ const CLOCKS: [&str; 5] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%.f%p", "%I:%M%p", "
 const NOT_A_POINT: &str = "is not a point. Write a revision, \"latest\", \"now\", \"10m ago\", \"HH:MM\", \
     \"yesterday HH:MM\", the output of `date`, or \"YYYY-MM-DD HH:MM:SS\", which may end with Z or an offset";
 
-/// Parses a time. An error is the rest of a sentence that begins with the text.
+/// Parses a time. An error is the rest of a sentence that begins with the input.
 pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     let words = split(text);
     let fields = Fields::of_iso(&words).or_else(|| Fields::of_words(&words)).ok_or(NOT_A_POINT)?;
@@ -33,7 +33,7 @@ pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String
     }
 }
 
-/// Splits a text into words. AM and PM become part of the word before them.
+/// Splits a string into words. AM and PM become part of the word before them.
 fn split(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     for word in text.split_whitespace().map(|word| word.trim_end_matches(',')) {
@@ -161,7 +161,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The date of a text that has none, or only `today` or `yesterday`.
+    /// The date of an input that has none, or only `today` or `yesterday`.
     fn recent_date(&self, now: &ZonedDateTime) -> Result<Date, String> {
         let today = match self.zone {
             Some(Zone::Offset(_)) => return Err("has an offset, but no date. Add it".into()),

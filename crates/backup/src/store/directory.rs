@@ -50,7 +50,7 @@ struct Notes {
 }
 
 /// A page of a span.
-pub(super) struct Found {
+pub(super) struct ListPage {
     pub(super) entries: Vec<Entry>,
     /// The name after which the span may go on.
     pub(super) last: Option<Name>,
@@ -92,7 +92,7 @@ impl Directory {
         id: TimelineId,
         start: Bound<Name>,
         span: Option<&Span>,
-    ) -> Result<Found> {
+    ) -> Result<ListPage> {
         let page = self.with_index(store, id, |names| names.page(start)).await?;
         let names = page.iter().map(|entry| entry.name);
         let names =
@@ -104,14 +104,14 @@ impl Directory {
             _ => None,
         });
         let candidates = Vec::from_iter(names.iter().copied().chain(rejections));
-        let folder = self.root.join(id.to_string());
-        let entries = store.on_disk(id, move || existing(&folder, candidates)).await?;
+        let dir = self.root.join(id.to_string());
+        let entries = store.on_disk(id, move || existing(&dir, candidates)).await?;
         let mut is_outdated = false;
         let present = BTreeSet::from_iter(entries.iter().map(|entry| entry.name));
         for name in names.into_iter().filter(|name| !present.contains(name)) {
             is_outdated = is_outdated || self.with_index(store, id, |it| it.contains(name)).await?;
         }
-        Ok(Found { entries, last, is_outdated })
+        Ok(ListPage { entries, last, is_outdated })
     }
 
     async fn with_index<T>(
@@ -143,9 +143,9 @@ impl Directory {
     }
 
     async fn scan(self: &Arc<Self>, store: &Store, id: TimelineId) -> Result<Listing> {
-        let folder = self.root.join(id.to_string());
+        let dir = self.root.join(id.to_string());
         let mut sorter = Sorter::new(&store.scratch);
-        let mut rest = store.on_disk(id, move || if_found(folder.read_dir())).await?;
+        let mut rest = store.on_disk(id, move || if_found(dir.read_dir())).await?;
         while let Some(mut files) = rest.take() {
             let this = Arc::clone(self);
             let reading = move || Ok((this.read_names(&mut files)?, files));
@@ -190,9 +190,9 @@ impl Directory {
                     continue;
                 }
                 if_found(fs::remove_file(&path))?;
-                if let Some(folder) = path.parent().filter(|folder| *folder != self.root) {
+                if let Some(dir) = path.parent().filter(|dir| *dir != self.root) {
                     // This succeeds only if the file was the last of a pruned timeline.
-                    let _ = fs::remove_dir(folder);
+                    let _ = fs::remove_dir(dir);
                 }
             }
             self.notes().temporary_files.remove(&path);
@@ -207,10 +207,10 @@ fn is_temporary(file: &str) -> bool {
         .is_some_and(|(name, number)| Name::parse(name).is_some() && number.parse::<u32>().is_ok())
 }
 
-fn existing(folder: &Path, names: Vec<Name>) -> io::Result<Vec<Entry>> {
+fn existing(dir: &Path, names: Vec<Name>) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for name in names {
-        let file = if_found(folder.join(name.to_string()).metadata())?;
+        let file = if_found(dir.join(name.to_string()).metadata())?;
         entries
             .extend(file.filter(fs::Metadata::is_file).map(|it| Entry { name, bytes: it.len() }));
     }

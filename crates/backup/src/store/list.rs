@@ -110,9 +110,9 @@ impl Store {
         span: Option<&Span>,
         mut sorter: Sorter,
     ) -> Result<Sorter> {
-        let folder = format!("{}{id}/", bucket.prefix);
+        let dir = format!("{}{id}/", bucket.prefix);
         let range = if bucket.lists_ranges { span } else { None };
-        let prefix = format!("{folder}{}", range.map_or("", |span| span.kind.prefix()));
+        let prefix = format!("{dir}{}", range.map_or("", |span| span.kind.prefix()));
         let offset = range.and_then(Span::first_digits).map(|digits| format!("{prefix}{digits}"));
         let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
         let sorted = if options.offset.is_some() { range } else { None };
@@ -122,7 +122,7 @@ impl Store {
             let page = bucket.client.list_paginated(Some(&prefix), options.clone());
             let page = self.request("list", &id.to_string(), page).await?;
             let mut entries = Vec::from_iter(page.result.objects.iter().filter_map(|object| {
-                let name = Name::parse(object.location.as_ref().strip_prefix(&folder)?)?;
+                let name = Name::parse(object.location.as_ref().strip_prefix(&dir)?)?;
                 Some(Entry { name, bytes: object.size })
             }));
             let last = entries.last().map(|entry| entry.name);

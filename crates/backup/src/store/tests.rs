@@ -94,8 +94,8 @@ impl History {
     }
 
     fn names(&self) -> BTreeSet<String> {
-        let folders = self.dir.path().read_dir().expect("a store").flatten();
-        let files = folders.flat_map(|it| it.path().read_dir().expect("a folder").flatten());
+        let directories = self.dir.path().read_dir().expect("a store").flatten();
+        let files = directories.flat_map(|it| it.path().read_dir().expect("a folder").flatten());
         files.map(|file| file.file_name().to_string_lossy().into_owned()).collect()
     }
 

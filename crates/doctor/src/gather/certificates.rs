@@ -63,7 +63,7 @@ async fn chain(url: &str, limit: Duration) -> io::Result<Vec<Certificate>> {
     let name = name.or_else(|_| socket.peer_addr().map(|peer| peer.ip().into()))?;
     let recorder = Arc::new(Recorder::default());
     let mut provider = default_provider();
-    // The first group gets the key share. A member would ask for this one in a second round trip.
+    // The first group gets the key share. A member would request this one in a second round trip.
     provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519MLKEM768);
     let config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()

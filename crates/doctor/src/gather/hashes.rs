@@ -40,19 +40,19 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
     // The revision of a member without a leader may be long compacted.
     let current = asked.iter().filter(|(_, seen)| seen.last.status.leader != 0);
     let common = current.map(|(_, seen)| seen.last.revision()).min().unwrap_or(NEWEST);
-    let mut answers = ask_in_turn(&client, &asked, common).await;
-    if answers.iter().any(|answer| shows_compacted(answer, common)) {
-        answers = ask_in_turn(&client, &asked, NEWEST).await;
+    let mut answers = fetch_sequentially(&client, &asked, common).await;
+    if answers.iter().any(|response| shows_compacted(response, common)) {
+        answers = fetch_sequentially(&client, &asked, NEWEST).await;
     }
     let ids = asked.iter().map(|(id, _)| *id);
-    Hashes::Asked(ids.zip(answers.into_iter().map(|it| it.map_err(Failure::from))).collect())
+    Hashes::Requested(ids.zip(answers.into_iter().map(|it| it.map_err(Failure::from))).collect())
 }
 
-/// Whether a response shows that the revision `asked` is compacted, which a status does not tell. A
-/// member then returns an error, or repeats the hash from before its compaction. After a restart it
-/// has forgotten that one, and its new hash is not comparable with it.
-fn shows_compacted(answer: &client::Result<Hash>, asked: i64) -> bool {
-    match answer {
+/// Whether a response shows that the revision `asked` is compacted, which a status does not report.
+/// A member then returns an error, or repeats the hash from before its compaction. After a restart
+/// it has forgotten that one, and its new hash is not comparable with it.
+fn shows_compacted(response: &client::Result<Hash>, asked: i64) -> bool {
+    match response {
         Ok(hash) => revision_to_ask(asked, hash.compact_revision) != asked,
         Err(error) => error.is(EtcdError::Compacted),
     }
@@ -69,18 +69,18 @@ fn is_current_standby(seen: &Observation, revision: i64) -> bool {
 }
 
 /// Queries the members sequentially, so that a quorum is never busy hashing.
-async fn ask_in_turn(
+async fn fetch_sequentially(
     client: &Client,
     asked: &[(u64, &Observation)],
     revision: i64,
 ) -> Vec<client::Result<Hash>> {
     let mut answers = Vec::new();
     for (_, seen) in asked {
-        answers.push(client.hash_kv(&seen.url, revision).await.map(|answer| Hash {
-            value: answer.hash,
+        answers.push(client.hash_kv(&seen.url, revision).await.map(|response| Hash {
+            value: response.hash,
             // A store that was never compacted reports -1 or 0.
-            compact_revision: answer.compact_revision.max(0),
-            revision: hashed_revision(revision, answer.header.unwrap_or_default().revision),
+            compact_revision: response.compact_revision.max(0),
+            revision: hashed_revision(revision, response.header.unwrap_or_default().revision),
         }));
     }
     answers

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use x509::Validity;
 
-use super::{Cluster, Sheet};
+use super::{CheckResults, Cluster};
 use crate::Severity::{Critical, Warning};
 use crate::text::{DAY, date, span};
 
@@ -30,8 +30,8 @@ struct Use {
     places: Vec<String>,
 }
 
-pub(super) fn of_clients(cluster: &Cluster<'_>, sheet: &mut Sheet) {
-    let mut uses = shown(cluster, false, sheet);
+pub(super) fn of_clients(cluster: &Cluster<'_>, results: &mut CheckResults) {
+    let mut uses = shown(cluster, false, results);
     let peer_ports = cluster.facts.ports.iter().filter(|port| port.is_for_peers);
     let of_peers: Vec<_> = peer_ports.filter_map(|it| it.chain.as_ref().ok()).flatten().collect();
     for seen in &cluster.seen {
@@ -48,20 +48,20 @@ pub(super) fn of_clients(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             }
         }
     }
-    judge(uses, cluster.now, sheet);
+    check_validity(uses, cluster.now, results);
 }
 
-pub(super) fn of_peers(cluster: &Cluster<'_>, sheet: &mut Sheet) {
-    let uses = shown(cluster, true, sheet);
-    judge(uses, cluster.now, sheet);
+pub(super) fn of_peers(cluster: &Cluster<'_>, results: &mut CheckResults) {
+    let uses = shown(cluster, true, results);
+    check_validity(uses, cluster.now, results);
 }
 
 /// The certificates that the ports of one kind show.
-fn shown(cluster: &Cluster<'_>, is_for_peers: bool, sheet: &mut Sheet) -> Uses {
+fn shown(cluster: &Cluster<'_>, is_for_peers: bool, results: &mut CheckResults) -> Uses {
     let mut uses = Uses::new();
     for port in cluster.facts.ports.iter().filter(|port| port.is_for_peers == is_for_peers) {
         let chain = port.chain.as_deref().unwrap_or_else(|failure| {
-            sheet.fail(&format!("{}: {}", port.url, failure.text));
+            results.fail(&format!("{}: {}", port.url, failure.text));
             &[]
         });
         for (position, certificate) in chain.iter().enumerate() {
@@ -75,9 +75,9 @@ fn shown(cluster: &Cluster<'_>, is_for_peers: bool, sheet: &mut Sheet) -> Uses {
     uses
 }
 
-fn judge(uses: Uses, now: i64, sheet: &mut Sheet) {
+fn check_validity(uses: Uses, now: i64, results: &mut CheckResults) {
     if uses.is_empty() {
-        sheet.skip("no URL has TLS");
+        results.skip("no URL has TLS");
     }
     for ((not_after, name), Use { not_before, is_own, places }) in uses {
         let left = not_after.saturating_sub(now);
@@ -98,7 +98,7 @@ fn judge(uses: Uses, now: i64, sheet: &mut Sheet) {
                 "# Add its successor to each file that has it, and take it out once nothing depends on it."
             }
         };
-        sheet.find(
+        results.find(
             if is_urgent && is_own { Critical } else { Warning },
             format!("the certificate {name:?} {state}"),
             std::iter::once(format!("it is valid until {}", date(not_after))).chain(places),

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::hashes::majority;
 
-use super::{Cluster, Seen, Sheet, space};
+use super::{CheckResults, Cluster, ObservedMember, space};
 use crate::Severity::{Critical, Warning};
 use crate::alarm_cause;
 use crate::facts::{Hashes, parse_alarm};
 
 /// The error in a status that the check of the quorum reports.
 const NO_LEADER: &str = "etcdserver: no leader";
-const DAMAGED_PAGES: &str = "etcd_server_scrub_damaged_pages";
+const CORRUPTED_PAGES: &str = "etcd_server_scrub_damaged_pages";
 const NO_MAJORITY: &str = "# No majority agrees. Save a snapshot of each member, choose the right one, and restore it with etcdutl snapshot restore.";
 
-pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let mut alarms: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for seen in &cluster.seen {
         let mut errors = Vec::new();
@@ -24,10 +24,10 @@ pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
                 None => errors.push(error.clone()),
             }
         }
-        damaged_pages(cluster, *seen, &mut errors, sheet);
+        corrupted_pages(cluster, *seen, &mut errors, results);
         for error in errors {
             let title = format!("{} needs an operator", seen.name());
-            sheet.find(Warning, title, [error], [seen.command("endpoint status")]);
+            results.find(Warning, title, [error], [seen.command("endpoint status")]);
         }
     }
     for (kind, ids) in alarms {
@@ -58,7 +58,7 @@ pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             }
             _ => ("see the members' logs", vec![disarm]),
         };
-        sheet.find(Critical, format!("the alarm {kind} is raised: {effect}"), evidence, remedy);
+        results.find(Critical, format!("the alarm {kind} is raised: {effect}"), evidence, remedy);
     }
 }
 
@@ -68,23 +68,24 @@ fn no_space_cause(cluster: &Cluster<'_>, id: u64) -> Option<String> {
 }
 
 /// Reports what a member's scrub has found, and takes the member's `errors` as further evidence. A member of etcd has no scrub.
-fn damaged_pages(
+fn corrupted_pages(
     cluster: &Cluster<'_>,
-    seen: Seen<'_>,
+    seen: ObservedMember<'_>,
     errors: &mut Vec<String>,
-    sheet: &mut Sheet,
+    results: &mut CheckResults,
 ) {
     let number = |name| seen.last.metrics.as_ref().ok()?.number(name);
-    if let Some(pages @ 1..) = number(DAMAGED_PAGES) {
+    if let Some(pages @ 1..) = number(CORRUPTED_PAGES) {
         let others = cluster.seen.iter().filter(|other| {
-            let damaged = other.last.metrics.as_ref().ok().and_then(|it| it.number(DAMAGED_PAGES));
+            let damaged =
+                other.last.metrics.as_ref().ok().and_then(|it| it.number(CORRUPTED_PAGES));
             !other.member.entry.is_learner && damaged.unwrap_or(0) == 0
         });
         let last_resort = match others.count() > cluster.voters().count() / 2 {
             true => format!("# If that fails, replace {}, as docs/tasks/replace-member.md says.", seen.name()),
             false => "# If that fails, stop it and run etcdutl backup repair, or see docs/tasks/checksums.md. Remove no member: too few sound ones would be left.".to_owned(),
         };
-        sheet.find(
+        results.find(
             Critical,
             format!("the database of {} is damaged", seen.name()),
             [format!("damaged pages: {pages}; the member's log names their revisions")].into_iter().chain(errors.drain(..)),
@@ -96,7 +97,7 @@ fn damaged_pages(
         );
     }
     if number("etcd_server_scrub_db_sealed") == Some(0) {
-        sheet.find(
+        results.find(
             Warning,
             format!("the database of {} has no checksums", seen.name()),
             ["its disk was too full to seal it"],
@@ -105,38 +106,38 @@ fn damaged_pages(
     }
 }
 
-pub(super) fn hashes(cluster: &Cluster<'_>, sheet: &mut Sheet) {
-    if revisions_differ(cluster, sheet) {
+pub(super) fn hashes(cluster: &Cluster<'_>, results: &mut CheckResults) {
+    if revisions_differ(cluster, results) {
         return;
     }
-    let answers = match &cluster.facts.hashes {
-        Hashes::Skipped(reason) => return sheet.skip(reason),
-        Hashes::Asked(answers) => answers,
+    let responses = match &cluster.facts.hashes {
+        Hashes::Skipped(reason) => return results.skip(reason),
+        Hashes::Requested(responses) => responses,
     };
     let mut by_range: BTreeMap<(i64, i64), Vec<(u64, u32)>> = BTreeMap::new();
-    for (id, answer) in answers {
-        match answer {
+    for (id, response) in responses {
+        match response {
             Ok(hash) => by_range.entry(hash.range()).or_default().push((*id, hash.value)),
-            Err(failure) => sheet.fail(&format!("{}: {}", cluster.name_of(*id), failure.text)),
+            Err(failure) => results.fail(&format!("{}: {}", cluster.name_of(*id), failure.text)),
         }
     }
     if by_range.len() > 1 {
-        sheet.fail("the members have hashed different revisions; one lags, or a compaction came in between");
+        results.fail("the members have hashed different revisions; one lags, or a compaction came in between");
     }
     for ((compacted, last), hashes) in by_range {
         let evidence = hashes.iter().map(|(id, hash)| {
             format!("{}: {hash} at revision {last}, compacted at {compacted}", cluster.name_of(*id))
         });
-        report_difference(cluster, &hashes, evidence, sheet);
+        report_difference(cluster, &hashes, evidence, results);
     }
 }
 
 /// Members that have applied the same entries must have the same revision. This needs no hashes,
 /// but an idle cluster, because a status does not read both numbers at the same instant.
-fn revisions_differ(cluster: &Cluster<'_>, sheet: &mut Sheet) -> bool {
+fn revisions_differ(cluster: &Cluster<'_>, results: &mut CheckResults) -> bool {
     let Some(newest) = cluster.newest() else { return false };
     let index = newest.last.status.raft_applied_index;
-    let is_at_rest = |seen: &&Seen<'_>| {
+    let is_at_rest = |seen: &&ObservedMember<'_>| {
         [&seen.first, &seen.last].iter().all(|look| look.status.raft_applied_index == index)
             && seen.first.revision() == seen.last.revision()
     };
@@ -145,7 +146,7 @@ fn revisions_differ(cluster: &Cluster<'_>, sheet: &mut Sheet) -> bool {
     let evidence = revisions.iter().map(|(id, revision)| {
         format!("{}: revision {revision} after entry {index}", cluster.name_of(*id))
     });
-    report_difference(cluster, &revisions, evidence, sheet)
+    report_difference(cluster, &revisions, evidence, results)
 }
 
 /// Adds a finding if the members' values differ, and returns whether they do. The remedy replaces members only if a
@@ -154,7 +155,7 @@ fn report_difference<T: PartialEq>(
     cluster: &Cluster<'_>,
     values: &[(u64, T)],
     evidence: impl Iterator<Item = String>,
-    sheet: &mut Sheet,
+    results: &mut CheckResults,
 ) -> bool {
     if values.windows(2).all(|pair| pair[0].1 == pair[1].1) {
         return false;
@@ -162,13 +163,13 @@ fn report_difference<T: PartialEq>(
     let is_voter = |id: u64| cluster.voters().any(|voter| voter.entry.id == id);
     let votes = values.iter().filter(|(id, _)| is_voter(*id)).map(|(id, value)| (*id, value));
     let Some(right) = majority(votes, cluster.voters().count()) else {
-        sheet.find(Critical, "the members have different data", evidence, [NO_MAJORITY]);
+        results.find(Critical, "the members have different data", evidence, [NO_MAJORITY]);
         return true;
     };
     let is_wrong = |id: u64| values.iter().any(|(own, value)| *own == id && value != right);
     let wrong: Vec<_> = cluster.members.iter().filter(|it| is_wrong(it.entry.id)).collect();
     let names: Vec<_> = wrong.iter().map(|member| member.name()).collect();
-    sheet.find(
+    results.find(
         Critical,
         format!("the data of {} differs from that of the majority", names.join(" and ")),
         evidence,

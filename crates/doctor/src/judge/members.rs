@@ -2,26 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use super::{Cluster, Seen, Sheet, standby};
+use super::{CheckResults, Cluster, ObservedMember, standby};
 use crate::Severity::{Critical, Info, Warning};
-use crate::facts::Look;
+use crate::facts::Sample;
 use crate::text::member_line;
 
-pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
-    strangers(cluster, sheet);
-    lists(cluster, sheet);
+pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
+    foreign_endpoints(cluster, results);
+    lists(cluster, results);
     for member in cluster.members {
         let id = member.entry.id;
         let evidence = [format!("member {id:x} at {}", member.entry.peer_urls.join(","))];
         if member.entry.is_learner && member.entry.name == cluster::SHADOW_NAME {
-            sheet.find(
+            results.find(
                 Info,
                 "the cluster has a shadow, which serves no clients and is not examined",
                 evidence,
                 ["# Its command removes it. If that was killed, see 'After a shadow was killed' in docs/tasks/migration.md."],
             );
         } else if !member.has_started() {
-            sheet.find(
+            results.find(
                 Warning,
                 format!("{} was added, but has never started", member.name()),
                 evidence,
@@ -39,7 +39,7 @@ pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
                     format!("# {promotion}"),
                 ],
             };
-            sheet.find(
+            results.find(
                 Info,
                 format!("{} is a learner, and has no vote", member.name()),
                 evidence,
@@ -50,7 +50,7 @@ pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let voters = cluster.voters().count();
     if voters > 0 && voters.is_multiple_of(2) && cluster.voters().all(|voter| voter.has_started()) {
         let failures = voters / 2 - 1;
-        sheet.find(
+        results.find(
             Warning,
             format!("the number of voters is even: {voters}"),
             [format!(
@@ -65,13 +65,13 @@ pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
 }
 
 /// Given endpoints at which no member of this cluster responds.
-fn strangers(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+fn foreign_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let cluster_id = cluster.facts.cluster_id;
     let answered = || {
         cluster.facts.endpoints.iter().filter_map(|it| Some((&it.url, *it.identity.as_ref().ok()?)))
     };
     if answered().any(|(_, identity)| identity.cluster_id != cluster_id) {
-        sheet.find(
+        results.find(
             Critical,
             "the endpoints belong to different clusters",
             answered().map(|(url, identity)| format!("{url}: cluster {:x}", identity.cluster_id)),
@@ -85,7 +85,7 @@ fn strangers(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     for (url, identity) in answered().filter(|(_, identity)| identity.cluster_id == cluster_id) {
         let is_listed = cluster.members.iter().any(|it| it.entry.id == identity.member_id);
         if cluster.facts.members.is_ok() && !is_listed {
-            sheet.find(
+            results.find(
                 Critical,
                 format!("a member that is not in the list answers at {url}"),
                 [format!("its id is {:x}", identity.member_id)],
@@ -97,21 +97,21 @@ fn strangers(cluster: &Cluster<'_>, sheet: &mut Sheet) {
 
 /// Compares each voter's list with the newest. A difference must appear in both samples, since a
 /// change takes a moment.
-fn lists(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+fn lists(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let Some(newest) = cluster.newest() else { return };
     for seen in &cluster.seen {
         if let Some(Err(failure)) = &seen.last.list {
-            sheet.fail_for(seen.member, &failure.text);
+            results.fail_for(seen.member, &failure.text);
         }
         let differs = |own, other| lines(own).zip(lines(other)).filter(|(own, other)| own != other);
         let Some((own, other)) = differs(&seen.last, &newest.last) else { continue };
         if differs(&seen.first, &newest.first).is_none() {
             continue;
         }
-        let only = |who: Seen<'_>, line| format!("only {} lists {line}", who.name());
+        let only = |who: ObservedMember<'_>, line| format!("only {} lists {line}", who.name());
         let extra = own.difference(&other).map(|line| only(*seen, line));
         let missing = other.difference(&own).map(|line| only(newest, line));
-        sheet.find(
+        results.find(
             Critical,
             format!("{} and {} list different members", seen.name(), newest.name()),
             extra.chain(missing),
@@ -126,6 +126,6 @@ fn lists(cluster: &Cluster<'_>, sheet: &mut Sheet) {
 }
 
 /// The member list in a sample.
-fn lines(look: &Look) -> Option<BTreeSet<String>> {
+fn lines(look: &Sample) -> Option<BTreeSet<String>> {
     Some(look.list.as_ref()?.as_ref().ok()?.iter().map(member_line).collect())
 }

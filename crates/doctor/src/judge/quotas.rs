@@ -3,7 +3,7 @@
 use metrics::Readings;
 use metrics::quotas::{PrefixQuota, Quotas};
 
-use super::{Cluster, Seen, Sheet};
+use super::{CheckResults, Cluster, ObservedMember};
 use crate::Severity::{Critical, Info, Warning};
 use crate::text::{prefix_usage, size, span};
 
@@ -11,20 +11,20 @@ use crate::text::{prefix_usage, size, span};
 const NEAR: u64 = 80;
 const PREFIXES_MAX: usize = 10;
 
-pub(super) fn check(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn check(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let pages =
         cluster.seen.iter().filter_map(|seen| Some((*seen, seen.last.metrics.as_ref().ok()?)));
     let pages: Vec<_> = pages.collect();
-    prefixes(&pages, sheet);
-    retentions(&pages, sheet);
-    pages.iter().for_each(|(seen, metrics)| disk(*seen, metrics, sheet));
+    prefixes(&pages, results);
+    retentions(&pages, results);
+    pages.iter().for_each(|(seen, metrics)| disk(*seen, metrics, results));
 }
 
-fn prefixes(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
+fn prefixes(pages: &[(ObservedMember<'_>, &Readings)], results: &mut CheckResults) {
     let all: Vec<_> = pages.iter().map(|(seen, it)| (seen, Quotas::read(it.samples()))).collect();
     let checksum = |quotas: &Option<Quotas>| quotas.as_ref().map(|it| it.rules_checksum);
     if all.windows(2).any(|pair| checksum(&pair[0].1) != checksum(&pair[1].1)) {
-        sheet.find(
+        results.find(
             Warning,
             "the members have different quotas by prefix, and each refuses only the writes sent to it",
             all.iter().map(|(seen, quotas)| match checksum(quotas) {
@@ -47,7 +47,7 @@ fn prefixes(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
     let at_least = if pages.iter().any(|(_, metrics)| omits(metrics)) { "at least " } else { "" };
     for (severity, what, found) in findings.into_iter().filter(|(.., found)| !found.is_empty()) {
         let more = (found.len() > PREFIXES_MAX).then(|| "and more".to_owned());
-        sheet.find(
+        results.find(
             severity,
             format!("{what}: {at_least}{}", found.len()),
             found.into_iter().take(PREFIXES_MAX).map(|quota| format!("{}, on {}", prefix_usage(quota), seen.name())).chain(more),
@@ -61,11 +61,11 @@ pub(super) fn retention(metrics: &Readings) -> Option<i64> {
     metrics.number("etcd_server_auto_free_retention_seconds")
 }
 
-fn retentions(pages: &[(Seen<'_>, &Readings)], sheet: &mut Sheet) {
+fn retentions(pages: &[(ObservedMember<'_>, &Readings)], results: &mut CheckResults) {
     if pages.windows(2).all(|pair| retention(pair[0].1) == retention(pair[1].1)) {
         return;
     }
-    sheet.find(
+    results.find(
         Warning,
         "the members differ in --auto-free-retention: the shortest counts, and one without it never clears its NOSPACE",
         pages.iter().map(|(seen, metrics)| {
@@ -93,9 +93,9 @@ fn low_disk_space(metrics: &Readings) -> Option<DiskSpace> {
     Some(DiskSpace { available, needed })
 }
 
-fn disk(seen: Seen<'_>, metrics: &Readings, sheet: &mut Sheet) {
+fn disk(seen: ObservedMember<'_>, metrics: &Readings, results: &mut CheckResults) {
     if let Some(DiskSpace { available, needed }) = low_disk_space(metrics) {
-        sheet.find(
+        results.find(
             if available < needed { Critical } else { Warning },
             format!("the disk of {} has little room for a defragmentation", seen.name()),
             [format!("{} are free; the WAL and a copy of the database need {}", size(available), size(needed))],

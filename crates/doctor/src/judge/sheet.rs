@@ -8,13 +8,13 @@ use crate::facts::Member;
 use crate::text::comment;
 use crate::{Check, Finding, NotChecked, Report, Severity};
 
-pub(super) struct Sheet {
+pub(super) struct CheckResults {
     check: &'static str,
     findings: Vec<Finding>,
     not_checked: Vec<NotChecked>,
 }
 
-impl Sheet {
+impl CheckResults {
     pub(super) fn new(check: Check) -> Self {
         Self { check: check.name(), findings: Vec::new(), not_checked: Vec::new() }
     }

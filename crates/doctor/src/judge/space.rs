@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::quotas::retention;
 use super::standby::ignores_quota;
-use super::{Cluster, Seen, Sheet};
+use super::{CheckResults, Cluster, ObservedMember};
 use crate::Severity::{Critical, Info, Warning};
 use crate::no_space::Fullness;
 use crate::text::{DAY, MINUTE, size, span};
@@ -13,7 +13,8 @@ use crate::text::{DAY, MINUTE, size, span};
 const QUOTA_WARNING: i64 = 80;
 const QUOTA_CRITICAL: i64 = 95;
 
-/// Less growth during the observation says nothing: the bytes in use vary by some pages with each commit.
+/// Less growth during the observation is noise: the bytes in use vary by some pages with each
+/// commit.
 const GROWTH_BYTES_MIN: i64 = 1 << 20;
 /// The forecast warns if the quota is this near. With compactions, a database grows and shrinks in turn, so growth counts
 /// only if the next one may come too late.
@@ -44,16 +45,16 @@ const PASSWORD_ADVICE: &str =
 const DEFRAG_ADVICE: &str = "# One member at a time: etcd serves no requests while it defragments.";
 
 /// `None` if the member has no quota, or it is not known.
-fn quota_of(seen: Seen<'_>, sheet: &mut Sheet) -> Option<i64> {
+fn quota_of(seen: ObservedMember<'_>, results: &mut CheckResults) -> Option<i64> {
     // The status has it from 3.6 on, and in some releases only if it was set.
     let quota = match seen.last.status.db_size_quota {
-        0 => seen.number(QUOTA, sheet)?,
+        0 => seen.number(QUOTA, results)?,
         quota => quota,
     };
     (quota > 0).then_some(quota)
 }
 
-pub(super) fn sizes(seen: Seen<'_>) -> String {
+pub(super) fn sizes(seen: ObservedMember<'_>) -> String {
     let status = &seen.last.status;
     format!(
         "{}: {}, of which {} in use",
@@ -63,7 +64,7 @@ pub(super) fn sizes(seen: Seen<'_>) -> String {
     )
 }
 
-fn defrag(seen: Seen<'_>) -> String {
+fn defrag(seen: ObservedMember<'_>) -> String {
     let is_etcd = seen.last.metrics.as_ref().is_ok_and(|it| it.is_quorate() == Some(false));
     if is_etcd && seen.member.entry.is_learner {
         return format!(
@@ -74,8 +75,9 @@ fn defrag(seen: Seen<'_>) -> String {
     seen.slow_command("defrag")
 }
 
-/// Drops all history. The command asks for the revision when it runs, so that it also covers keys that were deleted after the report.
-fn compact_all(seen: Seen<'_>) -> String {
+/// Drops all history. The command fetches the revision when it runs, so that it also covers keys
+/// that were deleted after the report.
+fn compact_all(seen: ObservedMember<'_>) -> String {
     let read = seen.command("get any-key");
     seen.slow_command(&format!(
         r#"compaction --physical "$(ETCDCTL_WRITE_OUT=fields {read} | sed -n 's/^"Revision" : //p')""#
@@ -95,14 +97,14 @@ fn steps_to_free_space(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
 }
 
 /// The free bytes of a member's disk, if it is full.
-fn full_disk(seen: Seen<'_>) -> Option<i64> {
+fn full_disk(seen: ObservedMember<'_>) -> Option<i64> {
     let fullness = Fullness::of(&seen.last.status, seen.last.metrics.as_ref().ok());
     if fullness.is_disk_full { fullness.free } else { None }
 }
 
-pub(super) fn disk(seen: Seen<'_>, sheet: &mut Sheet) {
+pub(super) fn disk(seen: ObservedMember<'_>, results: &mut CheckResults) {
     if let Some(free) = full_disk(seen) {
-        sheet.find(
+        results.find(
             Critical,
             format!("the disk of {} is full", seen.name()),
             [format!("{} are free", size(free)), sizes(seen)],
@@ -144,8 +146,9 @@ pub(super) fn end_quota_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec
     if ids.iter().all(has_left) {
         return vec![LEFT_OVER_ADVICE.to_owned()];
     }
-    let frees_space =
-        |seen: &Seen<'_>| seen.last.metrics.as_ref().is_ok_and(|it| retention(it).is_some());
+    let frees_space = |seen: &ObservedMember<'_>| {
+        seen.last.metrics.as_ref().is_ok_and(|it| retention(it).is_some())
+    };
     if !cluster.seen.iter().all(frees_space) {
         return steps_to_free_space(cluster, QUOTA_ADVICE);
     }
@@ -156,13 +159,14 @@ pub(super) fn end_quota_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec
     [wait.to_owned()].into_iter().chain(steps_to_free_space(cluster, QUOTA_ADVICE)).collect()
 }
 
-pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
-    let all = cluster.seen.iter().filter_map(|seen| Some((*seen, quota_of(*seen, sheet)?)));
+pub(super) fn quota(cluster: &Cluster<'_>, results: &mut CheckResults) {
+    let all = cluster.seen.iter().filter_map(|seen| Some((*seen, quota_of(*seen, results)?)));
     let (standbys, quotas): (Vec<_>, Vec<_>) = all.partition(|(seen, _)| ignores_quota(*seen));
-    let percent =
-        |(seen, quota): &(Seen<'_>, i64)| seen.last.status.db_size.saturating_mul(100) / quota;
+    let percent = |(seen, quota): &(ObservedMember<'_>, i64)| {
+        seen.last.status.db_size.saturating_mul(100) / quota
+    };
     if let Some(highest) = quotas.iter().map(percent).max().filter(|it| *it >= QUOTA_WARNING) {
-        sheet.find(
+        results.find(
             if highest >= QUOTA_CRITICAL { Critical } else { Warning },
             format!("a database takes {highest}% of its quota"),
             quotas.iter().map(|(seen, quota)| format!("{}; quota {}", sizes(*seen), size(*quota))),
@@ -171,7 +175,7 @@ pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
     let largest = quotas.iter().map(|(_, quota)| *quota).max().unwrap_or_default();
     if quotas.iter().any(|(_, quota)| *quota != largest) {
-        sheet.find(
+        results.find(
             Warning,
             "the members have different quotas, and the smallest stops writes for all",
             quotas.iter().map(|(seen, quota)| format!("{}: {quota} bytes", seen.name())),
@@ -179,13 +183,18 @@ pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         );
     }
     for (seen, quota) in standbys {
-        standby_quota(seen, quota, largest, sheet);
+        standby_quota(seen, quota, largest, results);
     }
-    super::quotas::check(cluster, sheet);
+    super::quotas::check(cluster, results);
 }
 
 /// A standby's quota is no reason to drop the cluster's history.
-fn standby_quota(seen: Seen<'_>, quota: i64, voters_quota: i64, sheet: &mut Sheet) {
+fn standby_quota(
+    seen: ObservedMember<'_>,
+    quota: i64,
+    voters_quota: i64,
+    results: &mut CheckResults,
+) {
     let name = seen.name();
     let percent = seen.last.status.db_size.saturating_mul(100) / quota;
     let evidence = [
@@ -195,17 +204,17 @@ fn standby_quota(seen: Seen<'_>, quota: i64, voters_quota: i64, sheet: &mut Shee
     if quota < voters_quota {
         let summary = format!("the standby {name} has a smaller quota than the voters");
         let advice = format!("# Give {name} --quota-backend-bytes={voters_quota}.");
-        sheet.find(Warning, summary, evidence, [advice]);
+        results.find(Warning, summary, evidence, [advice]);
     } else if percent >= QUOTA_WARNING {
         let summary = format!("the database of the standby {name} takes {percent}% of its quota");
         let advice = format!("# Raise --quota-backend-bytes on {name}, or defragment it:");
-        sheet.find(Warning, summary, evidence, [advice, defrag(seen)]);
+        results.find(Warning, summary, evidence, [advice, defrag(seen)]);
     }
 }
 
-pub(super) fn forecast(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn forecast(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let forecasts = cluster.seen.iter().filter(|seen| !ignores_quota(**seen)).filter_map(|seen| {
-        let quota = quota_of(*seen, sheet)?;
+        let quota = quota_of(*seen, results)?;
         let in_use = seen.last.status.db_size_in_use;
         let growth = in_use.saturating_sub(seen.first.status.db_size_in_use);
         if growth < GROWTH_BYTES_MIN {
@@ -213,7 +222,7 @@ pub(super) fn forecast(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         }
         let rate = growth as f64 / seen.elapsed.as_secs_f64();
         let left = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
-        let is_compacted = seen.number(COMPACTED, sheet)? > 0;
+        let is_compacted = seen.number(COMPACTED, results)? > 0;
         let horizon = if is_compacted { HORIZON_WITH_COMPACTIONS } else { HORIZON };
         let evidence = format!(
             "{}; quota {}; grew by {} in {:.1} s",
@@ -226,7 +235,7 @@ pub(super) fn forecast(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     });
     let forecasts: Vec<(i64, String)> = forecasts.collect();
     if let Some(left) = forecasts.iter().map(|(left, _)| *left).min() {
-        sheet.find(
+        results.find(
             Warning,
             format!("at its present growth, a database reaches its quota in {}", span(left)),
             forecasts.iter().map(|(_, evidence)| evidence),
@@ -238,16 +247,17 @@ pub(super) fn forecast(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-pub(super) fn fragmentation(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn fragmentation(cluster: &Cluster<'_>, results: &mut CheckResults) {
     for seen in &cluster.seen {
         let status = &seen.last.status;
         let free = status.db_size.saturating_sub(status.db_size_in_use);
         if free <= status.db_size_in_use {
             continue;
         }
-        let least = quota_of(*seen, sheet).map_or(FREE_BYTES_MIN, |it| FREE_BYTES_MIN.min(it / 10));
+        let least =
+            quota_of(*seen, results).map_or(FREE_BYTES_MIN, |it| FREE_BYTES_MIN.min(it / 10));
         if free >= least {
-            sheet.find(
+            results.find(
                 Warning,
                 format!("most of the database of {} is free space", seen.name()),
                 [sizes(*seen)],
@@ -257,16 +267,16 @@ pub(super) fn fragmentation(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-pub(super) fn compaction(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn compaction(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let Some(seen) = cluster.newest() else { return };
-    let Some(compacted) = seen.number(COMPACTED, sheet) else { return };
-    let Some(keys) = seen.number("etcd_debugging_mvcc_keys_total", sheet) else { return };
+    let Some(compacted) = seen.number(COMPACTED, results) else { return };
+    let Some(keys) = seen.number("etcd_debugging_mvcc_keys_total", results) else { return };
     let revision = seen.last.revision();
     let history = revision.saturating_sub(compacted.max(0));
     if history < HISTORY_MIN.max(keys.saturating_mul(2)) {
         return;
     }
-    let Some(uptime) = seen.uptime(cluster.now, sheet) else { return };
+    let Some(uptime) = seen.uptime(cluster.now, results) else { return };
     let (severity, summary) = if compacted <= 0 {
         // The first automatic compaction of a new cluster may still come.
         (if uptime < DAY { Info } else { Warning }, "the history was never compacted".to_owned())
@@ -278,7 +288,7 @@ pub(super) fn compaction(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             _ => return,
         }
     };
-    sheet.find(
+    results.find(
         severity,
         summary,
         [format!("{history} revisions are kept for {keys} keys"), sizes(seen)],
@@ -291,7 +301,7 @@ pub(super) fn compaction(cluster: &Cluster<'_>, sheet: &mut Sheet) {
 
 /// The seconds since the last compaction, or since startup if there was none after it. etcd 3.4
 /// reports only the latter.
-fn time_without_compaction(seen: Seen<'_>, uptime: i64, now: i64) -> Option<i64> {
+fn time_without_compaction(seen: ObservedMember<'_>, uptime: i64, now: i64) -> Option<i64> {
     let metrics = seen.last.metrics.as_ref().ok()?;
     let count =
         metrics.number("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count");

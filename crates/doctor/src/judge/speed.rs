@@ -2,7 +2,7 @@
 
 use metrics::Tail;
 
-use super::{Cluster, Seen, Sheet, standby};
+use super::{CheckResults, Cluster, ObservedMember, standby};
 use crate::Severity::{self, Critical, Info, Warning};
 use crate::text::{HOUR, span};
 
@@ -41,11 +41,12 @@ const LEADER_CHANGES_MIN: i64 = 4;
 /// A member lags if it lacks this many of the entries that were committed before the observation.
 const LAG_ENTRIES_MIN: u64 = 100;
 
-pub(super) fn disk(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn disk(cluster: &Cluster<'_>, results: &mut CheckResults) {
     for seen in &cluster.seen {
-        super::space::disk(*seen, sheet);
-        dropped_log_lines(*seen, sheet);
-        let slow: Vec<_> = OPERATIONS.iter().filter_map(|it| slowness(*seen, it, sheet)).collect();
+        super::space::disk(*seen, results);
+        dropped_log_lines(*seen, results);
+        let slow: Vec<_> =
+            OPERATIONS.iter().filter_map(|it| slowness(*seen, it, results)).collect();
         let Some(severity) = slow.iter().map(|(severity, _)| *severity).max() else { continue };
         let mut remedy = vec![format!(
             "# Give {} a faster disk, or one that no other program uses; --wal-dir puts the log on its own.",
@@ -53,31 +54,31 @@ pub(super) fn disk(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         )];
         let id = seen.member.entry.id;
         if seen.last.status.leader == id
-            && let Some(fast) = fast_voter(cluster, sheet)
+            && let Some(fast) = fast_voter(cluster, results)
         {
             remedy.push(format!("# It leads. Until then, hand over to {}:", fast.name()));
             remedy.push(seen.command(&format!("move-leader {:x}", fast.member.entry.id)));
         }
         let summary = format!("the disk of {} is slow", seen.name());
-        sheet.find(severity, summary, slow.iter().map(|(_, evidence)| evidence), remedy);
+        results.find(severity, summary, slow.iter().map(|(_, evidence)| evidence), remedy);
     }
 }
 
 /// A voter whose metrics show no slow disk.
-fn fast_voter<'a>(cluster: &Cluster<'a>, sheet: &mut Sheet) -> Option<Seen<'a>> {
+fn fast_voter<'a>(cluster: &Cluster<'a>, results: &mut CheckResults) -> Option<ObservedMember<'a>> {
     cluster.seen.iter().copied().find(|seen| {
         !seen.member.entry.is_learner
             && seen.last.metrics.is_ok()
-            && OPERATIONS.iter().all(|it| slowness(*seen, it, sheet).is_none())
+            && OPERATIONS.iter().all(|it| slowness(*seen, it, results).is_none())
     })
 }
 
 /// Warns only while lines are being dropped, because the counter stays until a restart. etcd has no such metric.
-fn dropped_log_lines(seen: Seen<'_>, sheet: &mut Sheet) {
+fn dropped_log_lines(seen: ObservedMember<'_>, results: &mut CheckResults) {
     let [first, last] = [&seen.first, &seen.last]
         .map(|look| look.metrics.as_ref().ok()?.number("etcd_log_dropped_lines_total"));
     let Some(dropped @ 1..) = last else { return };
-    sheet.find(
+    results.find(
         if first.unwrap_or(dropped) < dropped { Warning } else { Info },
         format!("{} has dropped log lines", seen.name()),
         [format!("{dropped} lines since its start")],
@@ -88,16 +89,18 @@ fn dropped_log_lines(seen: Seen<'_>, sheet: &mut Sheet) {
 /// Checks the observation window first, and then the whole uptime, which would mask a recent
 /// slowdown.
 fn slowness(
-    seen: Seen<'_>,
+    seen: ObservedMember<'_>,
     operation: &Operation,
-    sheet: &mut Sheet,
+    results: &mut CheckResults,
 ) -> Option<(Severity, String)> {
     let Operation { histogram, name, slow } = *operation;
-    let last = seen.metrics(sheet)?;
+    let last = seen.metrics(results)?;
     let total = |bound| last.tail(histogram, bound, |_| true);
     match total(slow) {
-        None => sheet.fail_for(seen.member, &format!("it has no metric {histogram}")),
-        Some(Tail { all: 0, .. }) => sheet.skip(&format!("{} has measured no {name}", seen.name())),
+        None => results.fail_for(seen.member, &format!("it has no metric {histogram}")),
+        Some(Tail { all: 0, .. }) => {
+            results.skip(&format!("{} has measured no {name}", seen.name()))
+        }
         Some(_) => {}
     }
     let first = |bound| seen.first.metrics.as_ref().ok()?.tail(histogram, bound, |_| true);
@@ -117,15 +120,15 @@ fn slowness(
     })
 }
 
-pub(super) fn network(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn network(cluster: &Cluster<'_>, results: &mut CheckResults) {
     if cluster.members.len() == 1 {
-        return sheet.skip("the only member has no peers");
+        return results.skip("the only member has no peers");
     }
     let mut evidence = Vec::new();
     // Standbys are meant to be far away, and no write waits for them.
     let near = || cluster.seen.iter().filter(|it| standby::is_standby(it.member) != Some(true));
     for seen in near() {
-        let Some(metrics) = seen.metrics(sheet) else { continue };
+        let Some(metrics) = seen.metrics(results) else { continue };
         for peer in near().filter(|it| it.member.entry.id != seen.member.entry.id) {
             let id = format!("{:x}", peer.member.entry.id);
             match metrics.tail(ROUND_TRIPS, SLOW_ROUND_TRIP, |it| it.label("To") == Some(&id)) {
@@ -138,12 +141,12 @@ pub(super) fn network(cluster: &Cluster<'_>, sheet: &mut Sheet) {
                     ))
                 }
                 Some(Tail { all: 1.., .. }) => {}
-                _ => sheet.skip("a member has just started, and has measured no round trip yet"),
+                _ => results.skip("a member has just started, and has measured no round trip yet"),
             }
         }
     }
     if !evidence.is_empty() {
-        sheet.find(
+        results.find(
             Warning,
             "round trips between members are slow",
             evidence,
@@ -155,21 +158,21 @@ pub(super) fn network(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-pub(super) fn elections(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn elections(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let evidence = cluster.seen.iter().filter_map(|seen| {
         // The first leader after startup counts as a change.
         let changes =
-            seen.number("etcd_server_leader_changes_seen_total", sheet)?.saturating_sub(1);
+            seen.number("etcd_server_leader_changes_seen_total", results)?.saturating_sub(1);
         if changes < LEADER_CHANGES_MIN {
             return None;
         }
-        let uptime = seen.uptime(cluster.now, sheet)?;
+        let uptime = seen.uptime(cluster.now, results)?;
         let evidence = format!("{} has seen {changes} changes in {}", seen.name(), span(uptime));
         (changes > uptime / HOUR).then_some(evidence)
     });
     let evidence: Vec<String> = evidence.collect();
     if !evidence.is_empty() {
-        sheet.find(
+        results.find(
             Warning,
             "the leader changes often",
             evidence,
@@ -178,17 +181,17 @@ pub(super) fn elections(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-pub(super) fn lag(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn lag(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let committed = cluster.seen.iter().map(|seen| seen.first.status.raft_index).max().unwrap_or(0);
     for seen in &cluster.seen {
         if standby::is_standby(seen.member) == Some(true) {
-            standby::lag(cluster, *seen, sheet);
+            standby::lag(cluster, *seen, results);
             continue;
         }
         let applied = seen.last.status.raft_applied_index;
         let missing = committed.saturating_sub(applied);
         if missing >= LAG_ENTRIES_MIN {
-            sheet.find(
+            results.find(
                 Warning,
                 format!("{} is at least {missing} entries behind", seen.name()),
                 [format!(

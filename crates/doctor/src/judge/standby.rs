@@ -2,7 +2,7 @@
 
 use cluster::standby::Shortage;
 
-use super::{Cluster, Seen, Sheet};
+use super::{CheckResults, Cluster, ObservedMember};
 use crate::Severity::{Critical, Info, Warning};
 use crate::facts::{LAG_BOUND, LAG_SECONDS, Member, knows_successor};
 use crate::text::span;
@@ -13,7 +13,7 @@ const REVISIONS: &str = "etcd_server_standby_lag_revisions";
 pub(super) const AFTER_TAKEOVER: &str = "# After a takeover, the former standbys have the live data. Change nothing before you have asked them with etcdctl standby status; see docs/tasks/standby.md.";
 
 /// Reports the members that have learned of a failover from their cluster.
-pub(super) fn successor(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn successor(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let knowing =
         cluster.seen.iter().filter(|it| it.last.metrics.as_ref().is_ok_and(knows_successor));
     let mut names: Vec<String> = knowing.map(|seen| seen.name()).collect();
@@ -22,7 +22,7 @@ pub(super) fn successor(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         names.extend(knowing.map(|endpoint| endpoint.url.clone()));
     }
     if !names.is_empty() {
-        sheet.find(
+        results.find(
             Critical,
             "another cluster has taken over from this one",
             names.iter().map(|name| format!("{name} has learned of it, and its log has the new cluster's id")),
@@ -36,14 +36,14 @@ pub(super) fn successor(cluster: &Cluster<'_>, sheet: &mut Sheet) {
 
 /// Reports the loss of the primary site: only standbys respond, and none of them is current.
 /// Returns whether that is so.
-pub(super) fn lost_site(cluster: &Cluster<'_>, sheet: &mut Sheet) -> bool {
-    let is_cut_off = |seen: &Seen<'_>| {
+pub(super) fn lost_site(cluster: &Cluster<'_>, results: &mut CheckResults) -> bool {
+    let is_cut_off = |seen: &ObservedMember<'_>| {
         is_standby(seen.member) == Some(true)
             && (seen.last.status.leader == 0 || value(*seen, REVISIONS).is_none())
     };
     let is_lost = !cluster.seen.is_empty() && cluster.seen.iter().all(is_cut_off);
     if is_lost {
-        sheet.find(
+        results.find(
             Critical,
             "no voter answers, and the standbys are cut off",
             cluster.seen.iter().map(|seen| format!("{} hears from no leader", seen.name())),
@@ -63,12 +63,12 @@ pub(super) fn is_standby(member: &Member) -> Option<bool> {
 }
 
 /// Whether a member is a standby that raises no NOSPACE. Those of earlier releases do, and lack this metric.
-pub(super) fn ignores_quota(seen: Seen<'_>) -> bool {
+pub(super) fn ignores_quota(seen: ObservedMember<'_>) -> bool {
     let Ok(metrics) = &seen.last.metrics else { return false };
     is_standby(seen.member) == Some(true) && metrics.series(Shortage::METRIC).next().is_some()
 }
 
-pub(super) fn lag(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
+pub(super) fn lag(cluster: &Cluster<'_>, seen: ObservedMember<'_>, results: &mut CheckResults) {
     let seconds = value(seen, LAG_SECONDS);
     let time = seconds.map_or("an unknown time".to_owned(), |it| {
         format!("up to {}", span((it as i64).saturating_add(1)))
@@ -80,13 +80,13 @@ pub(super) fn lag(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
     if let Some(shortage) = shortage(seen) {
         let advice = format!("# {}. To check it:", shortage.advice());
         let title = format!("the standby {} has no space", seen.name());
-        sheet.find(Warning, title, [shortage.to_string()], [&advice, &status]);
+        results.find(Warning, title, [shortage.to_string()], [&advice, &status]);
     }
     if seconds.is_some() && seconds <= value(seen, LAG_BOUND) {
         let evidence = ["it is within --standby-max-staleness"];
-        return sheet.find(Info, summary, evidence, ["# To follow it:", &status]);
+        return results.find(Info, summary, evidence, ["# To follow it:", &status]);
     }
-    sheet.find(
+    results.find(
         Warning,
         summary,
         ["it refuses to answer from its own data, and a takeover would lose what it lacks"],
@@ -94,19 +94,20 @@ pub(super) fn lag(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
     );
 }
 
-fn shortage(seen: Seen<'_>) -> Option<Shortage> {
+fn shortage(seen: ObservedMember<'_>) -> Option<Shortage> {
     let mut series = seen.last.metrics.as_ref().ok()?.series(Shortage::METRIC);
     let (raised, _) = series.find(|(_, value)| *value > 0.0)?;
     Shortage::ALL.into_iter().find(|it| raised.label("cause") == Some(it.label()))
 }
 
 /// The revisions that the standby lacks. Without a voter that is ahead of it, only the standby can say that there are none.
-fn revisions(cluster: &Cluster<'_>, seen: Seen<'_>) -> Option<i64> {
-    let revision = |seen: Seen<'_>| seen.last.status.header.map_or(0, |header| header.revision);
+fn revisions(cluster: &Cluster<'_>, seen: ObservedMember<'_>) -> Option<i64> {
+    let revision =
+        |seen: ObservedMember<'_>| seen.last.status.header.map_or(0, |header| header.revision);
     let measured = cluster.newest().map(|voter| revision(voter).saturating_sub(revision(seen)));
     measured.filter(|count| *count > 0).or(value(seen, REVISIONS).map(|count| count as i64))
 }
 
-fn value(seen: Seen<'_>, name: &str) -> Option<f64> {
+fn value(seen: ObservedMember<'_>, name: &str) -> Option<f64> {
     seen.last.metrics.as_ref().ok()?.value(name).filter(|value| value.is_finite())
 }

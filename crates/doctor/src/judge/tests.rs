@@ -7,7 +7,7 @@ use cluster::releases::Condition;
 
 use super::*;
 use crate::Severity::{self, Critical, Info, Warning};
-use crate::facts::{Certificate, Endpoint, Failure, Hashes, Identity, Look, Port};
+use crate::facts::{Certificate, Endpoint, Failure, Hashes, Identity, Port, Sample};
 use crate::text::{DAY, HOUR};
 
 const NOW: i64 = 2_000_000_000;
@@ -39,7 +39,7 @@ fn page(lines: &str) -> Result<Readings, Failure> {
     )))
 }
 
-fn healthy() -> Facts {
+fn healthy() -> ClusterState {
     let entry = |id: u64| Entry {
         id,
         name: format!("m{id}"),
@@ -60,14 +60,14 @@ fn healthy() -> Facts {
             ..StatusResponse::default()
         };
         let list = Some(Ok([1, 2, 3].map(entry).to_vec()));
-        let first = Look { status, metrics: page(""), list, read: Some(Ok(())) };
+        let first = Sample { status, metrics: page(""), list, read: Some(Ok(())) };
         let url = format!("http://m{id}:2379");
         let observation =
             Observation { url, last: first.clone(), first, elapsed: Duration::from_secs(3) };
         Member { entry: entry(id), wrong_urls: Vec::new(), observation: Ok(observation) }
     };
     let identity = Ok(Identity { cluster_id: 7, member_id: 1 });
-    Facts {
+    ClusterState {
         v2_keys: Vec::new(),
         users: Ok(None),
         endpoints: vec![Endpoint {
@@ -84,32 +84,32 @@ fn healthy() -> Facts {
 }
 
 /// The hash and the hashed revision of each member.
-fn hashes(answers: [(u32, i64); 3]) -> Hashes {
+fn hashes(responses: [(u32, i64); 3]) -> Hashes {
     let hash =
         |(value, revision)| Ok(cluster::hashes::Hash { value, compact_revision: 1, revision });
-    Hashes::Asked((1..).zip(answers.map(hash)).collect())
+    Hashes::Requested((1..).zip(responses.map(hash)).collect())
 }
 
-fn member(facts: &mut Facts, id: usize) -> &mut Member {
+fn member(facts: &mut ClusterState, id: usize) -> &mut Member {
     &mut facts.members.as_mut().expect("listed")[id - 1]
 }
 
-/// Facts in which the observation of the third member is changed.
-fn changed(change: impl FnOnce(&mut Observation)) -> Facts {
+/// A cluster state in which the observation of the third member is changed.
+fn changed(change: impl FnOnce(&mut Observation)) -> ClusterState {
     let mut facts = healthy();
     change(member(&mut facts, 3).observation.as_mut().expect("observed"));
     facts
 }
 
-fn report(facts: &Facts) -> Report {
-    judge(facts, &Options::default(), NOW)
+fn report(facts: &ClusterState) -> Report {
+    run_checks(facts, &Options::default(), NOW)
 }
 
-fn found(facts: &Facts) -> Vec<(&'static str, Severity)> {
+fn found(facts: &ClusterState) -> Vec<(&'static str, Severity)> {
     report(facts).findings.iter().map(|finding| (finding.check, finding.severity)).collect()
 }
 
-fn failed(facts: &Facts) -> Vec<&'static str> {
+fn failed(facts: &ClusterState) -> Vec<&'static str> {
     let notes = report(facts).not_checked;
     let mut checks: Vec<_> = notes.iter().filter(|it| !it.skipped).map(|it| it.check).collect();
     checks.dedup();
@@ -122,7 +122,7 @@ fn a_healthy_cluster_passes_all_checks_that_apply() {
     assert_eq!(report(&healthy()).passed, names[..15]);
     assert!(found(&healthy()).is_empty() && failed(&healthy()).is_empty());
     let options = Options { skip: [Check::Quota].into(), ..Options::default() };
-    let skipping = judge(&healthy(), &options, NOW);
+    let skipping = run_checks(&healthy(), &options, NOW);
     assert!(!skipping.passed.contains(&"quota"));
 }
 
@@ -293,21 +293,21 @@ fn a_takeover_that_a_member_or_an_endpoint_knows_of_is_critical() {
     };
     assert_eq!(found(&knowing(1)), [("reachability", Critical)]);
     assert!(found(&knowing(0)).is_empty());
-    let mut unlisted = Facts { members: Err(Failure::new("refused")), ..healthy() };
+    let mut unlisted = ClusterState { members: Err(Failure::new("refused")), ..healthy() };
     unlisted.endpoints[0].knows_successor = true;
     assert!(found(&unlisted).contains(&("reachability", Critical)));
 }
 
-/// Facts in which the third member is a learner with this release.
-fn with_release(release: &str) -> Facts {
+/// A cluster state in which the third member is a learner with this release.
+fn with_release(release: &str) -> ClusterState {
     let mut facts = changed(|it| release.clone_into(&mut it.last.status.version));
     member(&mut facts, 3).entry.is_learner = true;
     facts
 }
 
 /// The severities of the findings about the release of the third member.
-fn about_release(facts: &Facts, options: &Options) -> Vec<Severity> {
-    let mut findings = judge(facts, options, NOW).findings;
+fn about_release(facts: &ClusterState, options: &Options) -> Vec<Severity> {
+    let mut findings = run_checks(facts, options, NOW).findings;
     findings.retain(|it| it.check == "versions" && it.evidence.starts_with("m3:"));
     findings.iter().map(|it| it.severity).collect()
 }
@@ -327,13 +327,13 @@ fn a_release_is_judged_by_the_use_of_authentication_unless_it_is_allowed() {
         ("new", Some(Critical), Some(Critical)),
     ] {
         for (users, expected) in [(None, without_users), (Some(Condition::Users), with_users)] {
-            let facts = Facts { users: Ok(users), ..with_release(release) };
+            let facts = ClusterState { users: Ok(users), ..with_release(release) };
             let found = about_release(&facts, &Options::default());
             assert_eq!(found, Vec::from_iter(expected), "{release} {users:?}");
             assert_eq!(about_release(&facts, &allowing), Vec::from_iter(expected.map(|_| Info)));
         }
     }
-    let unanswered = Facts { users: Err("no answer".to_owned()), ..with_release("3.6.8") };
+    let unanswered = ClusterState { users: Err("no answer".to_owned()), ..with_release("3.6.8") };
     assert!(failed(&unanswered).contains(&"versions"));
 }
 
@@ -357,8 +357,8 @@ fn only_a_majority_of_all_voters_names_the_member_to_replace() {
     assert!(
         report(&facts).findings[0].remedy.contains("=http://m1:2379 etcdctl member remove 2\n")
     );
-    for answers in [[(5, 50), (6, 50), (7, 50)], [(5, 50), (6, 50), (5, 51)]] {
-        facts.hashes = hashes(answers);
+    for responses in [[(5, 50), (6, 50), (7, 50)], [(5, 50), (6, 50), (5, 51)]] {
+        facts.hashes = hashes(responses);
         assert_eq!(found(&facts), [("hashes", Critical)]);
         assert!(!report(&facts).findings[0].remedy.contains("member remove"));
     }
@@ -415,7 +415,7 @@ fn among_different_releases_no_member_is_to_be_removed_for_its_data() {
 
 #[test]
 fn revisions_must_be_equal_only_at_rest() {
-    let lose = |look: &mut Look| look.status.header.as_mut().expect("a header").revision -= 1;
+    let lose = |look: &mut Sample| look.status.header.as_mut().expect("a header").revision -= 1;
     assert_eq!(found(&changed(|it| lose(&mut it.first))), []);
     let facts = changed(|it| [&mut it.first, &mut it.last].into_iter().for_each(lose));
     assert_eq!(found(&facts), [("hashes", Critical)]);
@@ -423,7 +423,7 @@ fn revisions_must_be_equal_only_at_rest() {
 
 #[test]
 fn a_list_that_differs_only_once_is_a_change_in_progress() {
-    let drop_one = |look: &mut Look| {
+    let drop_one = |look: &mut Sample| {
         look.list.as_mut().and_then(|list| list.as_mut().ok()).expect("a list").pop();
     };
     assert_eq!(found(&changed(|it| drop_one(&mut it.last))), []);
@@ -558,7 +558,7 @@ fn short_lived_certificates_get_less_notice() {
         let chain = Ok(vec![Certificate { common_name: "m".to_owned(), validity }]);
         let ports = vec![Port { url: "https://m1:2379".to_owned(), is_for_peers: false, chain }];
         let expected = Vec::from_iter(expected.map(|it| ("certificates", it)));
-        assert_eq!(found(&Facts { ports, ..healthy() }), expected, "{age} {left}");
+        assert_eq!(found(&ClusterState { ports, ..healthy() }), expected, "{age} {left}");
     }
 }
 
@@ -619,7 +619,7 @@ fn a_shadow_and_keys_of_the_old_api_are_named() {
     assert_eq!(found(&facts), [("members", Info)]);
     assert!(!report(&facts).findings[0].remedy.contains("member remove"));
     let v2_keys = vec!["m1 has keys".to_owned()];
-    assert_eq!(found(&Facts { v2_keys, ..healthy() }), [("versions", Warning)]);
+    assert_eq!(found(&ClusterState { v2_keys, ..healthy() }), [("versions", Warning)]);
 }
 
 #[test]

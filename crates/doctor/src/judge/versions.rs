@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::{Cluster, Sheet};
+use super::{CheckResults, Cluster};
 use crate::Severity::{Critical, Info, Warning};
 use crate::{Releases, noticed_conditions};
 
-pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let releases = || cluster.seen.iter().map(|seen| (seen, seen.last.status.version.as_str()));
     let evidence = || releases().map(|(seen, release)| format!("{} runs {release}", seen.name()));
-    safety(cluster, sheet);
+    safety(cluster, results);
     if !cluster.facts.v2_keys.is_empty() {
-        sheet.find(
+        results.find(
             Warning,
             "the cluster has keys of the API v2, which neither quorate nor etcd 3.6 keeps",
             &cluster.facts.v2_keys,
@@ -22,7 +22,7 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let distinct: BTreeSet<&str> = voters.map(|(_, release)| release).collect();
     let minors: BTreeSet<_> = distinct.iter().map(|release| minor(release)).collect();
     if distinct.len() > 1 {
-        sheet.find(
+        results.find(
             if minors.len() > 1 { Warning } else { Info },
             "the voters run different releases",
             evidence(),
@@ -31,7 +31,7 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
     let Some(newest) = cluster.newest() else { return };
     if let Some(downgrade) = newest.last.status.downgrade_info.as_ref().filter(|it| it.enabled) {
-        sheet.find(
+        results.find(
             Warning,
             "a downgrade is enabled, and not finished",
             [format!("its target is {}", downgrade.target_version)],
@@ -42,19 +42,19 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         );
         return;
     }
-    let Some(metrics) = newest.metrics(sheet) else { return };
+    let Some(metrics) = newest.metrics(results) else { return };
     let Some(version) = metrics.texts("etcd_cluster_version", "cluster_version").next() else {
         // If etcd 3.5 or 3.6 has joined by a snapshot, it lacks this metric until it restarts. It
         // cannot pin the cluster version.
         if metrics.is_quorate() != Some(false) {
-            sheet.fail_for(newest.member, "it reports no version of the cluster");
+            results.fail_for(newest.member, "it reports no version of the cluster");
         }
         return;
     };
     let are_all_newer = cluster.seen.len() == cluster.members.len()
         && releases().all(|(_, release)| minor(release) > minor(version));
     if are_all_newer {
-        sheet.find(
+        results.find(
             Info,
             format!("the cluster's version is {version}, below the release of each member"),
             evidence(),
@@ -64,11 +64,11 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
 }
 
 /// Checks the members' releases by what the cluster is seen to do.
-fn safety(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+fn safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let mut met = Vec::new();
     match &cluster.facts.users {
         Ok(users) => met.extend(*users),
-        Err(why) => sheet.fail(why),
+        Err(why) => results.fail(why),
     }
     let mut members = Vec::new();
     for seen in &cluster.seen {
@@ -86,7 +86,7 @@ fn safety(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             "This matters for a cluster that has, or will get, a member of quorate: their data can come to differ.",
             "Upgrade these members one at a time, the leader last. To accept the risk instead, add --allow-unsafe-release.",
         ];
-        sheet.find(
+        results.find(
             if is_allowed { Info } else { Critical },
             "a release of etcd is not safe in a cluster with quorate",
             refused,
@@ -94,7 +94,7 @@ fn safety(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         );
     }
     if !unknown.is_empty() {
-        sheet.find(
+        results.find(
             Info,
             "a release of etcd is newer than those known to be safe beside quorate",
             unknown,
@@ -102,7 +102,7 @@ fn safety(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         );
     }
     if !assumed.is_empty() {
-        sheet.find(
+        results.find(
             Info,
             "a release of etcd is safe beside quorate only under assumptions",
             assumed,

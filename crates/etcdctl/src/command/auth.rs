@@ -2,7 +2,7 @@
 
 use client::EtcdError;
 
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::exit::Exit;
 use crate::output;
 use crate::session::Session;
@@ -11,13 +11,13 @@ pub(crate) fn enable(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "auth enable command does not accept any arguments")?;
     let client = session.timed_client()?;
     loop {
-        match session.ask("Auth/AuthEnable", client.auth_enable()) {
+        match session.rpc("Auth/AuthEnable", client.auth_enable()) {
             Ok(_) => break,
             // The user `root` does not have the role `root` yet. It gets the role, and the request
             // is retried.
             Err(error) if error.is(EtcdError::RootRoleNotExist) => {
-                session.ask("Auth/RoleAdd", client.role_add("root"))?;
-                session.ask("Auth/UserGrantRole", client.user_grant_role("root", "root"))?;
+                session.rpc("Auth/RoleAdd", client.role_add("root"))?;
+                session.rpc("Auth/UserGrantRole", client.user_grant_role("root", "root"))?;
             }
             Err(error) => return Err(error.into()),
         }
@@ -29,7 +29,7 @@ pub(crate) fn enable(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn disable(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "auth disable command does not accept any arguments")?;
     let client = session.timed_client()?;
-    session.ask("Auth/AuthDisable", client.auth_disable())?;
+    session.rpc("Auth/AuthDisable", client.auth_disable())?;
     output::line("Authentication Disabled");
     Ok(())
 }
@@ -37,6 +37,6 @@ pub(crate) fn disable(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn status(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "auth status command does not accept any arguments")?;
     let client = session.timed_client()?;
-    let answer = session.ask("Auth/AuthStatus", client.auth_status())?;
-    session.print(&Answer::AuthStatus(&answer))
+    let answer = session.rpc("Auth/AuthStatus", client.auth_status())?;
+    session.print(&CommandOutput::AuthStatus(&answer))
 }

@@ -10,7 +10,7 @@ use client::auth::KeyRange;
 use client::{Client, EtcdError};
 use cobra::Command;
 
-use self::file::{Permission, ROOT, User, Wanted};
+use self::file::{DesiredState, Permission, ROOT, User};
 use crate::exit::{ERROR, Exit, INVALID_INPUT};
 use crate::session::{Action, Session};
 use crate::{output, printable};
@@ -35,14 +35,14 @@ A new user without a passwordFile authenticates with a client certificate. An ex
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "auth apply needs a file as its argument")?;
-    let wanted = Wanted::read(Path::new(&session.arg(0)));
+    let wanted = DesiredState::read(Path::new(&session.arg(0)));
     let wanted = wanted.map_err(|why| Exit::new(INVALID_INPUT, why).printable())?;
     let client = session.timed_client()?;
     let has_certificate = session.access().tls.as_ref().is_some_and(tls::Options::has_cert);
     session.wait(apply(&client, &wanted, has_certificate)).map_err(Exit::printable)
 }
 
-async fn apply(client: &Client, wanted: &Wanted, has_certificate: bool) -> Result<(), Exit> {
+async fn apply(client: &Client, wanted: &DesiredState, has_certificate: bool) -> Result<(), Exit> {
     let users = client.user_list().await.map_err(|error| match error.is(EtcdError::UserEmpty) {
         true => Exit::new(ERROR, format!("{error}; authentication is on, so add --user root")),
         false => error.into(),

@@ -15,19 +15,19 @@ use crate::session::Session;
 
 /// The size of a load, and the number of clients.
 #[derive(Clone, Copy, Debug)]
-struct Load {
+struct Workload {
     /// Writes per second for `perf`, or number of keys for `datascale`.
     limit: u64,
     clients: usize,
 }
 
-const fn load(limit: u64, clients: usize) -> Load {
-    Load { limit, clients }
+const fn load(limit: u64, clients: usize) -> Workload {
+    Workload { limit, clients }
 }
 
 /// Loads for small, medium, large and extra large.
-const PERF: [Load; 4] = [load(150, 50), load(1000, 200), load(8000, 500), load(15_000, 1000)];
-const DATASCALE: [Load; 4] =
+const PERF: [Workload; 4] = [load(150, 50), load(1000, 200), load(8000, 500), load(15_000, 1000)];
+const DATASCALE: [Workload; 4] =
     [load(10_000, 50), load(100_000, 200), load(1_000_000, 500), load(3_000_000, 1000)];
 
 const PERF_TIME: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 const PERF_SIZES: (usize, usize) = (256, 1024);
 const DATASCALE_SIZES: (usize, usize) = (512, 512);
 
-fn load_of(session: &Session, loads: [Load; 4]) -> Result<Load, Exit> {
+fn workload_of(session: &Session, loads: [Workload; 4]) -> Result<Workload, Exit> {
     let name = session.input.text("load");
     let index = match name.as_str() {
         "s" | "small" => 0,
@@ -94,12 +94,12 @@ impl Report {
 }
 
 /// Makes the clients, each with its own connection.
-fn clients(session: &mut Session, load: Load) -> Result<Vec<Client>, Exit> {
+fn clients(session: &mut Session, load: Workload) -> Result<Vec<Client>, Exit> {
     session.configure(&[])?;
     let endpoints = session.endpoints().to_vec();
     let clients = (0..load.clients).map(|_| session.connect(&endpoints));
     let mut clients = clients.collect::<Result<Vec<_>, _>>()?;
-    // The first one is used with `Session::ask`, which expects the client that was made last.
+    // The first one is used with `Session::rpc`, which expects the client that was made last.
     clients.reverse();
     Ok(clients)
 }
@@ -107,7 +107,7 @@ fn clients(session: &mut Session, load: Load) -> Result<Vec<Client>, Exit> {
 /// Checks that no keys have the prefix, because all such keys are deleted at the end.
 fn check_empty(session: &Session, client: &Client, hint: &str) -> Result<(), Exit> {
     let prefix = session.input.bytes("prefix");
-    let answer = session.ask("KV/Range", client.get(prefix).prefix().limit(1))?;
+    let answer = session.rpc("KV/Range", client.get(prefix).prefix().limit(1))?;
     if answer.kvs.is_empty() {
         return Ok(());
     }
@@ -128,7 +128,7 @@ fn key(prefix: &[u8], length: usize, number: u64) -> Vec<u8> {
 }
 
 pub(crate) fn perf(session: &mut Session) -> Result<(), Exit> {
-    let load = load_of(session, PERF)?;
+    let load = workload_of(session, PERF)?;
     let clients = clients(session, load)?;
     check_empty(session, &clients[0], "'etcdctl del --prefix *'")?;
     let begun = Instant::now();
@@ -138,24 +138,24 @@ pub(crate) fn perf(session: &mut Session) -> Result<(), Exit> {
     defragment_after(session, &clients[0])?;
     let rate = report.latencies.len() as f64 / seconds;
     let mut passed = report.print_errors();
-    let mut say = |good: bool, pass: String, fail: String| {
+    let mut print_line = |good: bool, pass: String, fail: String| {
         passed &= good;
         output::line(if good { &pass } else { &fail });
     };
     let writes = rate as u64 + 1;
-    say(
+    print_line(
         rate / load.limit as f64 > 0.9,
         format!("PASS: Throughput is {writes} writes/s"),
         format!("FAIL: Throughput too low: {writes} writes/s"),
     );
     let slowest = report.slowest();
-    say(
+    print_line(
         slowest <= 0.5,
         format!("PASS: Slowest request took {slowest:.6}s"),
         format!("Slowest request took too long: {slowest:.6}s"),
     );
     let deviation = report.deviation();
-    say(
+    print_line(
         deviation <= 0.1,
         format!("PASS: Stddev is {deviation:.6}s"),
         format!("Stddev too high: {deviation:.6}s"),
@@ -165,7 +165,7 @@ pub(crate) fn perf(session: &mut Session) -> Result<(), Exit> {
 }
 
 /// Puts for a minute, at the rate of the load.
-async fn put_for_a_while(session: &Session, clients: &[Client], load: Load) -> Report {
+async fn put_for_a_while(session: &Session, clients: &[Client], load: Workload) -> Report {
     let begun = Instant::now();
     let is_due = async move |number: u64| {
         let at = Duration::from_secs_f64(number as f64 / load.limit as f64);
@@ -185,8 +185,9 @@ async fn put_for_a_while(session: &Session, clients: &[Client], load: Load) -> R
     tokio::join!(put_all(session, clients, PERF_SIZES, is_due, || ()), show_seconds).0
 }
 
-/// Distributes puts over the clients. Each client sends its next put once that is due and the previous one is answered.
-/// `is_due` waits until the put with this number is due, or returns false after the last one. `done` follows each put.
+/// Distributes puts over the clients. Each client sends its next put once that is due and the
+/// previous one has completed. `is_due` waits until the put with this number is due, or returns
+/// false after the last one. `done` follows each put.
 async fn put_all(
     session: &Session,
     clients: &[Client],
@@ -227,7 +228,7 @@ async fn put_all(
 fn cleanup(session: &Session, client: &Client) {
     let client = client.with_timeout(CLEANUP_TIMEOUT);
     let prefix = session.input.bytes("prefix");
-    match session.ask("KV/DeleteRange", client.delete(prefix).prefix()) {
+    match session.rpc("KV/DeleteRange", client.delete(prefix).prefix()) {
         Ok(answer) => {
             let revision = answer.header.map_or(0, |header| header.revision);
             if session.input.bool("auto-compact")
@@ -245,7 +246,7 @@ fn cleanup(session: &Session, client: &Client) {
 fn compact(session: &Session, client: &Client, revision: i64) -> Result<(), Exit> {
     output::line(&format!("Compacting with revision {revision}"));
     let client = client.with_timeout(CLEANUP_TIMEOUT);
-    session.ask("KV/Compact", client.compact(revision, true))?;
+    session.rpc("KV/Compact", client.compact(revision, true))?;
     output::line(&format!("Compacted with revision {revision}"));
     Ok(())
 }
@@ -258,14 +259,14 @@ fn defragment_after(session: &Session, client: &Client) -> Result<(), Exit> {
     for endpoint in session.endpoints() {
         let quoted = gotext::quote(endpoint.as_bytes());
         output::line(&format!("Defragmenting {quoted}"));
-        session.ask("Maintenance/Defragment", client.defragment(endpoint))?;
+        session.rpc("Maintenance/Defragment", client.defragment(endpoint))?;
         output::line(&format!("Defragmented {quoted}"));
     }
     Ok(())
 }
 
 pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
-    let load = load_of(session, DATASCALE)?;
+    let load = workload_of(session, DATASCALE)?;
     let clients = clients(session, load)?;
     check_empty(session, &clients[0], "etcdctl del --prefix *")?;
     let memory = |when: &str| {
@@ -289,7 +290,7 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
     let report = session.wait(bar.until(puts));
     let after = memory("after")?;
     let prefix = session.input.bytes("prefix");
-    let answer = session.ask("KV/DeleteRange", clients[0].delete(prefix).prefix())?;
+    let answer = session.rpc("KV/DeleteRange", clients[0].delete(prefix).prefix())?;
     if session.input.bool("auto-compact") {
         let revision = answer.header.map_or(0, |header| header.revision);
         compact(session, &clients[0], revision)?;

@@ -4,7 +4,7 @@ use super::kv::is_serializable;
 use client::Client;
 use client::cluster::Member;
 
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::exit::{ERROR, Exit};
 use crate::output;
 use crate::session::Session;
@@ -31,11 +31,11 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
         check_url(url).map_err(|why| Exit::new(ERROR, format!("{why}: {url}")))?;
     }
     let answer = if session.input.bool("learner") {
-        session.ask("Cluster/MemberAdd", client.member_add_as_learner(list))?
+        session.rpc("Cluster/MemberAdd", client.member_add_as_learner(list))?
     } else {
-        session.ask("Cluster/MemberAdd", client.member_add(list))?
+        session.rpc("Cluster/MemberAdd", client.member_add(list))?
     };
-    session.print(&Answer::MemberAdd(&answer))?;
+    session.print(&CommandOutput::MemberAdd(&answer))?;
     if !session.is_simple() {
         return Ok(());
     }
@@ -55,7 +55,7 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
     Ok(())
 }
 
-/// The flag's text, and the URLs in it.
+/// The flag's value, and the URLs in it.
 fn peer_urls(session: &Session) -> Result<(String, Vec<String>), Exit> {
     let urls = session.input.text("peer-urls");
     if urls.is_empty() {
@@ -95,23 +95,23 @@ fn member_id(session: &Session) -> Result<u64, Exit> {
 pub(crate) fn remove(session: &mut Session) -> Result<(), Exit> {
     let id = member_id(session)?;
     let client = session.timed_client()?;
-    let answer = session.ask("Cluster/MemberRemove", client.member_remove(id))?;
-    session.print(&Answer::MemberRemove(id, &answer))
+    let answer = session.rpc("Cluster/MemberRemove", client.member_remove(id))?;
+    session.print(&CommandOutput::MemberRemove(id, &answer))
 }
 
 pub(crate) fn update(session: &mut Session) -> Result<(), Exit> {
     let id = member_id(session)?;
     let (_, urls) = peer_urls(session)?;
     let client = session.timed_client()?;
-    let answer = session.ask("Cluster/MemberUpdate", client.member_update(id, urls))?;
-    session.print(&Answer::MemberUpdate(id, &answer))
+    let answer = session.rpc("Cluster/MemberUpdate", client.member_update(id, urls))?;
+    session.print(&CommandOutput::MemberUpdate(id, &answer))
 }
 
 pub(crate) fn promote(session: &mut Session) -> Result<(), Exit> {
     let id = member_id(session)?;
     let client = session.timed_client()?;
-    let answer = session.ask("Cluster/MemberPromote", client.member_promote(id))?;
-    session.print(&Answer::MemberPromote(id, &answer))
+    let answer = session.rpc("Cluster/MemberPromote", client.member_promote(id))?;
+    session.print(&CommandOutput::MemberPromote(id, &answer))
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
@@ -119,11 +119,11 @@ pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     let serializable = is_serializable(&session.input.text("consistency"), "l")?;
     let client = session.timed_client()?;
     let answer = if serializable {
-        session.ask("Cluster/MemberList", client.member_list_serializable())?
+        session.rpc("Cluster/MemberList", client.member_list_serializable())?
     } else {
-        session.ask("Cluster/MemberList", client.member_list())?
+        session.rpc("Cluster/MemberList", client.member_list())?
     };
-    session.print(&Answer::MemberList(&answer))
+    session.print(&CommandOutput::MemberList(&answer))
 }
 
 pub(crate) fn move_leader(session: &mut Session) -> Result<(), Exit> {
@@ -135,11 +135,11 @@ pub(crate) fn move_leader(session: &mut Session) -> Result<(), Exit> {
     }
     for endpoint in session.endpoints() {
         let client = session.client_at(endpoint)?;
-        let status = session.ask("Maintenance/Status", client.status(endpoint))?;
+        let status = session.rpc("Maintenance/Status", client.status(endpoint))?;
         let member = status.header.map_or(0, |header| header.member_id);
         if member == status.leader {
-            let answer = session.ask("Maintenance/MoveLeader", client.move_leader(target))?;
-            return session.print(&Answer::MoveLeader(member, target, &answer));
+            let answer = session.rpc("Maintenance/MoveLeader", client.move_leader(target))?;
+            return session.print(&CommandOutput::MoveLeader(member, target, &answer));
         }
     }
     let endpoints = session.endpoints().join(" ");
@@ -155,7 +155,7 @@ pub(crate) fn members(session: &Session) -> Result<(Client, Vec<Member>), Exit> 
         .connect(session.endpoints())
         .map_err(|exit| Exit { code: ERROR, ..exit })?
         .with_timeout(session.timeout());
-    let answer = session.ask("Cluster/MemberList", client.member_list()).map_err(|error| {
+    let answer = session.rpc("Cluster/MemberList", client.member_list()).map_err(|error| {
         let what = "failed to fetch endpoints from etcd cluster member list";
         Exit::new(ERROR, format!("{what}: {error}"))
     })?;

@@ -4,7 +4,7 @@ use client::concurrency::{Election, Mutex};
 use client::{Client, GetResponse, ResponseHeader};
 
 use super::job::Job;
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::exit::{ERROR, Exit};
 use crate::session::Session;
 
@@ -55,7 +55,7 @@ async fn show(session: &Session, client: &Client, key: Vec<u8>, lost: &str) -> R
     if answer.kvs.is_empty() && !lost.is_empty() {
         return Err(Exit::new(ERROR, lost));
     }
-    session.print(&Answer::Get(&answer))
+    session.print(&CommandOutput::Get(&answer))
 }
 
 /// Ends the session after an interrupt while waiting. Revoking the lease also removes the place in the queue.
@@ -99,7 +99,7 @@ async fn observe(session: &Session, client: &Client, name: &str) -> Result<(), E
         let header = ResponseHeader { revision: leader.mod_revision, ..header };
         let answer =
             GetResponse { header: Some(header), kvs: vec![leader], ..GetResponse::default() };
-        session.print(&Answer::Get(&answer))?;
+        session.print(&CommandOutput::Get(&answer))?;
     }
 }
 

@@ -135,7 +135,7 @@ fn connect(session: &Session) -> Result<Client, Exit> {
     }
 }
 
-/// Prints a report, and ends with its exit code. `verdict` is the last line of the text.
+/// Prints a report, and exits with its exit code. `verdict` is the last line of the text format.
 fn show(session: &Session, report: &Report, verdict: &str) -> Result<(), Exit> {
     if session.is_simple() {
         output::stdout(view::text(report, verdict, terminal::Paint::stdout()).as_bytes());

@@ -2,22 +2,22 @@
 
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::exit::Exit;
 use crate::session::Session;
 
 pub(crate) fn validate(session: &mut Session) -> Result<(), Exit> {
     let version = version(session)?;
-    ask(session, DowngradeAction::Validate, "validate", &version)
+    query(session, DowngradeAction::Validate, "validate", &version)
 }
 
 pub(crate) fn enable(session: &mut Session) -> Result<(), Exit> {
     let version = version(session)?;
-    ask(session, DowngradeAction::Enable, "enable", &version)
+    query(session, DowngradeAction::Enable, "enable", &version)
 }
 
 pub(crate) fn cancel(session: &mut Session) -> Result<(), Exit> {
-    ask(session, DowngradeAction::Cancel, "cancel", "")
+    query(session, DowngradeAction::Cancel, "cancel", "")
 }
 
 fn version(session: &Session) -> Result<String, Exit> {
@@ -29,13 +29,13 @@ fn version(session: &Session) -> Result<String, Exit> {
     }
 }
 
-fn ask(
+fn query(
     session: &mut Session,
     action: DowngradeAction,
     name: &'static str,
     version: &str,
 ) -> Result<(), Exit> {
     let client = session.timed_client()?;
-    let answer = session.ask("Maintenance/Downgrade", client.downgrade(action, version))?;
-    session.print(&Answer::Downgrade(name, &answer))
+    let answer = session.rpc("Maintenance/Downgrade", client.downgrade(action, version))?;
+    session.print(&CommandOutput::Downgrade(name, &answer))
 }

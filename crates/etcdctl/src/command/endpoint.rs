@@ -1,4 +1,4 @@
-//! The commands `endpoint` and `defrag`, which call each member separately.
+//! The `endpoint` and `defrag` commands, which send an RPC to each member separately.
 
 use std::time::{Duration, Instant};
 
@@ -6,20 +6,19 @@ use api::etcdserverpb::AlarmType;
 use client::{Client, EtcdError};
 
 use super::cluster;
-use crate::answer::{Answer, Health};
+use crate::answer::{CommandOutput, Health};
 use crate::exit::{ERROR, Exit, as_in_etcd};
 use crate::log;
 use crate::output;
 use crate::progress::with_spinner;
-use crate::session::{CLIENT_LOG, Entry, NAMED_LOG, Session};
+use crate::session::{CLIENT_LOG, Connector, NAMED_LOG, Session};
 
 /// The endpoints of the flag, or those of all members with `--cluster`.
 pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
     if session.input.bool("cluster") {
         Ok(cluster::members(session)?.1.into_iter().flat_map(|member| member.client_urls).collect())
     } else if !session.input.text("discovery-srv").is_empty() {
-        // DIFF(etcd): upstream etcdctl looks up the records, and then asks `--endpoints` all the
-        // same.
+        // DIFF(etcd): upstream etcdctl looks up the records, and then uses `--endpoints` anyway.
         Ok(session.endpoints().to_vec())
     } else {
         Ok(session.input.list("endpoints").to_vec())
@@ -52,7 +51,7 @@ pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
     session.configure(&[])?;
     let endpoints = endpoints(session)?;
     let entries = endpoints.into_iter().map(|endpoint| {
-        let entry = session.entry_of(&endpoint)?;
+        let entry = session.connector_for(&endpoint)?;
         Ok((endpoint, entry))
     });
     let entries = entries.collect::<Result<Vec<_>, Exit>>()?;
@@ -66,10 +65,10 @@ pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
         asked.join_all().await
     });
     if !session.is_simple() {
-        session.print(&Answer::Health(&healths))?;
+        session.print(&CommandOutput::Health(&healths))?;
     } else {
         for health in &healths {
-            session.print(&Answer::Health(std::slice::from_ref(health)))?;
+            session.print(&CommandOutput::Health(std::slice::from_ref(health)))?;
             if !health.error.is_empty() {
                 let text = format!(
                     "{} is unhealthy: failed to commit proposal: {}",
@@ -87,7 +86,7 @@ pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
 
 /// Checks an endpoint by reading a key, which need not exist: any response shows that the cluster
 /// can reach consensus.
-async fn look(endpoint: String, entry: Entry, timeout: Duration) -> Health {
+async fn look(endpoint: String, entry: Connector, timeout: Duration) -> Health {
     let mut health = Health { endpoint, healthy: false, took: String::new(), error: String::new() };
     let peer = entry.peer.clone();
     let client = match entry.client(NAMED_LOG).await {
@@ -98,9 +97,9 @@ async fn look(endpoint: String, entry: Entry, timeout: Duration) -> Health {
         log::failed_call(NAMED_LOG, &peer, method, error, client.last_connect_error().as_ref());
     };
     let begun = Instant::now();
-    let answer = client.get("health").await;
+    let response = client.get("health").await;
     health.took = since(begun);
-    if let Err(error) = answer {
+    if let Err(error) = response {
         logged("/etcdserverpb.KV/Range", &error);
         if !error.is(EtcdError::PermissionDenied) {
             health.error = as_in_etcd(error).to_string();
@@ -108,10 +107,10 @@ async fn look(endpoint: String, entry: Entry, timeout: Duration) -> Health {
         }
     }
     match client.alarm_list().await {
-        Ok(answer) if answer.alarms.is_empty() => health.healthy = true,
-        Ok(answer) => {
+        Ok(response) if response.alarms.is_empty() => health.healthy = true,
+        Ok(response) => {
             health.error = "Active Alarm(s): ".to_owned();
-            for alarm in &answer.alarms {
+            for alarm in &response.alarms {
                 health.error += match alarm.alarm() {
                     AlarmType::Nospace => "NOSPACE ",
                     AlarmType::Corrupt => "CORRUPT ",
@@ -128,23 +127,23 @@ async fn look(endpoint: String, entry: Entry, timeout: Duration) -> Health {
 }
 
 /// Responses with their endpoints.
-type Answers<T> = Vec<(String, T)>;
+type Responses<T> = Vec<(String, T)>;
 
 /// Queries each endpoint in turn. Returns the responses and the last error; every error is printed
 /// as one about `what`.
-fn ask_each<T>(
+fn query_each<T>(
     session: &Session,
     method: &str,
     what: &str,
     call: impl AsyncFn(&Client, &str) -> client::Result<T>,
-) -> Result<(Answers<T>, Option<client::Error>), Exit> {
-    let mut answers = Vec::new();
+) -> Result<(Responses<T>, Option<client::Error>), Exit> {
+    let mut responses = Vec::new();
     let mut failure = None;
     for endpoint in endpoints(session)? {
         let client = session.client_at(&endpoint)?;
-        let answer = session.ask_at(CLIENT_LOG, &endpoint, method, call(&client, &endpoint));
-        match answer {
-            Ok(answer) => answers.push((endpoint, answer)),
+        let response = session.rpc_at(CLIENT_LOG, &endpoint, method, call(&client, &endpoint));
+        match response {
+            Ok(response) => responses.push((endpoint, response)),
             Err(error) => {
                 let text = format!("Failed to get the {what} of endpoint {endpoint} ({error})\n");
                 output::stderr(&text);
@@ -152,14 +151,14 @@ fn ask_each<T>(
             }
         }
     }
-    Ok((answers, failure))
+    Ok((responses, failure))
 }
 
 pub(crate) fn status(session: &mut Session) -> Result<(), Exit> {
     session.configure(&[])?;
     let call = async |client: &Client, endpoint: &str| client.status(endpoint).await;
-    let (answers, failure) = ask_each(session, "Maintenance/Status", "status", call)?;
-    session.print(&Answer::Status(&answers))?;
+    let (responses, failure) = query_each(session, "Maintenance/Status", "status", call)?;
+    session.print(&CommandOutput::Status(&responses))?;
     if failure.is_some() { Err(Exit::silent(ERROR)) } else { Ok(()) }
 }
 
@@ -167,8 +166,8 @@ pub(crate) fn hashkv(session: &mut Session) -> Result<(), Exit> {
     session.configure(&[])?;
     let revision = session.input.int("rev");
     let call = async |client: &Client, endpoint: &str| client.hash_kv(endpoint, revision).await;
-    let (answers, failure) = ask_each(session, "Maintenance/HashKV", "hash", call)?;
-    session.print(&Answer::HashKv(&answers))?;
+    let (responses, failure) = query_each(session, "Maintenance/HashKV", "hash", call)?;
+    session.print(&CommandOutput::HashKv(&responses))?;
     failure.map_or(Ok(()), |error| Err(error.into()))
 }
 
@@ -179,7 +178,7 @@ pub(crate) fn defrag(session: &mut Session) -> Result<(), Exit> {
         let client = session.client_at(&endpoint)?;
         let begun = Instant::now();
         let call = with_spinner(format!("defragmenting {endpoint}"), client.defragment(&endpoint));
-        let result = session.ask_at(CLIENT_LOG, &endpoint, "Maintenance/Defragment", call);
+        let result = session.rpc_at(CLIENT_LOG, &endpoint, "Maintenance/Defragment", call);
         let took = since(begun);
         match result {
             Ok(_) => output::line(&format!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::{Delete, Get, Kv, Op, Put, SortOrder, SortTarget};
 use cobra::{Flag, Input, Kind};
 
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::output;
 use crate::printer::Format;
@@ -56,7 +56,7 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     let answer = if session.input.bool("stream") {
         session.wait(collect(get))?
     } else {
-        session.ask("KV/Range", get)?
+        session.rpc("KV/Range", get)?
     };
     if session.input.bool("count-only") && session.printer.format != Format::Fields {
         return Err(Exit::arguments("--count-only is only for `--write-out=fields`"));
@@ -67,7 +67,7 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
         }
         session.printer.values_only = true;
     }
-    session.print(&Answer::Get(&answer))
+    session.print(&CommandOutput::Get(&answer))
 }
 
 /// Combines the chunks of a streamed range into one response.
@@ -210,8 +210,8 @@ pub(crate) fn is_serializable(consistency: &str, shown: &str) -> Result<bool, Ex
 pub(crate) fn put(session: &mut Session) -> Result<(), Exit> {
     let put = write(&session.input, read_value)?;
     let client = session.timed_client()?;
-    let answer = session.ask("KV/Put", async { client.execute(Op::Put(put)).await?.try_into() })?;
-    session.print(&Answer::Put(&answer))
+    let answer = session.rpc("KV/Put", async { client.execute(Op::Put(put)).await?.try_into() })?;
+    session.print(&CommandOutput::Put(&answer))
 }
 
 /// Reads all of standard input.
@@ -261,8 +261,8 @@ pub(crate) fn delete(session: &mut Session) -> Result<(), Exit> {
     let delete = removal(&session.input)?;
     let client = session.timed_client()?;
     let answer = session
-        .ask("KV/DeleteRange", async { client.execute(Op::Delete(delete)).await?.try_into() })?;
-    session.print(&Answer::Delete(&answer))
+        .rpc("KV/DeleteRange", async { client.execute(Op::Delete(delete)).await?.try_into() })?;
+    session.print(&CommandOutput::Delete(&answer))
 }
 
 /// Makes a delete request from flags and arguments. For a range without `--range`, it first waits so that the user can
@@ -310,7 +310,7 @@ pub(crate) fn compact(session: &mut Session) -> Result<(), Exit> {
     let revision = gotext::parse_int(&session.arg(0), 10).map_err(|why| Exit::new(ERROR, why))?;
     let physical = session.input.bool("physical");
     let client = session.timed_client()?;
-    session.ask("KV/Compact", client.compact(revision, physical))?;
+    session.rpc("KV/Compact", client.compact(revision, physical))?;
     output::line(&format!("compacted revision {revision}"));
     Ok(())
 }

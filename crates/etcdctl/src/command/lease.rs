@@ -1,6 +1,6 @@
 //! The command `lease`: grant, revoke, timetolive, list, keep-alive.
 
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit};
 use crate::output;
 use crate::session::Session;
@@ -11,9 +11,9 @@ pub(crate) fn grant(session: &mut Session) -> Result<(), Exit> {
         .map_err(|why| Exit::arguments(format!("bad TTL ({why})")))?;
     let client = session.timed_client()?;
     let answer = session
-        .ask("Lease/LeaseGrant", client.lease_grant(ttl))
+        .rpc("Lease/LeaseGrant", client.lease_grant(ttl))
         .map_err(|error| Exit::new(ERROR, format!("failed to grant lease ({error})")))?;
-    session.print(&Answer::Grant(&answer))
+    session.print(&CommandOutput::Grant(&answer))
 }
 
 pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
@@ -21,9 +21,9 @@ pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
     let id = id(&session.arg(0))?;
     let client = session.timed_client()?;
     let answer = session
-        .ask("Lease/LeaseRevoke", client.lease_revoke(id))
+        .rpc("Lease/LeaseRevoke", client.lease_revoke(id))
         .map_err(|error| Exit::new(ERROR, format!("failed to revoke lease ({error})")))?;
-    session.print(&Answer::Revoke(id, &answer))
+    session.print(&CommandOutput::Revoke(id, &answer))
 }
 
 pub(crate) fn time_to_live(session: &mut Session) -> Result<(), Exit> {
@@ -33,17 +33,17 @@ pub(crate) fn time_to_live(session: &mut Session) -> Result<(), Exit> {
     let client = session.client()?;
     let id = id(&session.arg(0))?;
     let answer = session
-        .ask("Lease/LeaseTimeToLive", client.lease_time_to_live(id, keys))
+        .rpc("Lease/LeaseTimeToLive", client.lease_time_to_live(id, keys))
         .map_err(|error| Exit::new(BAD_CONNECTION, error))?;
-    session.print(&Answer::TimeToLive(&answer, keys))
+    session.print(&CommandOutput::TimeToLive(&answer, keys))
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     let client = session.client()?;
     let answer = session
-        .ask("Lease/LeaseLeases", client.leases())
+        .rpc("Lease/LeaseLeases", client.leases())
         .map_err(|error| Exit::new(BAD_CONNECTION, error))?;
-    session.print(&Answer::Leases(&answer))
+    session.print(&CommandOutput::Leases(&answer))
 }
 
 pub(crate) fn keep_alive(session: &mut Session) -> Result<(), Exit> {
@@ -54,14 +54,16 @@ pub(crate) fn keep_alive(session: &mut Session) -> Result<(), Exit> {
         let answer = session
             .wait(client.lease_keep_alive_once(id))
             .map_err(|error| Exit::new(BAD_CONNECTION, error))?;
-        return session.print(&Answer::KeepAlive(&answer));
+        return session.print(&CommandOutput::KeepAlive(&answer));
     }
     let why = session.wait(async {
         let mut renewals = client.lease_keep_alive(id);
         // Whatever ends the keep-alives, the lease is not kept alive any more.
         loop {
             match renewals.next().await.unwrap_or(Err(client::Error::KeepAliveHalted)) {
-                Ok(answer) => output::stdout(&session.printer.print(&Answer::KeepAlive(&answer))?),
+                Ok(answer) => {
+                    output::stdout(&session.printer.print(&CommandOutput::KeepAlive(&answer))?)
+                }
                 Err(why) => return Ok::<_, Exit>(why),
             }
         }

@@ -12,7 +12,7 @@ use crate::session::Session;
 use crate::table::text;
 use crate::{output, printable};
 
-const TELL_INTERVAL: Duration = Duration::from_secs(30);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
@@ -59,7 +59,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     session.wait(async {
         tokio::select! {
             result = mirror.run(&source, begin) => result,
-            never = mirror.tell() => never,
+            never = mirror.report_progress() => never,
         }
     })
 }
@@ -70,7 +70,7 @@ struct Mirror {
     prefix: Vec<u8>,
     new_prefix: Vec<u8>,
     ops_max: usize,
-    /// The timeout for asking the destination why it is full.
+    /// The timeout for finding out why the destination is full.
     timeout: Duration,
     /// Number of keys written or deleted so far.
     total: Cell<u64>,
@@ -154,9 +154,9 @@ impl Mirror {
     }
 
     /// Prints the number of copied keys every 30 seconds.
-    async fn tell(&self) -> Result<(), Exit> {
+    async fn report_progress(&self) -> Result<(), Exit> {
         loop {
-            tokio::time::sleep(TELL_INTERVAL).await;
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
             output::line(&self.total.get().to_string());
         }
     }

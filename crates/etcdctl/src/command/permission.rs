@@ -3,7 +3,7 @@
 use api::authpb::permission::Type;
 use client::auth::KeyRange;
 
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::exit::Exit;
 use crate::printer::range_text;
 use crate::session::Session;
@@ -19,29 +19,29 @@ fn role(session: &Session, command: &str) -> Result<String, Exit> {
 pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
     let role = role(session, "add")?;
     let client = session.client()?;
-    let answer = session.ask("Auth/RoleAdd", client.role_add(&role))?;
+    let answer = session.rpc("Auth/RoleAdd", client.role_add(&role))?;
     session.print_done(format!("Role {role} created"), answer.header)
 }
 
 pub(crate) fn delete(session: &mut Session) -> Result<(), Exit> {
     let role = role(session, "delete")?;
     let client = session.client()?;
-    let answer = session.ask("Auth/RoleDelete", client.role_delete(&role))?;
+    let answer = session.rpc("Auth/RoleDelete", client.role_delete(&role))?;
     session.print_done(format!("Role {role} deleted"), answer.header)
 }
 
 pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     let role = role(session, "get")?;
     let client = session.client()?;
-    let answer = session.ask("Auth/RoleGet", client.role_get(&role))?;
-    session.print(&Answer::RoleGet(&role, &answer))
+    let answer = session.rpc("Auth/RoleGet", client.role_get(&role))?;
+    session.print(&CommandOutput::RoleGet(&role, &answer))
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "role list command requires no arguments")?;
     let client = session.client()?;
-    let answer = session.ask("Auth/RoleList", client.role_list())?;
-    session.print(&Answer::RoleList(&answer))
+    let answer = session.rpc("Auth/RoleList", client.role_list())?;
+    session.print(&CommandOutput::RoleList(&answer))
 }
 
 pub(crate) fn grant(session: &mut Session) -> Result<(), Exit> {
@@ -63,7 +63,7 @@ pub(crate) fn grant(session: &mut Session) -> Result<(), Exit> {
     let (key, end) = keys(session, &session.args()[2..])?;
     let client = session.client()?;
     let call = client.role_grant_permission(&role, KeyRange::range(key, end), kind);
-    let answer = session.ask("Auth/RoleGrantPermission", call)?;
+    let answer = session.rpc("Auth/RoleGrantPermission", call)?;
     session.print_done(format!("Role {role} updated"), answer.header)
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
     let (key, end) = keys(session, &session.args()[1..])?;
     let client = session.client()?;
     let call = client.role_revoke_permission(&role, KeyRange::range(key, end.clone()));
-    let answer = session.ask("Auth/RoleRevokePermission", call)?;
+    let answer = session.rpc("Auth/RoleRevokePermission", call)?;
     let kind = if end.is_empty() { "key " } else { "range " };
     let range = range_text(&shown, &end);
     let suffix = format!(" is revoked from role {role}");

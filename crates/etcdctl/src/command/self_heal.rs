@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::debug_page::DebugPage;
+use crate::debug_page::DebugEndpoint;
 use crate::exit::{ERROR, Exit};
-use crate::member_pages::{Answer, Row, ask_each, print};
+use crate::member_pages::{MemberResponse, Row, print, query_each};
 use crate::output;
 use crate::printable::escape;
 use crate::printer::Format;
 use crate::session::Session;
 
-const PAGE: DebugPage = DebugPage {
+const DEBUG_ENDPOINT: DebugEndpoint = DebugEndpoint {
     path: "/debug/self-heal",
     bytes_max: 256 << 10,
     alternative: "such a member reports no audits; `etcdctl endpoint status` shows its alarms",
@@ -69,11 +69,11 @@ struct Replacement {
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "endpoint self-heal command accepts no arguments")?;
-    let (answers, result) = ask_each::<Report>(session, &PAGE, None)?;
+    let (responses, result) = query_each::<Report>(session, &DEBUG_ENDPOINT, None)?;
     let format = session.printer.format;
-    let rows: Vec<Row<'_>> = answers.iter().map(row).collect();
-    output::stdout(print(&answers, &HEADER, &rows, format).as_bytes());
-    for Answer { endpoint, page } in &answers {
+    let rows: Vec<Row<'_>> = responses.iter().map(row).collect();
+    output::stdout(print(&responses, &HEADER, &rows, format).as_bytes());
+    for MemberResponse { endpoint, page } in &responses {
         // An alarm has advice, which is too long for a cell or for the end of a line.
         if let Some(alarm) = &page.alarm
             && !matches!(format, Format::Json)
@@ -82,14 +82,14 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         }
     }
     result?;
-    match answers.iter().filter(|answer| answer.page.alarm.is_some()).count() {
+    match responses.iter().filter(|response| response.page.alarm.is_some()).count() {
         0 => Ok(()),
         1 => Err(Exit::new(ERROR, "a member needs an operator")),
         count => Err(Exit::new(ERROR, format!("{count} members need an operator"))),
     }
 }
 
-fn row(Answer { endpoint, page }: &Answer<Report>) -> Row<'_> {
+fn row(MemberResponse { endpoint, page }: &MemberResponse<Report>) -> Row<'_> {
     let of_audit = |field: fn(&Audit) -> String| page.last_audit.as_ref().map(field);
     let cells = [
         Some(page.member_id.clone()),

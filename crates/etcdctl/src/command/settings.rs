@@ -10,9 +10,9 @@ use gotext::quote;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::debug_page::DebugPage;
+use crate::debug_page::DebugEndpoint;
 use crate::exit::Exit;
-use crate::member_pages::ask_each;
+use crate::member_pages::query_each;
 use crate::output;
 use crate::printer::Format;
 use crate::session::Session;
@@ -25,7 +25,7 @@ pub(crate) const CHANGE_FLAGS: &[Flag] = &[Flag::switch(
     "accept a quota below the size of the database, which stops all writes",
 )];
 
-const PAGE: DebugPage = DebugPage {
+const DEBUG_ENDPOINT: DebugEndpoint = DebugEndpoint {
     path: "/debug/settings",
     // A change of the per-prefix quotas repeats all old and new rules.
     bytes_max: 4 << 20,
@@ -80,11 +80,11 @@ struct Change {
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "settings list command accepts no arguments")?;
-    let (mut answers, result) = ask_each::<Listing>(session, &PAGE, None)?;
+    let (mut responses, result) = query_each::<Listing>(session, &DEBUG_ENDPOINT, None)?;
     if !session.input.bool("all") {
-        answers.iter_mut().for_each(|answer| answer.page.need_restart.clear());
+        responses.iter_mut().for_each(|response| response.page.need_restart.clear());
     }
-    output::stdout(view::listings(&answers, session.printer.format).as_bytes());
+    output::stdout(view::listings(&responses, session.printer.format).as_bytes());
     result
 }
 
@@ -93,30 +93,31 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     if names.is_empty() {
         return Err(Exit::arguments(format!("settings get command needs a NAME; {SEE_LIST}")));
     }
-    let (mut answers, result) = ask_each::<Listing>(session, &PAGE, None)?;
-    let is_known =
-        |name: &&String| answers.iter().any(|answer| answer.page.names().any(|it| it == *name));
+    let (mut responses, result) = query_each::<Listing>(session, &DEBUG_ENDPOINT, None)?;
+    let is_known = |name: &&String| {
+        responses.iter().any(|response| response.page.names().any(|it| it == *name))
+    };
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
         result?;
-        let known = answers.iter().flat_map(|answer| answer.page.names());
+        let known = responses.iter().flat_map(|response| response.page.names());
         let meant = cobra::closest(name, known.map(|known| (known, known)));
         let advice =
             meant.map_or_else(|| SEE_LIST.to_owned(), |meant| format!("did you mean {meant}?"));
         return Err(Exit::arguments(format!("unknown setting {name:?}; {advice}")).printable());
     }
-    for answer in &mut answers {
-        answer.page.settings.retain(|setting| names.contains(&setting.name));
-        answer.page.need_restart.retain(|name| names.contains(name));
+    for response in &mut responses {
+        response.page.settings.retain(|setting| names.contains(&setting.name));
+        response.page.need_restart.retain(|name| names.contains(name));
     }
-    output::stdout(view::listings(&answers, session.printer.format).as_bytes());
+    output::stdout(view::listings(&responses, session.printer.format).as_bytes());
     result
 }
 
 pub(crate) fn set(session: &mut Session) -> Result<(), Exit> {
     let body = change_body(session, json!({ "set": assignments(session.args())? }));
-    let (answers, result) = ask_each::<Changes>(session, &PAGE, Some(&body))?;
-    output::stdout(view::changes(&answers, session.printer.format).as_bytes());
-    if answers.iter().any(|answer| !answer.page.changed.is_empty()) {
+    let (responses, result) = query_each::<Changes>(session, &DEBUG_ENDPOINT, Some(&body))?;
+    output::stdout(view::changes(&responses, session.printer.format).as_bytes());
+    if responses.iter().any(|response| !response.page.changed.is_empty()) {
         match session.printer.format {
             Format::Json => output::stderr(&format!("{LASTS_UNTIL_RESTART}\n")),
             _ => output::line(LASTS_UNTIL_RESTART),
@@ -128,8 +129,8 @@ pub(crate) fn set(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn reload(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "settings reload command accepts no arguments")?;
     let body = change_body(session, json!({ "reload": true }));
-    let (answers, result) = ask_each::<Changes>(session, &PAGE, Some(&body))?;
-    output::stdout(view::changes(&answers, session.printer.format).as_bytes());
+    let (responses, result) = query_each::<Changes>(session, &DEBUG_ENDPOINT, Some(&body))?;
+    output::stdout(view::changes(&responses, session.printer.format).as_bytes());
     result
 }
 

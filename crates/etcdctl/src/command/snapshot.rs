@@ -98,7 +98,7 @@ fn report_failure(client: &Client, error: Error, part: &str, has_begun: bool) ->
         log_created(part);
         log::failed_stream(NAMED_LOG, &error, client.last_connect_error().as_ref());
     }
-    if !log::is_answer(&error) {
+    if !log::is_server_error(&error) {
         return Exit::new(INTERRUPTED, reason(error));
     }
     // etcd's library considers the stream open before the server has sent anything.

@@ -42,7 +42,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Prints a line that may quote a server.
-fn say(line: &str) {
+fn print_line(line: &str) {
     output::line(&printable::escape(line));
 }
 
@@ -90,7 +90,8 @@ impl Progress {
         if self.has_acted { failure(why) } else { unchanged(why) }
     }
 
-    /// Has the operator confirm what was printed, unless `--yes` is given. Returns whether it has asked, which may have taken any time.
+    /// Prompts the operator to confirm what was printed, unless `--yes` is given. Returns whether
+    /// it has prompted, which may have taken any time.
     fn confirm(&mut self, session: &Session) -> Result<bool, Exit> {
         if session.input.bool("yes") {
             return Ok(false);
@@ -105,7 +106,7 @@ impl Progress {
     }
 
     fn on_step(&mut self, done: &str) {
-        say(done);
+        print_line(done);
         self.stepped_at = Instant::now();
     }
 

@@ -20,7 +20,7 @@ use self::busy::Report;
 use self::choice::{Choice, Screen, Sort};
 use self::feed::Feed;
 use self::layout::Canvas;
-use self::overview::Picture;
+use self::overview::ClusterView;
 use super::concurrency::Stop;
 use super::endpoint::safe_endpoints;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
@@ -99,7 +99,7 @@ struct Top {
 
 /// The data of a screen.
 enum Sample {
-    Overview(Picture),
+    Overview(ClusterView),
     Busy(Report),
 }
 

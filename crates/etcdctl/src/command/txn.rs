@@ -6,7 +6,7 @@ use client::{Compare, Comparison, Get, Op};
 use cobra::{Command, Outcome, Program};
 
 use super::kv;
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::exit::{Exit, INVALID_INPUT};
 use crate::words::{self, Condition};
 use crate::{output, session::Session};
@@ -76,8 +76,8 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     while let Some(line) = read_line(&mut input)? {
         txn = txn.otherwise(operation(&line)?);
     }
-    let answer = session.ask("KV/Txn", txn)?;
-    session.print(&Answer::Txn(&answer))
+    let answer = session.rpc("KV/Txn", txn)?;
+    session.print(&CommandOutput::Txn(&answer))
 }
 
 /// Reads a line and trims it; `None` for an empty line, which ends a section.

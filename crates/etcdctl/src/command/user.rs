@@ -2,12 +2,12 @@
 
 use std::io::{self, BufRead as _};
 
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::exit::Exit;
 use crate::session::Session;
 use crate::{output, terminal, words};
 
-/// Returns the only argument, or an error with the text `sentence`.
+/// Returns the only argument, or an error with the message `sentence`.
 fn only_argument(session: &Session, sentence: &str) -> Result<String, Exit> {
     session.expect_args(1, sentence)?;
     Ok(session.arg(0))
@@ -32,8 +32,8 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
     };
     let client = session.client()?;
     let answer = match password {
-        Some(password) => session.ask("Auth/UserAdd", client.user_add(&user, password))?,
-        None => session.ask("Auth/UserAdd", client.user_add_without_password(&user))?,
+        Some(password) => session.rpc("Auth/UserAdd", client.user_add(&user, password))?,
+        None => session.rpc("Auth/UserAdd", client.user_add_without_password(&user))?,
     };
     session.print_done(format!("User {user} created"), answer.header)
 }
@@ -50,7 +50,7 @@ fn password(session: &Session, user: &str) -> Result<String, Exit> {
     }
     let ask = |prompt: String| {
         let failed = |error| Exit::arguments(format!("failed to ask password: {error}"));
-        terminal::ask(&prompt, failed)
+        terminal::read_password(&prompt, failed)
     };
     let first = ask(format!("Password of {user}: "))?;
     if first.is_empty() {
@@ -66,22 +66,22 @@ fn password(session: &Session, user: &str) -> Result<String, Exit> {
 pub(crate) fn delete(session: &mut Session) -> Result<(), Exit> {
     let user = only_argument(session, "user delete command requires user name as its argument")?;
     let client = session.client()?;
-    let answer = session.ask("Auth/UserDelete", client.user_delete(&user))?;
+    let answer = session.rpc("Auth/UserDelete", client.user_delete(&user))?;
     session.print_done(format!("User {user} deleted"), answer.header)
 }
 
 pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     let user = only_argument(session, "user get command requires user name as its argument")?;
     let client = session.client()?;
-    let answer = session.ask("Auth/UserGet", client.user_get(&user))?;
+    let answer = session.rpc("Auth/UserGet", client.user_get(&user))?;
     if !session.input.bool("detail") {
-        return session.print(&Answer::UserGet(&user, &answer));
+        return session.print(&CommandOutput::UserGet(&user, &answer));
     }
     output::line(&format!("User: {user}"));
     for role in &answer.roles {
         output::line("");
-        let permissions = session.ask("Auth/RoleGet", client.role_get(role))?;
-        session.print(&Answer::RoleGet(role, &permissions))?;
+        let permissions = session.rpc("Auth/RoleGet", client.role_get(role))?;
+        session.print(&CommandOutput::RoleGet(role, &permissions))?;
     }
     Ok(())
 }
@@ -89,8 +89,8 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "user list command requires no arguments")?;
     let client = session.client()?;
-    let answer = session.ask("Auth/UserList", client.user_list())?;
-    session.print(&Answer::UserList(&answer))
+    let answer = session.rpc("Auth/UserList", client.user_list())?;
+    session.print(&CommandOutput::UserList(&answer))
 }
 
 pub(crate) fn passwd(session: &mut Session) -> Result<(), Exit> {
@@ -98,7 +98,7 @@ pub(crate) fn passwd(session: &mut Session) -> Result<(), Exit> {
     let password = password(session, &user)?;
     let client = session.client()?;
     let call = client.user_change_password(user, password);
-    let answer = session.ask("Auth/UserChangePassword", call)?;
+    let answer = session.rpc("Auth/UserChangePassword", call)?;
     session.print_done("Password updated", answer.header)
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn grant_role(session: &mut Session) -> Result<(), Exit> {
     let user = session.arg(0);
     let role = session.arg(1);
     let client = session.client()?;
-    let answer = session.ask("Auth/UserGrantRole", client.user_grant_role(&user, &role))?;
+    let answer = session.rpc("Auth/UserGrantRole", client.user_grant_role(&user, &role))?;
     session.print_done(format!("Role {role} is granted to user {user}"), answer.header)
 }
 
@@ -118,6 +118,6 @@ pub(crate) fn revoke_role(session: &mut Session) -> Result<(), Exit> {
     let user = session.arg(0);
     let role = session.arg(1);
     let client = session.client()?;
-    let answer = session.ask("Auth/UserRevokeRole", client.user_revoke_role(&user, &role))?;
+    let answer = session.rpc("Auth/UserRevokeRole", client.user_revoke_role(&user, &role))?;
     session.print_done(format!("Role {role} is revoked from user {user}"), answer.header)
 }

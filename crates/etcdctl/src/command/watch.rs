@@ -11,7 +11,7 @@ use stdio::words::os_str;
 use tokio::sync::mpsc;
 
 use super::child::{self, Failure};
-use crate::answer::{Answer, Watched};
+use crate::answer::{CommandOutput, Watched};
 use crate::exit::{ERROR, Exit, INTERRUPTED, INVALID_INPUT};
 use crate::printer::Printer;
 use crate::session::Session;
@@ -109,7 +109,7 @@ async fn follow(watch: Watch, printer: Printer, run: &[Vec<u8>]) -> Result<(), E
             created: response.created,
             ..Watched::default()
         };
-        output::stdout(&printer.print(&Answer::Watch(&watched))?);
+        output::stdout(&printer.print(&CommandOutput::Watch(&watched))?);
         if !run.is_empty() {
             for event in &watched.events {
                 execute(run, watched.header.revision, event)?;
@@ -136,7 +136,7 @@ fn ended(error: &Error, printer: Printer) -> Result<(), Exit> {
     let is_status = matches!(error, Error::Etcd(error) if REFUSALS.contains(error));
     let why = if is_status { log::status(error) } else { error.to_string() };
     output::stderr(&format!("watch was canceled ({why})\n"));
-    output::stdout(&printer.print(&Answer::Watch(&watched))?);
+    output::stdout(&printer.print(&CommandOutput::Watch(&watched))?);
     Ok(())
 }
 

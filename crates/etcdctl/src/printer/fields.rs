@@ -8,7 +8,7 @@ use api::mvccpb::KeyValue;
 use gotext::quote;
 
 use super::simple::{alarm_name, event_name};
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 
 /// Appends `"Name" : value`; writing to a vector cannot fail.
 macro_rules! field {
@@ -19,9 +19,9 @@ macro_rules! field {
 }
 
 /// Returns the lines, or `None` if upstream etcdctl does not support this format for the response.
-pub(super) fn print(hex: bool, answer: &Answer<'_>) -> Option<Vec<u8>> {
+pub(super) fn print(hex: bool, output: &CommandOutput<'_>) -> Option<Vec<u8>> {
     let mut printer = Fields { hex, out: Vec::new() };
-    printer.answer(answer)?;
+    printer.output(output)?;
     Some(printer.out)
 }
 
@@ -31,13 +31,13 @@ struct Fields {
 }
 
 impl Fields {
-    fn answer(&mut self, answer: &Answer<'_>) -> Option<()> {
-        match *answer {
-            Answer::Put(answer) => self.put(answer),
-            Answer::Get(answer) => self.get(answer),
-            Answer::Delete(answer) => self.delete(answer),
-            Answer::Txn(answer) => self.txn(answer),
-            Answer::Watch(watched) => {
+    fn output(&mut self, output: &CommandOutput<'_>) -> Option<()> {
+        match *output {
+            CommandOutput::Put(output) => self.put(output),
+            CommandOutput::Get(output) => self.get(output),
+            CommandOutput::Delete(output) => self.delete(output),
+            CommandOutput::Txn(output) => self.txn(output),
+            CommandOutput::Watch(watched) => {
                 self.header(Some(&watched.header));
                 for event in &watched.events {
                     field!(self.out, "Type", "{}", event_name(event.r#type()));
@@ -45,25 +45,27 @@ impl Fields {
                     self.pair("", &event.kv.clone().unwrap_or_default());
                 }
             }
-            Answer::Grant(answer) => self.ttl(answer.header.as_ref(), answer.id, answer.ttl),
-            Answer::Revoke(_, answer) => self.header(answer.header.as_ref()),
-            Answer::KeepAlive(answer) => self.ttl(answer.header.as_ref(), answer.id, answer.ttl),
-            Answer::TimeToLive(answer, _) => {
-                self.ttl(answer.header.as_ref(), answer.id, answer.ttl);
-                field!(self.out, "GrantedTTL", "{}", answer.granted_ttl);
-                for key in &answer.keys {
+            CommandOutput::Grant(output) => self.ttl(output.header.as_ref(), output.id, output.ttl),
+            CommandOutput::Revoke(_, output) => self.header(output.header.as_ref()),
+            CommandOutput::KeepAlive(output) => {
+                self.ttl(output.header.as_ref(), output.id, output.ttl)
+            }
+            CommandOutput::TimeToLive(output, _) => {
+                self.ttl(output.header.as_ref(), output.id, output.ttl);
+                field!(self.out, "GrantedTTL", "{}", output.granted_ttl);
+                for key in &output.keys {
                     field!(self.out, "Key", "{}", quote(key));
                 }
             }
-            Answer::Leases(answer) => {
-                self.header(answer.header.as_ref());
-                answer.leases.iter().for_each(|lease| self.lease(lease.id));
+            CommandOutput::Leases(output) => {
+                self.header(output.header.as_ref());
+                output.leases.iter().for_each(|lease| self.lease(lease.id));
             }
-            Answer::MemberList(answer) => {
-                self.header(answer.header.as_ref());
-                answer.members.iter().for_each(|member| self.member(member));
+            CommandOutput::MemberList(output) => {
+                self.header(output.header.as_ref());
+                output.members.iter().for_each(|member| self.member(member));
             }
-            Answer::Health(list) => {
+            CommandOutput::Health(list) => {
                 for health in list {
                     field!(self.out, "Endpoint", "{}", quote(health.endpoint.as_bytes()));
                     field!(self.out, "Health", "{}", health.healthy);
@@ -72,46 +74,46 @@ impl Fields {
                     self.out.push(b'\n');
                 }
             }
-            Answer::Status(list) => {
-                list.iter().for_each(|(endpoint, answer)| self.status(endpoint, answer));
+            CommandOutput::Status(list) => {
+                list.iter().for_each(|(endpoint, output)| self.status(endpoint, output));
             }
-            Answer::HashKv(list) => {
-                for (endpoint, answer) in list {
-                    self.header(answer.header.as_ref());
+            CommandOutput::HashKv(list) => {
+                for (endpoint, output) in list {
+                    self.header(output.header.as_ref());
                     field!(self.out, "Endpoint", "{}", quote(endpoint.as_bytes()));
-                    field!(self.out, "Hash", "{}", answer.hash);
-                    field!(self.out, "HashRevision", "{}", answer.hash_revision);
+                    field!(self.out, "Hash", "{}", output.hash);
+                    field!(self.out, "HashRevision", "{}", output.hash_revision);
                     self.out.push(b'\n');
                 }
             }
-            Answer::Alarm(answer) => {
-                self.header(answer.header.as_ref());
-                for alarm in &answer.alarms {
+            CommandOutput::Alarm(output) => {
+                self.header(output.header.as_ref());
+                for alarm in &output.alarms {
                     self.id("MemberID", alarm.member_id);
                     field!(self.out, "AlarmType", "{}", alarm_name(alarm.alarm));
                     self.out.push(b'\n');
                 }
             }
-            _ => return self.auth(answer),
+            _ => return self.auth(output),
         }
         Some(())
     }
 
-    fn auth(&mut self, answer: &Answer<'_>) -> Option<()> {
-        match *answer {
-            Answer::Done(_, header) => self.header(header.as_ref()),
-            Answer::RoleGet(_, answer) => {
-                self.header(answer.header.as_ref());
-                for permission in &answer.perm {
+    fn auth(&mut self, output: &CommandOutput<'_>) -> Option<()> {
+        match *output {
+            CommandOutput::Done(_, header) => self.header(header.as_ref()),
+            CommandOutput::RoleGet(_, output) => {
+                self.header(output.header.as_ref());
+                for permission in &output.perm {
                     let kind = permission.perm_type().as_str_name();
                     field!(self.out, "PermType", " {kind}");
                     field!(self.out, "Key", "{}", quote(&permission.key));
                     field!(self.out, "RangeEnd", "{}", quote(&permission.range_end));
                 }
             }
-            Answer::RoleList(answer) => {
-                self.header(answer.header.as_ref());
-                let roles: String = answer
+            CommandOutput::RoleList(output) => {
+                self.header(output.header.as_ref());
+                let roles: String = output
                     .roles
                     .iter()
                     .map(|role| format!(" {}", quote(role.as_bytes())))
@@ -169,32 +171,32 @@ impl Fields {
         }
     }
 
-    fn put(&mut self, answer: &pb::PutResponse) {
-        self.header(answer.header.as_ref());
-        answer.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
+    fn put(&mut self, output: &pb::PutResponse) {
+        self.header(output.header.as_ref());
+        output.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
     }
 
-    fn get(&mut self, answer: &pb::RangeResponse) {
-        self.header(answer.header.as_ref());
-        answer.kvs.iter().for_each(|kv| self.pair("", kv));
-        field!(self.out, "More", "{}", answer.more);
-        field!(self.out, "Count", "{}", answer.count);
+    fn get(&mut self, output: &pb::RangeResponse) {
+        self.header(output.header.as_ref());
+        output.kvs.iter().for_each(|kv| self.pair("", kv));
+        field!(self.out, "More", "{}", output.more);
+        field!(self.out, "Count", "{}", output.count);
     }
 
-    fn delete(&mut self, answer: &pb::DeleteRangeResponse) {
-        self.header(answer.header.as_ref());
-        field!(self.out, "Deleted", "{}", answer.deleted);
-        answer.prev_kvs.iter().for_each(|kv| self.pair("Prev", kv));
+    fn delete(&mut self, output: &pb::DeleteRangeResponse) {
+        self.header(output.header.as_ref());
+        field!(self.out, "Deleted", "{}", output.deleted);
+        output.prev_kvs.iter().for_each(|kv| self.pair("Prev", kv));
     }
 
-    fn txn(&mut self, answer: &pb::TxnResponse) {
-        self.header(answer.header.as_ref());
-        field!(self.out, "Succeeded", "{}", answer.succeeded);
-        for op in &answer.responses {
+    fn txn(&mut self, output: &pb::TxnResponse) {
+        self.header(output.header.as_ref());
+        field!(self.out, "Succeeded", "{}", output.succeeded);
+        for op in &output.responses {
             match &op.response {
-                Some(Response::ResponseRange(answer)) => self.get(answer),
-                Some(Response::ResponsePut(answer)) => self.put(answer),
-                Some(Response::ResponseDeleteRange(answer)) => self.delete(answer),
+                Some(Response::ResponseRange(output)) => self.get(output),
+                Some(Response::ResponsePut(output)) => self.put(output),
+                Some(Response::ResponseDeleteRange(output)) => self.delete(output),
                 // The command cannot request a nested transaction.
                 Some(Response::ResponseTxn(_)) | None => field!(self.out, "Unknown", "\"\""),
             }
@@ -214,20 +216,20 @@ impl Fields {
         self.out.push(b'\n');
     }
 
-    fn status(&mut self, endpoint: &str, answer: &pb::StatusResponse) {
-        let downgrade = answer.downgrade_info.clone().unwrap_or_default();
-        self.header(answer.header.as_ref());
+    fn status(&mut self, endpoint: &str, output: &pb::StatusResponse) {
+        let downgrade = output.downgrade_info.clone().unwrap_or_default();
+        self.header(output.header.as_ref());
         let out = &mut self.out;
-        field!(out, "Version", "{}", quote(answer.version.as_bytes()));
-        field!(out, "StorageVersion", "{}", quote(answer.storage_version.as_bytes()));
-        field!(out, "DBSize", "{}", answer.db_size);
-        field!(out, "DBSizeInUse", "{}", answer.db_size_in_use);
-        field!(out, "DBSizeQuota", "{}", answer.db_size_quota);
-        field!(out, "Leader", "{}", answer.leader);
-        field!(out, "IsLearner", "{}", answer.is_learner);
-        field!(out, "RaftIndex", "{}", answer.raft_index);
-        field!(out, "RaftAppliedIndex", "{}", answer.raft_applied_index);
-        field!(out, "Errors", "[{}]", answer.errors.join(" "));
+        field!(out, "Version", "{}", quote(output.version.as_bytes()));
+        field!(out, "StorageVersion", "{}", quote(output.storage_version.as_bytes()));
+        field!(out, "DBSize", "{}", output.db_size);
+        field!(out, "DBSizeInUse", "{}", output.db_size_in_use);
+        field!(out, "DBSizeQuota", "{}", output.db_size_quota);
+        field!(out, "Leader", "{}", output.leader);
+        field!(out, "IsLearner", "{}", output.is_learner);
+        field!(out, "RaftIndex", "{}", output.raft_index);
+        field!(out, "RaftAppliedIndex", "{}", output.raft_applied_index);
+        field!(out, "Errors", "[{}]", output.errors.join(" "));
         field!(out, "Endpoint", "{}", quote(endpoint.as_bytes()));
         field!(out, "DowngradeTargetVersion", "{}", quote(downgrade.target_version.as_bytes()));
         field!(out, "DowngradeEnabled", "{}", downgrade.enabled);

@@ -6,22 +6,22 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
 
-use crate::answer::Answer;
+use crate::answer::CommandOutput;
 use crate::gojson::{self, Object, array};
 
-pub(super) fn print(hex: bool, answer: &Answer<'_>) -> Vec<u8> {
-    let mut text = value(hex, answer);
+pub(super) fn print(hex: bool, output: &CommandOutput<'_>) -> Vec<u8> {
+    let mut text = value(hex, output);
     text.push('\n');
     text.into_bytes()
 }
 
-fn value(hex: bool, answer: &Answer<'_>) -> String {
-    match *answer {
-        Answer::Put(answer) => put(answer),
-        Answer::Get(answer) => get(answer),
-        Answer::Delete(answer) => delete(answer),
-        Answer::Txn(answer) => txn(answer),
-        Answer::Watch(watched) => Object::new()
+fn value(hex: bool, output: &CommandOutput<'_>) -> String {
+    match *output {
+        CommandOutput::Put(output) => put(output),
+        CommandOutput::Get(output) => get(output),
+        CommandOutput::Delete(output) => delete(output),
+        CommandOutput::Txn(output) => txn(output),
+        CommandOutput::Watch(watched) => Object::new()
             .raw("Header", &header(&watched.header))
             .raw("Events", &some_array(&watched.events, event))
             .raw("CompactRevision", &watched.compact_revision.to_string())
@@ -29,71 +29,73 @@ fn value(hex: bool, answer: &Answer<'_>) -> String {
             .raw("Created", &watched.created.to_string())
             .text("CancelReason", &watched.cancel_reason)
             .end(),
-        Answer::Grant(answer) => embedded(answer.header.as_ref())
-            .raw("ID", &answer.id.to_string())
-            .raw("TTL", &answer.ttl.to_string())
-            .text("Error", &answer.error)
+        CommandOutput::Grant(output) => embedded(output.header.as_ref())
+            .raw("ID", &output.id.to_string())
+            .raw("TTL", &output.ttl.to_string())
+            .text("Error", &output.error)
             .end(),
-        Answer::Revoke(_, answer) => only_header(answer.header.as_ref()),
-        Answer::KeepAlive(answer) => embedded(answer.header.as_ref())
-            .raw("ID", &answer.id.to_string())
-            .raw("TTL", &answer.ttl.to_string())
+        CommandOutput::Revoke(_, output) => only_header(output.header.as_ref()),
+        CommandOutput::KeepAlive(output) => embedded(output.header.as_ref())
+            .raw("ID", &output.id.to_string())
+            .raw("TTL", &output.ttl.to_string())
             .end(),
-        Answer::TimeToLive(answer, _) => embedded(answer.header.as_ref())
-            .raw("id", &answer.id.to_string())
-            .raw("ttl", &answer.ttl.to_string())
-            .raw("granted-ttl", &answer.granted_ttl.to_string())
-            .raw("keys", &some_array(&answer.keys, |key| gojson::bytes(key)))
+        CommandOutput::TimeToLive(output, _) => embedded(output.header.as_ref())
+            .raw("id", &output.id.to_string())
+            .raw("ttl", &output.ttl.to_string())
+            .raw("granted-ttl", &output.granted_ttl.to_string())
+            .raw("keys", &some_array(&output.keys, |key| gojson::bytes(key)))
             .end(),
-        Answer::Leases(answer) => {
+        CommandOutput::Leases(output) => {
             let lease =
                 |lease: &pb::LeaseStatus| Object::new().raw("id", &lease.id.to_string()).end();
             // etcd's client library builds this list itself, so it is never `null`.
-            let leases = array(&answer.leases, lease);
-            embedded(answer.header.as_ref()).raw("leases", &leases).end()
+            let leases = array(&output.leases, lease);
+            embedded(output.header.as_ref()).raw("leases", &leases).end()
         }
-        Answer::MemberAdd(_)
-        | Answer::MemberRemove(..)
-        | Answer::MemberUpdate(..)
-        | Answer::MemberPromote(..)
-        | Answer::MemberList(_) => members(hex, answer),
-        Answer::Health(_) | Answer::Status(_) | Answer::HashKv(_) => endpoints(answer),
-        Answer::MoveLeader(_, _, answer) => only_header(answer.header.as_ref()),
-        Answer::Downgrade(_, answer) => {
-            with_header(answer.header.as_ref()).some_text("version", &answer.version).end()
+        CommandOutput::MemberAdd(_)
+        | CommandOutput::MemberRemove(..)
+        | CommandOutput::MemberUpdate(..)
+        | CommandOutput::MemberPromote(..)
+        | CommandOutput::MemberList(_) => members(hex, output),
+        CommandOutput::Health(_) | CommandOutput::Status(_) | CommandOutput::HashKv(_) => {
+            endpoints(output)
         }
-        Answer::Alarm(answer) => {
+        CommandOutput::MoveLeader(_, _, output) => only_header(output.header.as_ref()),
+        CommandOutput::Downgrade(_, output) => {
+            with_header(output.header.as_ref()).some_text("version", &output.version).end()
+        }
+        CommandOutput::Alarm(output) => {
             let alarm = |alarm: &pb::AlarmMember| {
                 Object::new()
                     .some_number("memberID", alarm.member_id)
                     .some_number("alarm", alarm.alarm)
                     .end()
             };
-            with_header(answer.header.as_ref()).some_array("alarms", &answer.alarms, alarm).end()
+            with_header(output.header.as_ref()).some_array("alarms", &output.alarms, alarm).end()
         }
-        _ => auth(answer),
+        _ => auth(output),
     }
 }
 
-fn auth(answer: &Answer<'_>) -> String {
+fn auth(output: &CommandOutput<'_>) -> String {
     let text = |text: &String| gojson::text(text);
-    match *answer {
-        Answer::Done(_, header) => only_header(header.as_ref()),
-        Answer::RoleGet(_, answer) => {
-            with_header(answer.header.as_ref()).some_array("perm", &answer.perm, permission).end()
+    match *output {
+        CommandOutput::Done(_, header) => only_header(header.as_ref()),
+        CommandOutput::RoleGet(_, output) => {
+            with_header(output.header.as_ref()).some_array("perm", &output.perm, permission).end()
         }
-        Answer::RoleList(answer) => {
-            with_header(answer.header.as_ref()).some_array("roles", &answer.roles, text).end()
+        CommandOutput::RoleList(output) => {
+            with_header(output.header.as_ref()).some_array("roles", &output.roles, text).end()
         }
-        Answer::UserGet(_, answer) => {
-            with_header(answer.header.as_ref()).some_array("roles", &answer.roles, text).end()
+        CommandOutput::UserGet(_, output) => {
+            with_header(output.header.as_ref()).some_array("roles", &output.roles, text).end()
         }
-        Answer::UserList(answer) => {
-            with_header(answer.header.as_ref()).some_array("users", &answer.users, text).end()
+        CommandOutput::UserList(output) => {
+            with_header(output.header.as_ref()).some_array("users", &output.users, text).end()
         }
-        Answer::AuthStatus(answer) => with_header(answer.header.as_ref())
-            .some_bool("enabled", answer.enabled)
-            .some_number("authRevision", answer.auth_revision)
+        CommandOutput::AuthStatus(output) => with_header(output.header.as_ref())
+            .some_bool("enabled", output.enabled)
+            .some_number("authRevision", output.auth_revision)
             .end(),
         _ => unreachable!("the caller handles the other variants"),
     }
@@ -121,9 +123,9 @@ fn embedded(header: Option<&pb::ResponseHeader>) -> Object {
     header_fields(Object::new(), &header.copied().unwrap_or_default())
 }
 
-fn with_header(answer: Option<&pb::ResponseHeader>) -> Object {
-    match answer {
-        Some(answer) => Object::new().raw("header", &header(answer)),
+fn with_header(output: Option<&pb::ResponseHeader>) -> Object {
+    match output {
+        Some(output) => Object::new().raw("header", &header(output)),
         None => Object::new(),
     }
 }
@@ -154,46 +156,46 @@ fn event(event: &Event) -> String {
     object.end()
 }
 
-fn put(answer: &pb::PutResponse) -> String {
-    let object = with_header(answer.header.as_ref());
-    match &answer.prev_kv {
+fn put(output: &pb::PutResponse) -> String {
+    let object = with_header(output.header.as_ref());
+    match &output.prev_kv {
         Some(kv) => object.raw("prev_kv", &pair(kv)).end(),
         None => object.end(),
     }
 }
 
-fn get(answer: &pb::RangeResponse) -> String {
-    with_header(answer.header.as_ref())
-        .some_array("kvs", &answer.kvs, pair)
-        .some_bool("more", answer.more)
-        .some_number("count", answer.count)
+fn get(output: &pb::RangeResponse) -> String {
+    with_header(output.header.as_ref())
+        .some_array("kvs", &output.kvs, pair)
+        .some_bool("more", output.more)
+        .some_number("count", output.count)
         .end()
 }
 
-fn delete(answer: &pb::DeleteRangeResponse) -> String {
-    with_header(answer.header.as_ref())
-        .some_number("deleted", answer.deleted)
-        .some_array("prev_kvs", &answer.prev_kvs, pair)
+fn delete(output: &pb::DeleteRangeResponse) -> String {
+    with_header(output.header.as_ref())
+        .some_number("deleted", output.deleted)
+        .some_array("prev_kvs", &output.prev_kvs, pair)
         .end()
 }
 
-fn txn(answer: &pb::TxnResponse) -> String {
+fn txn(output: &pb::TxnResponse) -> String {
     let op = |op: &pb::ResponseOp| {
         let (name, value) = match &op.response {
-            Some(Response::ResponseRange(answer)) => ("response_range", get(answer)),
-            Some(Response::ResponsePut(answer)) => ("response_put", put(answer)),
-            Some(Response::ResponseDeleteRange(answer)) => {
-                ("response_delete_range", delete(answer))
+            Some(Response::ResponseRange(output)) => ("response_range", get(output)),
+            Some(Response::ResponsePut(output)) => ("response_put", put(output)),
+            Some(Response::ResponseDeleteRange(output)) => {
+                ("response_delete_range", delete(output))
             }
-            Some(Response::ResponseTxn(answer)) => ("response_txn", txn(answer)),
+            Some(Response::ResponseTxn(output)) => ("response_txn", txn(output)),
             None => return Object::new().raw("Response", "{}").end(),
         };
         let response = Object::new().raw(name, &value).end();
         Object::new().raw("Response", &response).end()
     };
-    with_header(answer.header.as_ref())
-        .some_bool("succeeded", answer.succeeded)
-        .some_array("responses", &answer.responses, op)
+    with_header(output.header.as_ref())
+        .some_bool("succeeded", output.succeeded)
+        .some_array("responses", &output.responses, op)
         .end()
 }
 
@@ -224,13 +226,15 @@ fn member_fields(object: Object, member: &pb::Member) -> String {
 }
 
 /// With `--hex`, IDs are strings, and the list of members is included even if it is empty.
-fn members(hex: bool, answer: &Answer<'_>) -> String {
-    let (header, added, members) = match *answer {
-        Answer::MemberAdd(answer) => (answer.header, answer.member.as_ref(), &answer.members),
-        Answer::MemberRemove(_, answer) => (answer.header, None, &answer.members),
-        Answer::MemberUpdate(_, answer) => (answer.header, None, &answer.members),
-        Answer::MemberPromote(_, answer) => (answer.header, None, &answer.members),
-        Answer::MemberList(answer) => (answer.header, None, &answer.members),
+fn members(hex: bool, output: &CommandOutput<'_>) -> String {
+    let (header, added, members) = match *output {
+        CommandOutput::MemberAdd(output) => {
+            (output.header, output.member.as_ref(), &output.members)
+        }
+        CommandOutput::MemberRemove(_, output) => (output.header, None, &output.members),
+        CommandOutput::MemberUpdate(_, output) => (output.header, None, &output.members),
+        CommandOutput::MemberPromote(_, output) => (output.header, None, &output.members),
+        CommandOutput::MemberList(output) => (output.header, None, &output.members),
         _ => unreachable!("the caller handles the other variants"),
     };
     if !hex {
@@ -254,9 +258,9 @@ fn members(hex: bool, answer: &Answer<'_>) -> String {
     object.raw("members", &array(members, member_hex)).end()
 }
 
-fn endpoints(answer: &Answer<'_>) -> String {
-    match *answer {
-        Answer::Health(list) => some_array(list, |health| {
+fn endpoints(output: &CommandOutput<'_>) -> String {
+    match *output {
+        CommandOutput::Health(list) => some_array(list, |health| {
             Object::new()
                 .text("endpoint", &health.endpoint)
                 .raw("health", &health.healthy.to_string())
@@ -264,14 +268,14 @@ fn endpoints(answer: &Answer<'_>) -> String {
                 .some_text("error", &health.error)
                 .end()
         }),
-        Answer::Status(list) => some_array(list, |(endpoint, answer)| {
-            Object::new().text("Endpoint", endpoint).raw("Status", &status(answer)).end()
+        CommandOutput::Status(list) => some_array(list, |(endpoint, output)| {
+            Object::new().text("Endpoint", endpoint).raw("Status", &status(output)).end()
         }),
-        Answer::HashKv(list) => some_array(list, |(endpoint, answer)| {
-            let hash = with_header(answer.header.as_ref())
-                .some_number("hash", answer.hash)
-                .some_number("compact_revision", answer.compact_revision)
-                .some_number("hash_revision", answer.hash_revision)
+        CommandOutput::HashKv(list) => some_array(list, |(endpoint, output)| {
+            let hash = with_header(output.header.as_ref())
+                .some_number("hash", output.hash)
+                .some_number("compact_revision", output.compact_revision)
+                .some_number("hash_revision", output.hash_revision)
                 .end();
             Object::new().text("Endpoint", endpoint).raw("HashKV", &hash).end()
         }),
@@ -279,21 +283,21 @@ fn endpoints(answer: &Answer<'_>) -> String {
     }
 }
 
-fn status(answer: &pb::StatusResponse) -> String {
+fn status(output: &pb::StatusResponse) -> String {
     let text = |text: &String| gojson::text(text);
-    let mut object = with_header(answer.header.as_ref())
-        .some_text("version", &answer.version)
-        .some_number("dbSize", answer.db_size)
-        .some_number("leader", answer.leader)
-        .some_number("raftIndex", answer.raft_index)
-        .some_number("raftTerm", answer.raft_term)
-        .some_number("raftAppliedIndex", answer.raft_applied_index)
-        .some_array("errors", &answer.errors, text)
-        .some_number("dbSizeInUse", answer.db_size_in_use)
-        .some_bool("isLearner", answer.is_learner)
-        .some_text("storageVersion", &answer.storage_version)
-        .some_number("dbSizeQuota", answer.db_size_quota);
-    if let Some(downgrade) = &answer.downgrade_info {
+    let mut object = with_header(output.header.as_ref())
+        .some_text("version", &output.version)
+        .some_number("dbSize", output.db_size)
+        .some_number("leader", output.leader)
+        .some_number("raftIndex", output.raft_index)
+        .some_number("raftTerm", output.raft_term)
+        .some_number("raftAppliedIndex", output.raft_applied_index)
+        .some_array("errors", &output.errors, text)
+        .some_number("dbSizeInUse", output.db_size_in_use)
+        .some_bool("isLearner", output.is_learner)
+        .some_text("storageVersion", &output.storage_version)
+        .some_number("dbSizeQuota", output.db_size_quota);
+    if let Some(downgrade) = &output.downgrade_info {
         let info = Object::new()
             .some_bool("enabled", downgrade.enabled)
             .some_text("targetVersion", &downgrade.target_version)

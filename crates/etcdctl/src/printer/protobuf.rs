@@ -3,39 +3,43 @@
 use api::etcdserverpb as pb;
 use prost::Message;
 
-use crate::answer::{Answer, Watched};
+use crate::answer::{CommandOutput, Watched};
 
 /// Serializes the response. The error has the reason, if upstream etcdctl prints one.
-pub(super) fn print(answer: &Answer<'_>) -> Result<Vec<u8>, Option<String>> {
-    let message: &dyn Encode = match *answer {
-        Answer::Put(message) => message,
-        Answer::Get(message) => message,
-        Answer::Delete(message) => message,
-        Answer::Txn(message) => message,
-        Answer::Watch(watched) => return Ok(watch(watched).encode_to_vec()),
-        Answer::MemberAdd(message) => message,
-        Answer::MemberRemove(_, message) => message,
-        Answer::MemberUpdate(_, message) => message,
-        Answer::MemberPromote(_, message) => message,
-        Answer::MemberList(message) => message,
-        Answer::MoveLeader(_, _, message) => message,
-        Answer::Downgrade(_, message) => message,
-        Answer::Alarm(message) => message,
-        Answer::RoleGet(_, message) => message,
-        Answer::RoleList(message) => message,
-        Answer::UserGet(_, message) => message,
-        Answer::UserList(message) => message,
-        Answer::AuthStatus(message) => message,
+pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, Option<String>> {
+    let message: &dyn Encode = match *output {
+        CommandOutput::Put(message) => message,
+        CommandOutput::Get(message) => message,
+        CommandOutput::Delete(message) => message,
+        CommandOutput::Txn(message) => message,
+        CommandOutput::Watch(watched) => return Ok(watch(watched).encode_to_vec()),
+        CommandOutput::MemberAdd(message) => message,
+        CommandOutput::MemberRemove(_, message) => message,
+        CommandOutput::MemberUpdate(_, message) => message,
+        CommandOutput::MemberPromote(_, message) => message,
+        CommandOutput::MemberList(message) => message,
+        CommandOutput::MoveLeader(_, _, message) => message,
+        CommandOutput::Downgrade(_, message) => message,
+        CommandOutput::Alarm(message) => message,
+        CommandOutput::RoleGet(_, message) => message,
+        CommandOutput::RoleList(message) => message,
+        CommandOutput::UserGet(_, message) => message,
+        CommandOutput::UserList(message) => message,
+        CommandOutput::AuthStatus(message) => message,
         // All messages that have only a header are encoded in the same way.
-        Answer::Done(_, header) => return Ok(pb::AuthRoleAddResponse { header }.encode_to_vec()),
+        CommandOutput::Done(_, header) => {
+            return Ok(pb::AuthRoleAddResponse { header }.encode_to_vec());
+        }
         // In etcd's client library, these types are not messages, but have the methods of the embedded header, and
         // therefore serialize to its bytes.
-        Answer::Grant(answer) => return Ok(header(answer.header.as_ref())),
-        Answer::KeepAlive(answer) => return Ok(header(answer.header.as_ref())),
-        Answer::TimeToLive(answer, _) => return Ok(header(answer.header.as_ref())),
-        Answer::Leases(answer) => return Ok(header(answer.header.as_ref())),
-        Answer::Revoke(_, answer) => return Err(Some(unsupported(answer))),
-        Answer::Health(_) | Answer::Status(_) | Answer::HashKv(_) => return Err(None),
+        CommandOutput::Grant(output) => return Ok(header(output.header.as_ref())),
+        CommandOutput::KeepAlive(output) => return Ok(header(output.header.as_ref())),
+        CommandOutput::TimeToLive(output, _) => return Ok(header(output.header.as_ref())),
+        CommandOutput::Leases(output) => return Ok(header(output.header.as_ref())),
+        CommandOutput::Revoke(_, output) => return Err(Some(unsupported(output))),
+        CommandOutput::Health(_) | CommandOutput::Status(_) | CommandOutput::HashKv(_) => {
+            return Err(None);
+        }
     };
     Ok(message.encode())
 }
@@ -69,8 +73,8 @@ fn header(header: Option<&pb::ResponseHeader>) -> Vec<u8> {
 /// The error for the response to a lease revocation. It is a message, but upstream etcdctl does not
 /// support it, and prints the response in Go's notation. The pointer in that text differs on each
 /// run.
-fn unsupported(answer: &pb::LeaseRevokeResponse) -> String {
-    let header = answer.header.unwrap_or_default();
+fn unsupported(output: &pb::LeaseRevokeResponse) -> String {
+    let header = output.header.unwrap_or_default();
     let fields = [
         ("cluster_id", header.cluster_id),
         ("member_id", header.member_id),

@@ -10,7 +10,7 @@ use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
 
 use super::{Printer, table};
-use crate::answer::{Answer, Health};
+use crate::answer::{CommandOutput, Health};
 
 /// Appends a line; writing to a vector cannot fail.
 macro_rules! line {
@@ -19,82 +19,90 @@ macro_rules! line {
     };
 }
 
-pub(super) fn print(printer: Printer, answer: &Answer<'_>) -> Vec<u8> {
+pub(super) fn print(printer: Printer, output: &CommandOutput<'_>) -> Vec<u8> {
     let mut out = Vec::new();
     let out = &mut out;
-    match *answer {
-        Answer::Put(answer) => put(printer, out, answer),
-        Answer::Get(answer) => pairs(printer, out, &answer.kvs),
-        Answer::Delete(answer) => delete(printer, out, answer),
-        Answer::Txn(answer) => txn(printer, out, answer),
-        Answer::Watch(watched) => {
+    match *output {
+        CommandOutput::Put(output) => put(printer, out, output),
+        CommandOutput::Get(output) => pairs(printer, out, &output.kvs),
+        CommandOutput::Delete(output) => delete(printer, out, output),
+        CommandOutput::Txn(output) => txn(printer, out, output),
+        CommandOutput::Watch(watched) => {
             for event in &watched.events {
                 line!(out, "{}", event_name(event.r#type()));
                 pairs(printer, out, event.prev_kv.as_slice());
                 pairs(printer, out, &[event.kv.clone().unwrap_or_default()]);
             }
         }
-        Answer::Grant(a) => line!(out, "lease {} granted with TTL({}s)", id16(a.id), a.ttl),
-        Answer::Revoke(id, _) => line!(out, "lease {} revoked", id16(id)),
-        Answer::KeepAlive(a) => line!(out, "lease {} keepalived with TTL({})", id16(a.id), a.ttl),
-        Answer::TimeToLive(answer, keys) => time_to_live(out, answer, keys),
-        Answer::Leases(answer) => {
-            line!(out, "found {} leases", answer.leases.len());
-            answer.leases.iter().for_each(|lease| line!(out, "{}", id16(lease.id)));
+        CommandOutput::Grant(a) => line!(out, "lease {} granted with TTL({}s)", id16(a.id), a.ttl),
+        CommandOutput::Revoke(id, _) => line!(out, "lease {} revoked", id16(id)),
+        CommandOutput::KeepAlive(a) => {
+            line!(out, "lease {} keepalived with TTL({})", id16(a.id), a.ttl)
         }
-        Answer::MemberAdd(answer) => {
-            let member = answer.member.clone().unwrap_or_default();
+        CommandOutput::TimeToLive(output, keys) => time_to_live(out, output, keys),
+        CommandOutput::Leases(output) => {
+            line!(out, "found {} leases", output.leases.len());
+            output.leases.iter().for_each(|lease| line!(out, "{}", id16(lease.id)));
+        }
+        CommandOutput::MemberAdd(output) => {
+            let member = output.member.clone().unwrap_or_default();
             let role = if member.is_learner { " as learner " } else { " " };
-            let cluster = cluster(answer.header.as_ref());
+            let cluster = cluster(output.header.as_ref());
             line!(out, "Member {:16x} added{role}to cluster {cluster:16x}", member.id);
         }
-        Answer::MemberRemove(id, answer) => {
-            let cluster = cluster(answer.header.as_ref());
+        CommandOutput::MemberRemove(id, output) => {
+            let cluster = cluster(output.header.as_ref());
             line!(out, "Member {id:16x} removed from cluster {cluster:16x}");
         }
-        Answer::MemberUpdate(id, answer) => {
-            let cluster = cluster(answer.header.as_ref());
+        CommandOutput::MemberUpdate(id, output) => {
+            let cluster = cluster(output.header.as_ref());
             line!(out, "Member {id:16x} updated in cluster {cluster:16x}");
         }
-        Answer::MemberPromote(id, answer) => {
-            let cluster = cluster(answer.header.as_ref());
+        CommandOutput::MemberPromote(id, output) => {
+            let cluster = cluster(output.header.as_ref());
             line!(out, "Member {id:16x} promoted in cluster {cluster:16x}");
         }
-        Answer::MemberList(list) => rows(out, &table::members(list)),
-        Answer::Health(list) => {
+        CommandOutput::MemberList(list) => rows(out, &table::members(list)),
+        CommandOutput::Health(list) => {
             // Unhealthy endpoints are reported on standard error by the command itself.
             for health in list.iter().filter(|health| health.error.is_empty()) {
                 let Health { endpoint, took, .. } = health;
                 line!(out, "{endpoint} is healthy: successfully committed proposal: took = {took}");
             }
         }
-        Answer::Status(list) => rows(out, &table::statuses(list)),
-        Answer::HashKv(list) => rows(out, &table::hashes(list)),
-        Answer::MoveLeader(from, to, _) => {
+        CommandOutput::Status(list) => rows(out, &table::statuses(list)),
+        CommandOutput::HashKv(list) => rows(out, &table::hashes(list)),
+        CommandOutput::MoveLeader(from, to, _) => {
             line!(out, "Leadership transferred from {from:x} to {to:x}");
         }
-        Answer::Downgrade(what, answer) => {
-            line!(out, "Downgrade {what} success, cluster version {}", answer.version);
+        CommandOutput::Downgrade(what, output) => {
+            line!(out, "Downgrade {what} success, cluster version {}", output.version);
         }
-        Answer::Alarm(answer) => answer.alarms.iter().for_each(|alarm| alarm_line(out, alarm)),
-        _ => auth(out, answer),
+        CommandOutput::Alarm(output) => {
+            output.alarms.iter().for_each(|alarm| alarm_line(out, alarm))
+        }
+        _ => auth(out, output),
     }
     std::mem::take(out)
 }
 
-fn auth(out: &mut Vec<u8>, answer: &Answer<'_>) {
-    match *answer {
-        Answer::Done(line, _) => join(out, &[line, b"\n"]),
-        Answer::RoleGet(role, answer) => permissions(out, role, answer),
-        Answer::RoleList(answer) => answer.roles.iter().for_each(|role| line!(out, "{role}")),
-        Answer::UserGet(user, answer) => {
-            let roles: String = answer.roles.iter().map(|role| format!(" {role}")).collect();
+fn auth(out: &mut Vec<u8>, output: &CommandOutput<'_>) {
+    match *output {
+        CommandOutput::Done(line, _) => join(out, &[line, b"\n"]),
+        CommandOutput::RoleGet(role, output) => permissions(out, role, output),
+        CommandOutput::RoleList(output) => {
+            output.roles.iter().for_each(|role| line!(out, "{role}"))
+        }
+        CommandOutput::UserGet(user, output) => {
+            let roles: String = output.roles.iter().map(|role| format!(" {role}")).collect();
             line!(out, "User: {user}\nRoles:{roles}");
         }
-        Answer::UserList(answer) => answer.users.iter().for_each(|user| line!(out, "{user}")),
-        Answer::AuthStatus(answer) => {
-            line!(out, "Authentication Status: {}", answer.enabled);
-            line!(out, "AuthRevision: {}", answer.auth_revision);
+        CommandOutput::UserList(output) => {
+            output.users.iter().for_each(|user| line!(out, "{user}"))
+        }
+        CommandOutput::AuthStatus(output) => {
+            line!(out, "Authentication Status: {}", output.enabled);
+            line!(out, "AuthRevision: {}", output.auth_revision);
         }
         _ => unreachable!("the caller handles the other variants"),
     }
@@ -143,40 +151,40 @@ fn pairs(printer: Printer, out: &mut Vec<u8>, kvs: &[KeyValue]) {
     }
 }
 
-fn put(printer: Printer, out: &mut Vec<u8>, answer: &pb::PutResponse) {
+fn put(printer: Printer, out: &mut Vec<u8>, output: &pb::PutResponse) {
     line!(out, "OK");
-    pairs(printer, out, answer.prev_kv.as_slice());
+    pairs(printer, out, output.prev_kv.as_slice());
 }
 
-fn delete(printer: Printer, out: &mut Vec<u8>, answer: &pb::DeleteRangeResponse) {
-    line!(out, "{}", answer.deleted);
-    pairs(printer, out, &answer.prev_kvs);
+fn delete(printer: Printer, out: &mut Vec<u8>, output: &pb::DeleteRangeResponse) {
+    line!(out, "{}", output.deleted);
+    pairs(printer, out, &output.prev_kvs);
 }
 
-fn txn(printer: Printer, out: &mut Vec<u8>, answer: &pb::TxnResponse) {
-    line!(out, "{}", if answer.succeeded { "SUCCESS" } else { "FAILURE" });
-    for op in &answer.responses {
+fn txn(printer: Printer, out: &mut Vec<u8>, output: &pb::TxnResponse) {
+    line!(out, "{}", if output.succeeded { "SUCCESS" } else { "FAILURE" });
+    for op in &output.responses {
         out.push(b'\n');
         match &op.response {
-            Some(Response::ResponseRange(answer)) => pairs(printer, out, &answer.kvs),
-            Some(Response::ResponsePut(answer)) => put(printer, out, answer),
-            Some(Response::ResponseDeleteRange(answer)) => delete(printer, out, answer),
+            Some(Response::ResponseRange(output)) => pairs(printer, out, &output.kvs),
+            Some(Response::ResponsePut(output)) => put(printer, out, output),
+            Some(Response::ResponseDeleteRange(output)) => delete(printer, out, output),
             // The command cannot request a nested transaction.
             Some(Response::ResponseTxn(_)) | None => line!(out, "unexpected response"),
         }
     }
 }
 
-fn time_to_live(out: &mut Vec<u8>, answer: &pb::LeaseTimeToLiveResponse, keys: bool) {
-    let id = id16(answer.id);
-    let ttl = answer.ttl;
-    let granted = answer.granted_ttl;
+fn time_to_live(out: &mut Vec<u8>, output: &pb::LeaseTimeToLiveResponse, keys: bool) {
+    let id = id16(output.id);
+    let ttl = output.ttl;
+    let granted = output.granted_ttl;
     if granted == 0 && ttl == -1 {
         return line!(out, "lease {id} already expired");
     }
     out.extend(format!("lease {id} granted with TTL({granted}s), remaining({ttl}s)").as_bytes());
     if keys {
-        let keys: Vec<&[u8]> = answer.keys.iter().map(AsRef::as_ref).collect();
+        let keys: Vec<&[u8]> = output.keys.iter().map(AsRef::as_ref).collect();
         join(out, &[b", attached keys([", &keys.join(&b' '), b"])"]);
     }
     out.push(b'\n');
@@ -203,9 +211,9 @@ pub(super) fn alarm_name(number: i32) -> String {
     }
 }
 
-fn permissions(out: &mut Vec<u8>, role: &str, answer: &pb::AuthRoleGetResponse) {
+fn permissions(out: &mut Vec<u8>, role: &str, output: &pb::AuthRoleGetResponse) {
     line!(out, "Role {role}");
-    let everything = role == "root" && answer.perm.is_empty();
+    let everything = role == "root" && output.perm.is_empty();
     for (title, wanted) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
         line!(out, "{title}");
         if everything {
@@ -213,7 +221,7 @@ fn permissions(out: &mut Vec<u8>, role: &str, answer: &pb::AuthRoleGetResponse) 
         }
         let fits =
             |perm: &&Permission| perm.perm_type() == wanted || perm.perm_type() == Type::Readwrite;
-        answer.perm.iter().filter(fits).for_each(|perm| permission(out, perm));
+        output.perm.iter().filter(fits).for_each(|perm| permission(out, perm));
     }
 }
 

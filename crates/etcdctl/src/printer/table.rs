@@ -3,7 +3,7 @@
 use api::etcdserverpb as pb;
 use gotext::size;
 
-use crate::answer::{Answer, Health};
+use crate::answer::{CommandOutput, Health};
 
 pub(super) type Rows = Vec<Vec<String>>;
 
@@ -30,12 +30,12 @@ const STATUS: &[&str] = &[
 ];
 
 /// Formats the response as a table; `None` if it is not a list.
-pub(super) fn print(answer: &Answer<'_>) -> Option<Vec<u8>> {
-    let (header, rows) = match answer {
-        Answer::MemberList(list) => (MEMBERS, members(list)),
-        Answer::Health(list) => (HEALTH, healths(list)),
-        Answer::Status(list) => (STATUS, statuses(list)),
-        Answer::HashKv(list) => (HASHES, hashes(list)),
+pub(super) fn print(output: &CommandOutput<'_>) -> Option<Vec<u8>> {
+    let (header, rows) = match output {
+        CommandOutput::MemberList(list) => (MEMBERS, members(list)),
+        CommandOutput::Health(list) => (HEALTH, healths(list)),
+        CommandOutput::Status(list) => (STATUS, statuses(list)),
+        CommandOutput::HashKv(list) => (HASHES, hashes(list)),
         _ => return None,
     };
     Some(gotext::table(header, &rows).into_bytes())
@@ -64,36 +64,36 @@ fn healths(list: &[Health]) -> Rows {
 }
 
 pub(super) fn hashes(list: &[(String, pb::HashKvResponse)]) -> Rows {
-    let row = |(endpoint, answer): &(String, pb::HashKvResponse)| {
-        vec![endpoint.clone(), answer.hash.to_string(), answer.hash_revision.to_string()]
+    let row = |(endpoint, output): &(String, pb::HashKvResponse)| {
+        vec![endpoint.clone(), output.hash.to_string(), output.hash_revision.to_string()]
     };
     list.iter().map(row).collect()
 }
 
 pub(super) fn statuses(list: &[(String, pb::StatusResponse)]) -> Rows {
-    list.iter().map(|(endpoint, answer)| status(endpoint, answer)).collect()
+    list.iter().map(|(endpoint, output)| status(endpoint, output)).collect()
 }
 
-fn status(endpoint: &str, answer: &pb::StatusResponse) -> Vec<String> {
-    let member = answer.header.as_ref().map_or(0, |header| header.member_id);
-    let downgrade = answer.downgrade_info.clone().unwrap_or_default();
+fn status(endpoint: &str, output: &pb::StatusResponse) -> Vec<String> {
+    let member = output.header.as_ref().map_or(0, |header| header.member_id);
+    let downgrade = output.downgrade_info.clone().unwrap_or_default();
     // DIFF(etcd): upstream etcdctl divides by the size, and panics if a server reports 0.
-    let used = answer.db_size_in_use.saturating_mul(100).checked_div(answer.db_size);
+    let used = output.db_size_in_use.saturating_mul(100).checked_div(output.db_size);
     vec![
         endpoint.to_owned(),
         format!("{member:x}"),
-        answer.version.clone(),
-        answer.storage_version.clone(),
-        size(answer.db_size.cast_unsigned()),
-        size(answer.db_size_in_use.cast_unsigned()),
+        output.version.clone(),
+        output.storage_version.clone(),
+        size(output.db_size.cast_unsigned()),
+        size(output.db_size_in_use.cast_unsigned()),
         format!("{}%", 100 - used.unwrap_or(100)),
-        size(answer.db_size_quota.cast_unsigned()),
-        (answer.leader == member).to_string(),
-        answer.is_learner.to_string(),
-        answer.raft_term.to_string(),
-        answer.raft_index.to_string(),
-        answer.raft_applied_index.to_string(),
-        answer.errors.join(", "),
+        size(output.db_size_quota.cast_unsigned()),
+        (output.leader == member).to_string(),
+        output.is_learner.to_string(),
+        output.raft_term.to_string(),
+        output.raft_index.to_string(),
+        output.raft_applied_index.to_string(),
+        output.errors.join(", "),
         downgrade.target_version,
         downgrade.enabled.to_string(),
     ]

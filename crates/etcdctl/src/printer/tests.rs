@@ -4,7 +4,7 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
 
 use super::{Format, Printer};
-use crate::answer::{Answer, Health, Watched};
+use crate::answer::{CommandOutput, Health, Watched};
 
 const FORMATS: [Format; 5] =
     [Format::Simple, Format::Fields, Format::Json, Format::Protobuf, Format::Table];
@@ -24,12 +24,13 @@ fn kv() -> KeyValue {
     }
 }
 
-/// The answer in the given formats, each after its name. Tabs, control characters and invalid UTF-8 are escaped.
-fn show(answer: &Answer<'_>, formats: &[Format], hex: bool) -> String {
+/// The output in the given formats, each after its name. Tabs, control characters and invalid UTF-8
+/// are escaped.
+fn show(output: &CommandOutput<'_>, formats: &[Format], hex: bool) -> String {
     let mut out = String::new();
     for &format in formats {
         let printer = Printer { format, hex, values_only: false };
-        let text = match printer.print(answer) {
+        let text = match printer.print(output) {
             Ok(bytes) => readable(&bytes),
             Err(exit) => format!("exit {} {}\n", exit.code, exit.message.unwrap_or_default()),
         };
@@ -54,18 +55,18 @@ fn readable(bytes: &[u8]) -> String {
 }
 
 #[track_caller]
-fn check(answer: &Answer<'_>, formats: &[Format], hex: bool, expected: &str) {
+fn check(output: &CommandOutput<'_>, formats: &[Format], hex: bool, expected: &str) {
     let expected: String =
         expected.lines().skip(1).map(|line| format!("{}\n", line.trim_start())).collect();
     let expected = expected.trim_end();
-    assert_eq!(show(answer, formats, hex).trim_end(), expected);
+    assert_eq!(show(output, formats, hex).trim_end(), expected);
 }
 
 #[test]
 fn a_range_in_all_formats() {
-    let answer = pb::RangeResponse { header: header(), kvs: vec![kv()], more: true, count: 9 };
+    let output = pb::RangeResponse { header: header(), kvs: vec![kv()], more: true, count: 9 };
     check(
-        &Answer::Get(&answer),
+        &CommandOutput::Get(&output),
         &[Format::Simple, Format::Fields, Format::Json, Format::Table],
         false,
         r#"
@@ -91,7 +92,7 @@ fn a_range_in_all_formats() {
         exit 4 table not supported as output format"#,
     );
     check(
-        &Answer::Get(&answer),
+        &CommandOutput::Get(&output),
         &[Format::Simple],
         true,
         r"
@@ -104,7 +105,7 @@ fn a_range_in_all_formats() {
 #[test]
 fn a_transaction() {
     let op = |response| pb::ResponseOp { response: Some(response) };
-    let answer = pb::TxnResponse {
+    let output = pb::TxnResponse {
         header: header(),
         succeeded: true,
         responses: vec![
@@ -117,7 +118,7 @@ fn a_transaction() {
         ],
     };
     check(
-        &Answer::Txn(&answer),
+        &CommandOutput::Txn(&output),
         &[Format::Simple, Format::Json],
         false,
         r#"
@@ -140,7 +141,7 @@ fn a_watch() {
     let watched =
         Watched { header: header().unwrap_or_default(), events: vec![event], ..Watched::default() };
     check(
-        &Answer::Watch(&watched),
+        &CommandOutput::Watch(&watched),
         &[Format::Simple, Format::Json],
         false,
         r#"
@@ -158,7 +159,7 @@ fn leases() {
     let granted =
         pb::LeaseGrantResponse { header: header(), id: 0x1f, ttl: 60, error: String::new() };
     check(
-        &Answer::Grant(&granted),
+        &CommandOutput::Grant(&granted),
         &FORMATS,
         false,
         r#"
@@ -185,7 +186,7 @@ fn leases() {
         keys: vec!["a".into(), "b".into()],
     };
     check(
-        &Answer::TimeToLive(&live, true),
+        &CommandOutput::TimeToLive(&live, true),
         &[Format::Simple, Format::Json],
         false,
         r#"
@@ -206,9 +207,9 @@ fn members_have_tables_and_hexadecimal_ids() {
         is_learner: false,
     };
     let unstarted = pb::Member { id: 0xa2, is_learner: true, ..pb::Member::default() };
-    let answer = pb::MemberListResponse { header: header(), members: vec![member, unstarted] };
+    let output = pb::MemberListResponse { header: header(), members: vec![member, unstarted] };
     let printed = Printer { format: Format::Table, hex: false, values_only: false }
-        .print(&Answer::MemberList(&answer))
+        .print(&CommandOutput::MemberList(&output))
         .expect("members have a table");
     let expected = "
 ┌────┬───────────┬────────┬────────────┬───────────────────────┬────────────┐
@@ -220,7 +221,7 @@ fn members_have_tables_and_hexadecimal_ids() {
 ";
     assert_eq!(String::from_utf8_lossy(&printed), expected.trim_start());
     check(
-        &Answer::MemberList(&answer),
+        &CommandOutput::MemberList(&output),
         &[Format::Simple, Format::Json],
         true,
         r#"
@@ -241,7 +242,7 @@ fn endpoints_are_lists() {
         error: "no".to_owned(),
     }];
     check(
-        &Answer::Health(&healths),
+        &CommandOutput::Health(&healths),
         &[Format::Simple, Format::Fields, Format::Json, Format::Protobuf],
         false,
         r#"
@@ -258,7 +259,7 @@ fn endpoints_are_lists() {
         exit 4 protobuf not supported as output format"#,
     );
     check(
-        &Answer::HashKv(&[]),
+        &CommandOutput::HashKv(&[]),
         &[Format::Simple, Format::Json],
         false,
         "
@@ -275,12 +276,12 @@ fn roles_show_ranges() {
         key: key.into(),
         range_end: end.into(),
     };
-    let answer = pb::AuthRoleGetResponse {
+    let output = pb::AuthRoleGetResponse {
         header: header(),
         perm: vec![permission(0, "a", ""), permission(2, "p/", "p0"), permission(1, "z", "\0")],
     };
     check(
-        &Answer::RoleGet("r", &answer),
+        &CommandOutput::RoleGet("r", &output),
         &[Format::Simple, Format::Fields],
         false,
         r#"
@@ -309,7 +310,7 @@ fn roles_show_ranges() {
     );
     let status = pb::AuthStatusResponse { header: header(), enabled: true, auth_revision: 4 };
     check(
-        &Answer::AuthStatus(&status),
+        &CommandOutput::AuthStatus(&status),
         &[Format::Simple, Format::Fields],
         false,
         "

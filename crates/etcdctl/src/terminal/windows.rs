@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use console::{Key, Term};
 
-/// How often the size is read, since no signal tells of a change.
+/// How often the size is read, since no signal reports a change.
 const SIZE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Whether the console of this stream shows colours.
 pub(super) fn has_colours(stream: &impl IsTerminal) -> bool {
-    // Asking the library also makes the console interpret escape sequences.
+    // Querying the library also makes the console interpret escape sequences.
     let is_supported = |output: &Term| output.features().colors_supported();
     stream.is_terminal() && [Term::stdout(), Term::stderr()].iter().any(is_supported)
 }

@@ -20,7 +20,7 @@ fn skipped(what: &str) {
     testkit::skip(&format!("completion in {what}"));
 }
 
-/// Makes a command for a shell that finds this crate's program as `etcdctl`.
+/// Makes a command for a shell that finds this crate's binary as `etcdctl`.
 fn shell(name: &str) -> Command {
     let bin = Path::new(env!("CARGO_BIN_EXE_etcdctl")).parent().expect("a folder");
     let path = std::env::var("PATH").unwrap_or_default();

@@ -6,7 +6,7 @@ use std::process::Command;
 use dial::mock::{record, serve};
 use dial::srv;
 
-/// A port that never answers, and its URL.
+/// A port that never responds, and its URL.
 fn silent_port() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));

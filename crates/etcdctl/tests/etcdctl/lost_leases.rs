@@ -11,7 +11,7 @@ use testkit::process::{End, Process, Signal, signal_id};
 
 use crate::mock::at;
 
-/// A job says this when its traps are set.
+/// A job prints this when its traps are set.
 const STARTED: &str = r#"echo "started ${ETCD_LOCK_KEY#*/} $$ $PPID" >&2"#;
 const IDLE: &str = "while :; do sleep 0.1; done";
 

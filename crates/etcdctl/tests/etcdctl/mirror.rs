@@ -1,4 +1,4 @@
-//! What `make-mirror` says when its destination is full.
+//! What `make-mirror` prints when its destination is full.
 
 use testkit::etcd::embedded::{self, Cluster};
 

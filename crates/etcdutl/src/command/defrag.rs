@@ -76,8 +76,8 @@ fn replace_after_closing(database: Database) -> Result<(u64, Option<Database>)> 
         let size = copy.begin_read().size();
         drop((copy, database));
         fs::rename(&temporary, &path).map_err(Failure::disk("rename", &temporary))?;
-        let folder = path.parent().unwrap_or(&path);
-        OsDisk.sync_dir(folder).map_err(Failure::disk("sync", folder))?;
+        let dir = path.parent().unwrap_or(&path);
+        OsDisk.sync_dir(dir).map_err(Failure::disk("sync", dir))?;
         Ok((size, None))
     };
     replace().inspect_err(|_| drop(fs::remove_file(&temporary)))

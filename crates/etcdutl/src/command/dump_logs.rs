@@ -50,7 +50,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         log::warn("the last record is incomplete: the member has crashed, or is writing it", &[]);
     }
     match damage {
-        // A snapshot from the leader leaves a gap, and the entries before it can be asked for.
+        // A snapshot from the leader leaves a gap, and the entries before it can be requested.
         Some(error @ wal::Error::Corrupt { reason: Reason::Gap { .. }, .. })
             if input.changed("end-index") =>
         {

@@ -40,21 +40,23 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         }
         Err(error) => return Err(error.into()),
     };
-    let Some(file) = sound else { return report_damage(input, &path, &salvage::plan(&raw), out) };
+    let Some(file) = sound else {
+        return report_corruption(input, &path, &salvage::plan(&raw), out);
+    };
     let contents = contents::check(input, &file)?;
     contents.print(out)?;
     // A reader tolerates a corrupted meta page, and without checksums also a wrong bucket name.
     let has_metas = [0, 1].iter().all(|id| raw.meta(*id).is_ok_and(|meta| meta.validate().is_ok()));
-    if !(file.is_sealed() && has_metas && contents.has_sound_rows()) {
+    if !(file.is_sealed() && has_metas && contents.has_intact_records()) {
         let salvage = salvage::plan(&raw);
         if !salvage.is_lossless() || !salvage.corrected.is_empty() {
-            return report_damage(input, &path, &salvage, out);
+            return report_corruption(input, &path, &salvage, out);
         }
     }
     let misshapen =
         progress::step("checking the shape of the pages", || bolt::misshapen_pages(&file))?;
     misshapen.iter().try_for_each(|page| writeln!(out, "{page}."))?;
-    contents.judge(input)?;
+    contents.fail_on_findings(input)?;
     if matches!(snapshot_file::check_hash(&path)?, Trailer::Missing) {
         writeln!(
             out,
@@ -97,8 +99,8 @@ fn check_pages(file: &ReadTx, raw: &RawFile, out: Out<'_>) -> Result<bool> {
     Ok(false)
 }
 
-/// Says what a salvage would lose, and fails with its commands.
-fn report_damage(input: &Input, path: &Path, salvage: &Salvage<'_>, out: Out<'_>) -> Result {
+/// Reports what a salvage would lose, and fails with the commands that perform it.
+fn report_corruption(input: &Input, path: &Path, salvage: &Salvage<'_>, out: Out<'_>) -> Result {
     salvage::describe(salvage, out)?;
     let message = format!(
         "{} is damaged, and was not changed. Any keys above are read from the damaged pages, and may be wrong",

@@ -37,9 +37,9 @@ const COMMANDS: [&str; 5] = [
 
 /// A directory with `backup.db`, which has 100 keys at revisions 2 to 101, and with `data`, which
 /// is restored from it.
-struct Folder(PathBuf);
+struct TestDir(PathBuf);
 
-impl Folder {
+impl TestDir {
     fn new(name: &str) -> Self {
         let name = format!("etcdutl-{name}-{}", std::process::id());
         let folder = Self(Path::new(env!("CARGO_TARGET_TMPDIR")).join(name));
@@ -123,7 +123,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TestDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
@@ -135,7 +135,7 @@ fn position(bytes: &[u8], part: &[u8]) -> usize {
 
 #[test]
 fn a_database_in_use_is_refused() {
-    let folder = Folder::new("in-use");
+    let folder = TestDir::new("in-use");
     let _member = folder.open(DB);
     for command in COMMANDS {
         folder.refuses(&format!("{command} --timeout 1ms"), "the database is in use");
@@ -145,7 +145,7 @@ fn a_database_in_use_is_refused() {
 
 #[test]
 fn a_long_wait_is_reported_and_ends_with_the_lock() {
-    let folder = Folder::new("wait");
+    let folder = TestDir::new("wait");
     let member = folder.open(DB);
     let mut defrag = folder.command("defrag --data-dir data --timeout 0");
     let mut defrag = defrag.stderr(Stdio::piped()).spawn().expect("etcdutl");
@@ -160,7 +160,7 @@ fn a_long_wait_is_reported_and_ends_with_the_lock() {
 #[test]
 #[cfg(debug_assertions)]
 fn the_code_for_windows_restores_and_defragments_the_same_data() {
-    let folder = Folder::new("portable");
+    let folder = TestDir::new("portable");
     let run = |line: &str| {
         let output = folder.command(line).env("QUORATE_PORTABLE", "1").output().expect("etcdutl");
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
@@ -182,7 +182,7 @@ fn the_code_for_windows_restores_and_defragments_the_same_data() {
 
 #[test]
 fn readers_share_a_backup_and_leave_it_unchanged() {
-    let folder = Folder::new("readers");
+    let folder = TestDir::new("readers");
     let before = folder.read("backup.db");
     let _reader = bolt::open_read_only(&OsDisk, &folder.0.join("backup.db")).expect("open");
     assert!(folder.succeeds("snapshot status backup.db").contains(", 101, 100, "));
@@ -193,7 +193,7 @@ fn readers_share_a_backup_and_leave_it_unchanged() {
 
 #[test]
 fn truncated_and_foreign_files_are_refused() {
-    let folder = Folder::new("foreign");
+    let folder = TestDir::new("foreign");
     let backup = folder.read("backup.db");
     drop(folder.open("other.db"));
     let unreadable =
@@ -211,14 +211,14 @@ fn truncated_and_foreign_files_are_refused() {
 
 #[test]
 fn a_backup_of_a_newer_release_is_not_restored() {
-    let folder = Folder::new("newer");
+    let folder = TestDir::new("newer");
     folder.succeeds("migrate --data-dir data --target-version 3.8 --force");
     folder.refuses(COMMANDS[2], "version \"3.8.0\" is not supported");
 }
 
 #[test]
 fn a_changed_value_is_restored_only_on_request() {
-    let folder = Folder::new("hash");
+    let folder = TestDir::new("hash");
     let mut backup = folder.read("backup.db");
     let at = position(&backup, b"vvvv");
     backup[at] = b'w';
@@ -230,7 +230,7 @@ fn a_changed_value_is_restored_only_on_request() {
 
 #[test]
 fn commands_that_read_a_snapshot_report_a_wrong_hash() {
-    let folder = Folder::new("wrong-hash");
+    let folder = TestDir::new("wrong-hash");
     let sound = folder.read("backup.db");
     let flipped = |at: usize| {
         let mut bytes = sound.clone();
@@ -264,7 +264,7 @@ fn commands_that_read_a_snapshot_report_a_wrong_hash() {
 
 #[test]
 fn a_restore_warns_of_the_alarm_nospace_in_its_backup() {
-    let folder = Folder::new("restored-alarm");
+    let folder = TestDir::new("restored-alarm");
     folder.change(DB, |backend| {
         cluster::Alarms::default().activate(7, AlarmType::Nospace.into(), backend);
     });
@@ -273,7 +273,7 @@ fn a_restore_warns_of_the_alarm_nospace_in_its_backup() {
 
 #[test]
 fn the_rows_on_both_sides_of_a_damaged_page_are_counted() {
-    let folder = Folder::new("damage");
+    let folder = TestDir::new("damage");
     let mut bytes = folder.read("backup.db");
     let page_of =
         |number: usize| position(&bytes, format!("key {number:02}").as_bytes()) / PAGE_BYTES;
@@ -295,7 +295,7 @@ fn the_rows_on_both_sides_of_a_damaged_page_are_counted() {
 
 #[test]
 fn no_damage_makes_a_command_crash() {
-    let folder = Folder::new("noise");
+    let folder = TestDir::new("noise");
     let intact = folder.read("backup.db");
     let mut random = fastrand::Rng::with_seed(1);
     for round in 0..60 {
@@ -317,7 +317,7 @@ fn no_damage_makes_a_command_crash() {
 
 #[test]
 fn a_failed_restore_can_be_repeated() {
-    let folder = Folder::new("again");
+    let folder = TestDir::new("again");
     let restore = "snapshot restore backup.db --data-dir new --wal-dir log";
     folder
         .refuses(&format!("{restore} --mark-compacted --bump-revision {}", u64::MAX), "too large");
@@ -327,7 +327,7 @@ fn a_failed_restore_can_be_repeated() {
 
 #[test]
 fn a_bump_starts_at_the_compact_revision_if_no_row_has_it() {
-    let folder = Folder::new("bump");
+    let folder = TestDir::new("bump");
     let mark = mvcc::Rev::first_of(500).to_key().to_vec();
     folder
         .change(DB, |backend| backend.put(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY, mark.into()));
@@ -337,7 +337,7 @@ fn a_bump_starts_at_the_compact_revision_if_no_row_has_it() {
 
 #[test]
 fn newer_entries_in_the_log_prevent_a_migration() {
-    let folder = Folder::new("entries");
+    let folder = TestDir::new("entries");
     let downgrade_version_test = Some(DowngradeVersionTestRequest { ver: "3.7.0".to_owned() });
     folder.append_to_wal(&InternalRaftRequest { downgrade_version_test, ..Default::default() });
     folder.refuses(COMMANDS[4], "WAL contains newer entries");
@@ -347,7 +347,7 @@ fn newer_entries_in_the_log_prevent_a_migration() {
 
 #[test]
 fn a_defragmentation_keeps_the_owner_of_the_database() {
-    let folder = Folder::new("owner");
+    let folder = TestDir::new("owner");
     if chown(folder.0.join(DB), Some(1234), Some(5678)).is_err() {
         return testkit::skip("only root can give a file to another user");
     }
@@ -358,7 +358,7 @@ fn a_defragmentation_keeps_the_owner_of_the_database() {
 
 #[test]
 fn a_restore_warns_of_writes_that_only_the_wal_has() {
-    let folder = Folder::new("unapplied");
+    let folder = TestDir::new("unapplied");
     let warns = |file: &str, target: &str| {
         let line = format!("snapshot restore {file} --skip-hash-check --data-dir {target}");
         folder.succeeds(&line).contains("later writes, which are not restored")

@@ -15,7 +15,7 @@ pub(super) const ROOT: &str = "root";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The desired users and roles, by name.
-pub(super) struct Wanted {
+pub(super) struct DesiredState {
     pub(super) users: BTreeMap<String, User>,
     pub(super) roles: BTreeMap<String, Vec<Permission>>,
 }
@@ -82,14 +82,14 @@ enum Access {
     ReadWrite,
 }
 
-impl Wanted {
+impl DesiredState {
     /// Reads the file. The paths of passwords are relative to its directory.
     pub(super) fn read(path: &Path) -> Result<Self, String> {
-        let folder = path.parent().unwrap_or(Path::new(""));
-        Self::parse(&read_text(path)?, folder).map_err(|why| format!("{}: {why}", path.display()))
+        let dir = path.parent().unwrap_or(Path::new(""));
+        Self::parse(&read_text(path)?, dir).map_err(|why| format!("{}: {why}", path.display()))
     }
 
-    fn parse(text: &str, folder: &Path) -> Result<Self, String> {
+    fn parse(text: &str, dir: &Path) -> Result<Self, String> {
         let document: Document =
             serde_json::from_str(text).map_err(|error| match error.is_syntax() {
                 true => format!("the file must be JSON: {error}"),
@@ -102,8 +102,7 @@ impl Wanted {
             }
             roles.sort_unstable();
             roles.dedup();
-            let password =
-                password_file.map(|file| read_password(&folder.join(file))).transpose()?;
+            let password = password_file.map(|file| read_password(&dir.join(file))).transpose()?;
             wanted.users.insert(name, User { password, roles });
         }
         for (name, entries) in document.roles {
@@ -166,8 +165,8 @@ fn read_text(path: &Path) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Wanted, String> {
-        Wanted::parse(text, Path::new("no-such-folder"))
+    fn parse(text: &str) -> Result<DesiredState, String> {
+        DesiredState::parse(text, Path::new("no-such-folder"))
     }
 
     #[test]
@@ -196,7 +195,7 @@ mod tests {
                 let bytes = encode(&format!("{mark}{text}\r\n"));
                 std::fs::write(scratch.join(name), bytes).expect("written");
             }
-            let wanted = Wanted::read(&scratch.join("users")).expect("valid files");
+            let wanted = DesiredState::read(&scratch.join("users")).expect("valid files");
             assert_eq!(wanted.users["a"].password.as_deref(), Some("süß"));
         }
     }

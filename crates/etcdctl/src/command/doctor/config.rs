@@ -63,7 +63,7 @@ struct Problem {
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
-    let Verdict { starts, problems } = ask_server(session).map_err(super::unknown)?;
+    let Verdict { starts, problems } = run_server_check(session).map_err(super::unknown)?;
     let mut findings: Vec<Finding> = problems.iter().map(finding).collect();
     findings.sort_by_key(|finding| finding.severity != Severity::Critical);
     let reason = "only a start shows whether the data, the ports, the log files and the other members can be used";
@@ -93,7 +93,7 @@ fn finding(problem: &Problem) -> Finding {
     }
 }
 
-fn ask_server(session: &mut Session) -> Result<Verdict, Exit> {
+fn run_server_check(session: &mut Session) -> Result<Verdict, Exit> {
     super::configure(session)?;
     let arguments = arguments(session)?;
     let server = find_server(&session.input.text("server"))?;
@@ -103,13 +103,13 @@ fn ask_server(session: &mut Session) -> Result<Verdict, Exit> {
     let output = command.arg("check-config").args(arguments).stdin(Stdio::inherit()).output();
     let output = output.map_err(|error| failed(error.to_string()))?;
     serde_json::from_slice(&output.stdout)
-        .map_err(|_| failed(why_no_verdict(output.status.code(), &output.stderr)).printable())
+        .map_err(|_| failed(why_no_result(output.status.code(), &output.stderr)).printable())
 }
 
 /// Explains a run of `etcd check-config` that has printed no result. A release without that command
 /// takes the word for an invalid flag, and exits with 1. A release that has the command exits with
 /// 1 only after printing a result.
-fn why_no_verdict(exit_code: Option<i32>, stderr: &[u8]) -> String {
+fn why_no_result(exit_code: Option<i32>, stderr: &[u8]) -> String {
     let said = String::from_utf8_lossy(stderr);
     match exit_code == Some(1) || said.trim().is_empty() {
         true => "no verdict; use the server of this release".to_owned(),
@@ -160,9 +160,8 @@ fn find_server(given: &str) -> Result<PathBuf, Exit> {
     }
     let beside = env::current_exe().ok().and_then(|own| Some(own.parent()?.to_owned()));
     let path = env::var_os("PATH").unwrap_or_default();
-    let folders = beside.into_iter().chain(env::split_paths(&path)).filter(|it| it.is_absolute());
-    let mut programs =
-        folders.map(|folder| folder.join(format!("etcd{}", env::consts::EXE_SUFFIX)));
+    let dirs = beside.into_iter().chain(env::split_paths(&path)).filter(|it| it.is_absolute());
+    let mut programs = dirs.map(|dir| dir.join(format!("etcd{}", env::consts::EXE_SUFFIX)));
     programs.find(|program| is_ours(program)).ok_or_else(|| {
         Exit::arguments(
             "quorate's server is neither beside this program nor on PATH; name it with --server",
@@ -177,14 +176,14 @@ fn is_ours(program: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::why_no_verdict;
+    use super::why_no_result;
 
     #[test]
     fn the_exit_code_tells_an_old_server_from_an_unreadable_source() {
         let too_old = "no verdict; use the server of this release";
-        assert_eq!(why_no_verdict(Some(1), b"failed to verify flags\n"), too_old);
-        assert_eq!(why_no_verdict(None, b""), too_old);
+        assert_eq!(why_no_result(Some(1), b"failed to verify flags\n"), too_old);
+        assert_eq!(why_no_result(None, b""), too_old);
         let unreadable = "check-config.env: no such file or directory";
-        assert_eq!(why_no_verdict(Some(2), unreadable.as_bytes()), unreadable);
+        assert_eq!(why_no_result(Some(2), unreadable.as_bytes()), unreadable);
     }
 }

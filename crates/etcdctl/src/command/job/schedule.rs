@@ -1,4 +1,5 @@
-//! When a job gets its signals if the lease is not renewed. Times are those of [`uptime`], which all processes share.
+//! When a job gets its signals if the lease is not kept alive. Times are those of [`uptime`], which
+//! all processes share.
 
 use std::time::Duration;
 

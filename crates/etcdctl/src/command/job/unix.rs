@@ -40,8 +40,8 @@ pub(super) async fn run(
         };
         schedule.expiry = expiry;
     };
-    // The supervisor is dismissed before the socket closes, which it would take for the death of etcdctl. Both calls fail
-    // only if it is gone.
+    // The supervisor is dismissed before the socket closes, which it would take for a crash of
+    // etcdctl. Both calls fail only if it is gone.
     let _ = supervisor.kill();
     let _ = supervisor.wait();
     if outcome.is_none() && can_take_over && !Tree::default().end(schedule) {

@@ -35,7 +35,7 @@ pub(crate) trait Replica {
 
 /// The result for one member. The messages name the member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum HashResult {
     Equal,
     Differs(String),
     /// A compaction came between the two hashes.
@@ -46,7 +46,7 @@ pub(crate) enum Verdict {
 pub(crate) struct Comparison {
     pub(super) revision: i64,
     /// In the order of the members.
-    pub(crate) verdicts: Vec<Verdict>,
+    pub(crate) verdicts: Vec<HashResult>,
 }
 
 /// Compares `others` with `reference`, at its current revision. They hash one after the other, so that a quorum is never
@@ -61,44 +61,44 @@ pub(crate) async fn compare(
         let expected = reference.hash(NEWEST).await.map_err(|error| no_hash(reference, &error))?;
         let mut verdicts = Vec::new();
         for other in others {
-            verdicts.push(judge(reference, expected, *other, max_wait).await);
+            verdicts.push(check_replica(reference, expected, *other, max_wait).await);
         }
         attempts += 1;
-        let differs = verdicts.iter().any(|verdict| matches!(verdict, Verdict::Differs(_)));
-        if differs || attempts == ATTEMPTS_MAX || !verdicts.contains(&Verdict::Overtaken) {
+        let differs = verdicts.iter().any(|verdict| matches!(verdict, HashResult::Differs(_)));
+        if differs || attempts == ATTEMPTS_MAX || !verdicts.contains(&HashResult::Overtaken) {
             return Ok(Comparison { revision: expected.revision, verdicts });
         }
         sleep(POLL_PAUSE).await;
     }
 }
 
-async fn judge(
+async fn check_replica(
     reference: &impl Replica,
     expected: Hash,
     other: &impl Replica,
     max_wait: Duration,
-) -> Verdict {
+) -> HashResult {
     let revision = expected.revision;
     let asked = revision_to_ask(revision, expected.compact_revision);
     let deadline = Instant::now() + max_wait;
     let found = loop {
         match other.hash(asked).await {
             Ok(found) => break found,
-            Err(HashError::Compacted) => return Verdict::Overtaken,
+            Err(HashError::Compacted) => return HashResult::Overtaken,
             Err(HashError::Future) if Instant::now() < deadline => sleep(POLL_PAUSE).await,
-            Err(HashError::Future) => return judge_missing(reference, other, revision).await,
-            Err(error) => return Verdict::Unknown(no_hash(other, &error)),
+            Err(HashError::Future) => return check_missing_hash(reference, other, revision).await,
+            Err(error) => return HashResult::Unknown(no_hash(other, &error)),
         }
     };
     // A store that was never compacted reports -1 or 0.
     let [found, expected] = [found, expected]
         .map(|hash| Hash { compact_revision: hash.compact_revision.max(0), ..hash });
     if found == expected {
-        Verdict::Equal
+        HashResult::Equal
     } else if !found.is_comparable(expected) {
-        Verdict::Overtaken
+        HashResult::Overtaken
     } else {
-        Verdict::Differs(format!(
+        HashResult::Differs(format!(
             "at revision {revision}, {} has the hash {} and {} has {}",
             other.name(),
             found.value,
@@ -110,7 +110,11 @@ async fn judge(
 
 /// Classifies a member that does not reach `revision`: either it is slow, or it has applied the
 /// same Raft log differently.
-async fn judge_missing(reference: &impl Replica, other: &impl Replica, revision: i64) -> Verdict {
+async fn check_missing_hash(
+    reference: &impl Replica,
+    other: &impl Replica,
+    revision: i64,
+) -> HashResult {
     let name = other.name();
     if let (Ok(wanted), Ok(applied)) =
         (reference.applied_index().await, other.applied_index().await)
@@ -118,11 +122,11 @@ async fn judge_missing(reference: &impl Replica, other: &impl Replica, revision:
         && other.hash(revision).await == Err(HashError::Future)
     {
         let reference = reference.name();
-        return Verdict::Differs(format!(
+        return HashResult::Differs(format!(
             "{name} has applied the same log as {reference}, but lacks revision {revision}"
         ));
     }
-    Verdict::Unknown(format!("{name} has not reached revision {revision}"))
+    HashResult::Unknown(format!("{name} has not reached revision {revision}"))
 }
 
 fn no_hash(replica: &impl Replica, error: &HashError) -> String {
@@ -134,7 +138,7 @@ fn no_hash(replica: &impl Replica, error: &HashError) -> String {
     format!("{} gives no hash: {why}", replica.name())
 }
 
-impl Verdict {
+impl HashResult {
     /// Why `name` is not known to be equal; `None` if it is.
     pub(crate) fn complaint(&self, name: &str) -> Option<String> {
         match self {
@@ -176,7 +180,7 @@ mod tests {
         Ok(Hash { value, revision: 9, compact_revision })
     }
 
-    async fn verdict(applied: u64, answers: &[Result<Hash, HashError>]) -> Verdict {
+    async fn verdict(applied: u64, answers: &[Result<Hash, HashError>]) -> HashResult {
         let reference = Scripted { applied: 20, answers: vec![hash(1, 5)].into() };
         let other = Scripted { applied, answers: answers.to_vec().into() };
         compare(&reference, &[&other], Duration::ZERO).await.expect("a hash").verdicts.remove(0)
@@ -184,15 +188,15 @@ mod tests {
 
     #[tokio::test]
     async fn only_hashes_after_the_same_compaction_can_differ() {
-        assert!(matches!(verdict(20, &[hash(2, 5)]).await, Verdict::Differs(_)));
-        assert_eq!(verdict(20, &[hash(2, 7)]).await, Verdict::Overtaken);
+        assert!(matches!(verdict(20, &[hash(2, 5)]).await, HashResult::Differs(_)));
+        assert_eq!(verdict(20, &[hash(2, 7)]).await, HashResult::Overtaken);
         let answers = [hash(2, 3), Err(HashError::Compacted), hash(1, 5)];
-        assert_eq!(verdict(20, &answers).await, Verdict::Equal);
+        assert_eq!(verdict(20, &answers).await, HashResult::Equal);
     }
 
     #[tokio::test]
     async fn a_missing_revision_is_a_difference_only_after_the_same_log() {
-        assert!(matches!(verdict(19, &[Err(HashError::Future)]).await, Verdict::Unknown(_)));
-        assert!(matches!(verdict(20, &[Err(HashError::Future)]).await, Verdict::Differs(_)));
+        assert!(matches!(verdict(19, &[Err(HashError::Future)]).await, HashResult::Unknown(_)));
+        assert!(matches!(verdict(20, &[Err(HashError::Future)]).await, HashResult::Differs(_)));
     }
 }

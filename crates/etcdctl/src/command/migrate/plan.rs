@@ -52,7 +52,7 @@ const STOP: &str = "Do not replace a member until these problems are solved.";
 /// A gauge that every member has since quorate 0.3.0. Its status has the same version as that of the second build of 0.2.0.
 const GAUGE_SINCE_0_3: &str = "etcd_server_scrub_reads_cache";
 /// The delay before the checks are retried.
-const REPEAT_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The result, with the field names of the JSON output.
 #[derive(Serialize)]
@@ -70,8 +70,8 @@ struct Plan {
     is_settled: bool,
 }
 
-/// What the members say about themselves.
-struct Answers<'a> {
+/// What the members report about themselves.
+struct Responses<'a> {
     /// The members that were reached.
     nodes: Vec<Node>,
     /// Each member with its server and the version in its status.
@@ -100,7 +100,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         if is_final || Instant::now() >= deadline {
             break plan;
         }
-        thread::sleep(REPEAT_PAUSE);
+        thread::sleep(RETRY_PAUSE);
     };
     spinner.finish_and_clear();
     let plan = plan.map_err(Exit::printable)?;
@@ -139,8 +139,8 @@ async fn make(
     let Roster { cluster_id, members } = Roster::read(client).await?;
     let (shadows, members): (Vec<_>, Vec<_>) =
         members.into_iter().partition(|member| member.name == SHADOW_NAME);
-    let Answers { nodes, servers, silent, version } =
-        Box::pin(ask_members(session, client, &members, metrics_urls)).await;
+    let Responses { nodes, servers, silent, version } =
+        Box::pin(query_members(session, client, &members, metrics_urls)).await;
     let leader = nodes.iter().find(|node| node.status.leader == node.member.id);
     let steps = steps::order(servers, leader.map(|node| node.member.id), goal);
     let caught_up = checks::caught_up(&nodes, session.timeout()).await;
@@ -203,12 +203,12 @@ async fn make(
     })
 }
 
-async fn ask_members<'a>(
+async fn query_members<'a>(
     session: &Session,
     client: &Client,
     members: &'a [Member],
     metrics_urls: &MetricsUrls,
-) -> Answers<'a> {
+) -> Responses<'a> {
     let mut nodes = Vec::new();
     let mut servers = Vec::new();
     let mut silent = Vec::new();
@@ -232,7 +232,7 @@ async fn ask_members<'a>(
         }
         servers.push((member, server, release));
     }
-    Answers { nodes, servers, silent, version }
+    Responses { nodes, servers, silent, version }
 }
 
 /// The server that a member runs, and the cluster version that it knows.

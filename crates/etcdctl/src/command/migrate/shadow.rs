@@ -24,7 +24,7 @@ use cluster::releases::Condition;
 use cobra::Command;
 use doctor::Releases;
 
-use self::folder::{Folder, Record};
+use self::folder::{Record, ShadowDir};
 use self::interrupts::Interrupts;
 use self::options::Options;
 use self::ranges::Login;
@@ -72,7 +72,7 @@ fn clean_up(session: &mut Session) -> Result<(), Exit> {
     let client = survey::connect(session)?;
     session.wait(Box::pin(async {
         if !learner::remove_leftover(&client, &path).await? {
-            say(&format!("No shadow has left anything in {}.", path.display()));
+            print_line(&format!("No shadow has left anything in {}.", path.display()));
         }
         refuse_other_shadow(&Roster::read(&client).await?.members)
     }))
@@ -131,13 +131,13 @@ async fn try_out(
     let mut interrupts = Interrupts::catch().map_err(failure)?;
     let peer_url = options.peer_url.to_string();
     let mut record = Record { cluster_id: roster.cluster_id, peer_url, member_id: None };
-    let folder = Folder::create(&options.folder, &record)?;
+    let folder = ShadowDir::create(&options.folder, &record)?;
     let (id, members) = match learner::add(client, &record.peer_url).await {
         Ok(added) => added,
         Err(learner::NotAdded::Refused(why)) => return folder.remove().and(Err(failure(why))),
         Err(learner::NotAdded::InDoubt(why)) => return Err(left_behind(&why)),
     };
-    say(&format!("Added the learner {id:x} at {}.", record.peer_url));
+    print_line(&format!("Added the learner {id:x} at {}.", record.peer_url));
     record.member_id = Some(id);
 
     let mut server = None;
@@ -147,7 +147,7 @@ async fn try_out(
         drop(port);
         let server =
             server.insert(Server::start(options, callers_flag, &folder, &login, id, &members)?);
-        say(&format!("Started quorate as process {}.", server.process_id()));
+        print_line(&format!("Started quorate as process {}.", server.process_id()));
         let voters = &voters;
         let login = &login;
         let silent = RefCell::default();
@@ -171,8 +171,8 @@ async fn try_out(
         Err(why) => folder.remove_data().and(Err(left_behind(&why))),
     };
     match (&result, &cleaned) {
-        (_, Ok(())) => say(&format!("Removed the learner {id:x} and its copy of the data.")),
-        (Err(first), Err(_)) => say(first.message.as_deref().unwrap_or_default()),
+        (_, Ok(())) => print_line(&format!("Removed the learner {id:x} and its copy of the data.")),
+        (Err(first), Err(_)) => print_line(first.message.as_deref().unwrap_or_default()),
         (Ok(_), Err(_)) => {}
     }
     cleaned.and(result)
@@ -256,13 +256,13 @@ async fn check_releases(
     let Releases { refused, alternatives, unknown, assumed } = Releases::judge(releases, &met);
     lines.extend(refused);
     for line in lines.iter().chain(&unknown).chain(&assumed) {
-        say(line);
+        print_line(line);
     }
     let flag = ALLOW_UNSAFE_RELEASE.name;
     match lines.is_empty() || session.input.bool(flag) {
         true => Ok(()),
         false => {
-            alternatives.into_iter().for_each(say);
+            alternatives.into_iter().for_each(print_line);
             Err(failure(format!(
                 "a shadow needs a safe release on every member; upgrade them, or accept the risk with --{flag}"
             )))
@@ -282,6 +282,6 @@ fn failure(why: impl std::fmt::Display) -> Exit {
 
 /// Reports progress. Unlike other output, this does not exit when its pipe is closed, because
 /// Ctrl-C also ends the reader of the pipe, and the learner must still be removed.
-fn say(line: &str) {
+fn print_line(line: &str) {
     let _ = io::stderr().write_all(format!("{}\n", escape(line)).as_bytes());
 }

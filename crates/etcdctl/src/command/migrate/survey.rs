@@ -133,12 +133,12 @@ impl Node {
                 true => Ok(cluster.clone()),
                 false => log_in(session, endpoint).await,
             };
-            let answer = async {
+            let response = async {
                 let client = client?;
                 let status = client.status(endpoint).await.map_err(|error| explain(&error))?;
                 Ok::<_, String>((client, status))
             };
-            match answer.await {
+            match response.await {
                 Ok((client, status))
                     if status.header.unwrap_or_default().member_id == member.id =>
                 {
@@ -220,15 +220,15 @@ impl Replica for Node {
 
     async fn hash(&self, revision: i64) -> Result<Hash, HashError> {
         let patient = self.client.with_timeout(self.hash_timeout);
-        let answer = tokio::select! {
-            answer = patient.hash_kv(&self.endpoint, revision) => answer,
+        let response = tokio::select! {
+            response = patient.hash_kv(&self.endpoint, revision) => response,
             why = self.wait_until_unreachable() => return Err(HashError::Failed(why)),
         };
-        match answer {
-            Ok(answer) => Ok(Hash {
-                value: answer.hash,
-                revision: hashed_revision(revision, answer.header.unwrap_or_default().revision),
-                compact_revision: answer.compact_revision,
+        match response {
+            Ok(response) => Ok(Hash {
+                value: response.hash,
+                revision: hashed_revision(revision, response.header.unwrap_or_default().revision),
+                compact_revision: response.compact_revision,
             }),
             Err(error) if error.is(EtcdError::Compacted) => Err(HashError::Compacted),
             Err(error) if error.is(EtcdError::FutureRev) => Err(HashError::Future),
@@ -238,7 +238,7 @@ impl Replica for Node {
 }
 
 async fn log_in(session: &Session, endpoint: &str) -> Result<Client, String> {
-    let entry = session.entry_of(endpoint).map_err(|exit| exit.message.unwrap_or_default())?;
+    let entry = session.connector_for(endpoint).map_err(|exit| exit.message.unwrap_or_default())?;
     let client = session.enter(entry).await.map_err(|error| explain(&error))?;
     Ok(client.with_timeout(session.timeout()))
 }
@@ -290,7 +290,7 @@ pub(super) fn about_other_shadow(member: &Member) -> String {
     )
 }
 
-/// The text of an error, with the remedy if a permission is missing.
+/// The message of an error, with the remedy if a permission is missing.
 pub(super) fn explain(error: &client::Error) -> String {
     match lacks_permission(error) {
         true => format!("{error}; this command needs a user with the role root (--user)"),
@@ -298,7 +298,8 @@ pub(super) fn explain(error: &client::Error) -> String {
     }
 }
 
-/// For some calls, etcd 3.5 sends these errors with the texts of its internal packages, which the client does not know.
+/// For some RPCs, etcd 3.5 sends these errors with the messages of its internal packages, which the
+/// client does not know.
 fn lacks_permission(error: &impl Display) -> bool {
     let text = error.to_string();
     text.ends_with(": permission denied") || text.ends_with(": user name is empty")

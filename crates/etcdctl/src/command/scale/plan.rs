@@ -5,7 +5,7 @@ use std::fmt;
 
 use api::etcdserverpb::Member;
 
-/// What a member says about itself.
+/// What a member reports about itself.
 pub(super) enum Health {
     /// It has completed a linearizable read.
     Up { leads: bool, alarm: Option<String> },
@@ -45,8 +45,8 @@ fn split_name(name: &str) -> (&str, Option<usize>) {
     (stem, digits.parse::<usize>().ok().filter(|it| it.to_string() == digits))
 }
 
-/// Whether these pods, each as `NAME` or `NAME=URL`, are known to stay. Kubernetes passes on the name of a variable that it
-/// cannot fill in, so any other text means that they are not known.
+/// Whether these pods, each as `NAME` or `NAME=URL`, are known to stay. Kubernetes passes on the
+/// name of a variable that it cannot fill in, so any other value means that they are not known.
 pub(super) fn all_stay(pods: &[String], count: usize) -> bool {
     let ordinal = |pod: &String| split_name(pod.split('=').next()?).1;
     !pods.is_empty() && pods.iter().all(|pod| ordinal(pod).is_some_and(|it| it < count))

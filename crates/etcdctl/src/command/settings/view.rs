@@ -1,14 +1,14 @@
 //! The output of `settings` in the simple, table and JSON formats.
 
 use super::{Change, Changes, Listing, Setting};
-use crate::member_pages::{Answer, Row, print};
+use crate::member_pages::{MemberResponse, Row, print};
 use crate::printer::Format;
 
 const NEEDS_RESTART: &str = "(needs a restart)";
 
-pub(super) fn listings(answers: &[Answer<Listing>], format: Format) -> String {
+pub(super) fn listings(responses: &[MemberResponse<Listing>], format: Format) -> String {
     let mut rows = Vec::new();
-    for Answer { endpoint, page } in answers {
+    for MemberResponse { endpoint, page } in responses {
         for Setting { name, value } in &page.settings {
             rows.push(Row::new(endpoint, format!("{name}={value}"), &[name, value]));
         }
@@ -17,12 +17,12 @@ pub(super) fn listings(answers: &[Answer<Listing>], format: Format) -> String {
             rows.push(Row::new(endpoint, line, &[name, NEEDS_RESTART]));
         }
     }
-    print(answers, &["endpoint", "name", "value"], &rows, format)
+    print(responses, &["endpoint", "name", "value"], &rows, format)
 }
 
-pub(super) fn changes(answers: &[Answer<Changes>], format: Format) -> String {
+pub(super) fn changes(responses: &[MemberResponse<Changes>], format: Format) -> String {
     let mut rows = Vec::new();
-    for Answer { endpoint, page } in answers {
+    for MemberResponse { endpoint, page } in responses {
         for Change { name, from, to } in &page.changed {
             let line = format!("{name} changed from \"{from}\" to \"{to}\"");
             rows.push(Row::new(endpoint, line, &[name, from, to]));
@@ -47,5 +47,5 @@ pub(super) fn changes(answers: &[Answer<Changes>], format: Format) -> String {
             rows.push(Row::new(endpoint, line, &[key, "", "(unknown key)"]));
         }
     }
-    print(answers, &["endpoint", "name", "from", "to"], &rows, format)
+    print(responses, &["endpoint", "name", "from", "to"], &rows, format)
 }

@@ -34,7 +34,7 @@ const NO_WITNESS: &str = "no old member can be read. They need a quorum for a lo
 /// The number of keys per response, if the history is compacted.
 const PAGE_KEYS: i64 = 500;
 
-/// Says how to run this command after a failover.
+/// Explains how to run this command after a failover.
 pub(super) fn advice(session: &Session, plan: &Plan) -> String {
     let Plan { old_cluster_id, kept_revision, source, left_behind, .. } = plan;
     let voters = left_behind.iter().filter(|seat| !seat.is_learner);
@@ -51,7 +51,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         arguments(session).ok_or_else(|| Exit::arguments(USAGE))?;
     session.configure(&[])?;
     let (witnesses, clients): (Vec<Witness>, Vec<Client>) =
-        ask_all(session, cluster_id)?.into_iter().unzip();
+        query_all(session, cluster_id)?.into_iter().unzip();
     let verdict = Verdict::new(&witnesses, kept, source).ok_or_else(|| failure(NO_WITNESS))?;
     let last = witnesses[verdict.witness].revision;
     if last > kept {
@@ -97,7 +97,7 @@ fn note(line: &str) {
 }
 
 /// The endpoints that respond, each with a client.
-fn ask_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)>, Exit> {
+fn query_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)>, Exit> {
     let mut found = Vec::new();
     for endpoint in session.endpoints() {
         let asked = session.client_at(endpoint).and_then(|client| {

@@ -11,13 +11,13 @@ use futures_util::future::join_all;
 
 use super::site::{Round, Site};
 use super::{
-    ENDPOINTS_VARIABLE, Progress, WAIT, WITHOUT, YES, add_sentence, names, say, unchanged,
+    ENDPOINTS_VARIABLE, Progress, WAIT, WITHOUT, YES, add_sentence, names, print_line, unchanged,
 };
 use crate::access::Credentials;
-use crate::command::migrate::hashes::{self, Verdict};
+use crate::command::migrate::hashes::{self, HashResult};
 use crate::command::migrate::survey::Node;
 use crate::exit::Exit;
-use crate::member_pages::Answer;
+use crate::member_pages::MemberResponse;
 use crate::session::{Action, CLIENT_LOG, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
@@ -48,7 +48,7 @@ struct Current {
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
-    let mut round = site.ask_all(&Round::default());
+    let mut round = site.query_all(&Round::default());
     round.print_failures();
     let input = &site.session.input;
     let plan = Move::new(&round.survey(), input.list("without"), input.bool("allow-fewer"));
@@ -64,8 +64,8 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         let view = view_of(&current);
         match plan.next_step(&survey, &view) {
             Ok(Some(_)) if !is_confirmed => {
-                say(&format!("Voters afterwards: {}", names(&plan.staying)));
-                say(&format!(
+                print_line(&format!("Voters afterwards: {}", names(&plan.staying)));
+                print_line(&format!(
                     "Removed for good: {}. Their clients need the new endpoints.",
                     names(&plan.leaving)
                 ));
@@ -95,7 +95,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
             }
             Err(refusal) => return Err(progress.failure(refusal)),
         }
-        round = site.ask_all(&round);
+        round = site.query_all(&round);
     }
     print_ending(&plan, &round, progress.has_acted);
     Ok(())
@@ -134,9 +134,9 @@ fn compare_data(
         let comparison = hashes::compare(&current[&voter].node, &others, session.timeout());
         let verdict = match session.wait(comparison) {
             Ok(mut comparison) => comparison.verdicts.remove(0),
-            Err(why) => Verdict::Unknown(why),
+            Err(why) => HashResult::Unknown(why),
         };
-        if let Verdict::Differs(how) = verdict {
+        if let HashResult::Differs(how) = verdict {
             let why = format!("the data of {seat} differs from a voter's: {how}");
             return Err(progress.failure(format!("{why}. {IF_DATA_DIFFERS}")));
         }
@@ -150,19 +150,21 @@ fn compare_data(
 }
 
 fn print_ending(plan: &Move, round: &Round, has_acted: bool) {
-    say(&format!("The move is complete: the voters are {}", names(&plan.staying)));
+    print_line(&format!("The move is complete: the voters are {}", names(&plan.staying)));
     if !has_acted {
-        say(
+        print_line(
             "They were the only voters before this command. If you have just added them as standbys, they run on old data directories: stop them, and give them no client.",
         );
     }
     round.print_endpoints();
-    say(
+    print_line(
         "Give them to the backup process, too, and change --initial-cluster on each voter so that it names only the present members.",
     );
-    say("Stop the members that the move has removed, and do not start them again with --join.");
+    print_line(
+        "Stop the members that the move has removed, and do not start them again with --join.",
+    );
     if !plan.left_out.is_empty() {
-        say(&format!(
+        print_line(&format!(
             "Still without a vote: {}. Run this command with their endpoints, too, or remove those that are lost with `etcdctl member remove`.",
             names(&plan.left_out)
         ));
@@ -177,7 +179,9 @@ async fn take(
 ) -> Result<String, String> {
     let (done, result) = match step {
         Step::Announce(announcement, ids) => {
-            for Answer { endpoint, page } in ids.iter().filter_map(|id| round.answer_of(*id)) {
+            for MemberResponse { endpoint, page } in
+                ids.iter().filter_map(|id| round.response_of(*id))
+            {
                 let announced = site.announce(endpoint, announcement).await;
                 announced.map_err(|why| {
                     format!("{} has not noted the move: {why}", page.report.name())
@@ -227,7 +231,7 @@ async fn find_current(
 
 async fn examine_all(site: &Site<'_>, round: &Round, seats: &[Seat]) -> BTreeMap<u64, Current> {
     let examine = async |seat: &Seat| {
-        let given = round.answer_of(seat.id).map(|answer| answer.endpoint.clone());
+        let given = round.response_of(seat.id).map(|answer| answer.endpoint.clone());
         let member = Member { client_urls: seat.client_urls.clone(), ..Member::default() };
         let mut urls: Vec<String> = given.into_iter().chain(site.client.urls_of(&member)).collect();
         urls.dedup();
@@ -244,7 +248,7 @@ async fn examine_all(site: &Site<'_>, round: &Round, seats: &[Seat]) -> BTreeMap
 async fn examine_at(session: &Session, seat: &Seat, url: &str) -> Option<Current> {
     let id = seat.id;
     let member = Member { id, name: seat.name.clone(), ..Member::default() };
-    let client = session.entry_of(url).ok()?.client(CLIENT_LOG).await.ok()?;
+    let client = session.connector_for(url).ok()?.client(CLIENT_LOG).await.ok()?;
     let client = client.with_timeout(session.timeout());
     let read = client.get("health").await.ok()?;
     let list = client.member_list_serializable().await.ok()?;

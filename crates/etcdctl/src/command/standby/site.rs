@@ -11,15 +11,16 @@ use futures_util::future::{join, join_all};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{add_sentence, say};
-use crate::access::{Access, Credentials};
-use crate::debug_page::DebugPage;
+use super::{add_sentence, print_line};
+use crate::access::{Credentials, SecurityConfig};
+use crate::debug_page::DebugEndpoint;
 use crate::exit::Exit;
-use crate::member_pages::Answer;
+use crate::member_pages::MemberResponse;
 use crate::session::Session;
 use crate::{output, printable};
 
-const PAGE: DebugPage = DebugPage { path: "/standby", bytes_max: 1 << 20, alternative: "" };
+const DEBUG_ENDPOINT: DebugEndpoint =
+    DebugEndpoint { path: "/standby", bytes_max: 1 << 20, alternative: "" };
 const BUSY: &str = "waits for its data, as a new standby does, or is busy with a takeover: try again. If a takeover has lost all members that have its data, see 'If something goes wrong' in docs/tasks/standby.md";
 const IF_LOST: &str = "It may be restarting. Only if it is lost for good, drop it from --endpoints and name it in --without";
 
@@ -39,7 +40,7 @@ pub(super) struct Site<'a> {
 /// The endpoints' responses.
 #[derive(Default)]
 pub(super) struct Round {
-    pub(super) answers: Vec<Answer<ReportPage>>,
+    pub(super) answers: Vec<MemberResponse<ReportPage>>,
     /// The others, each with the reason.
     pub(super) failures: Vec<(String, String)>,
     heard: Vec<Heard>,
@@ -56,20 +57,20 @@ impl<'a> Site<'a> {
             }
             other => (other.clone(), Value::Null),
         };
-        let access = Access { credentials, ..session.access().clone() };
+        let access = SecurityConfig { credentials, ..session.access().clone() };
         let client = session.connect_as(session.endpoints(), &access)?;
         Ok(Self { session, client: client.with_timeout(session.timeout()), login })
     }
 
-    pub(super) fn ask_standbys(&self) -> Round {
+    pub(super) fn query_standbys(&self) -> Round {
         self.round(self.session.wait(self.reports()))
     }
 
     /// Queries the standbys, and the other members that they list. Both may wait long for a primary
-    /// site that is unreachable, so the members that were listed in the `last` round are asked at
+    /// site that is unreachable, so the members that were listed in the `last` round are queried at
     /// the same time as the standbys.
-    pub(super) fn ask_all(&self, last: &Round) -> Round {
-        let known = self.urls_to_ask(last);
+    pub(super) fn query_all(&self, last: &Round) -> Round {
+        let known = self.urls_to_query(last);
         let limit = |url: &String| {
             let was_silent = known.contains(url) && last.heard.iter().all(|it| it.url != *url);
             self.session.timeout().min(if was_silent { SILENT_AGAIN } else { Duration::MAX })
@@ -77,7 +78,7 @@ impl<'a> Site<'a> {
         let hear = |url: &String| self.hear(url.clone(), limit(url));
         let (reports, mut heard) =
             self.session.wait(join(self.reports(), join_all(known.iter().map(hear))));
-        let listed = self.urls_to_ask(&self.round(reports.clone()));
+        let listed = self.urls_to_query(&self.round(reports.clone()));
         heard.extend(self.session.wait(join_all(listed.difference(&known).map(hear))));
         let heard = heard.into_iter().flatten().filter(|it| listed.contains(&it.url)).collect();
         Round { heard, ..self.round(reports) }
@@ -85,9 +86,9 @@ impl<'a> Site<'a> {
 
     /// The response of each endpoint, with the time of its arrival.
     async fn reports(&self) -> Vec<Result<(ReportPage, Instant), String>> {
-        let ask =
+        let query =
             async |endpoint: &String| Ok((self.post(endpoint, json!({})).await?, Instant::now()));
-        join_all(self.session.endpoints().iter().map(ask)).await
+        join_all(self.session.endpoints().iter().map(query)).await
     }
 
     /// The ages in the round are those of the present moment.
@@ -98,7 +99,7 @@ impl<'a> Site<'a> {
                 Ok((mut page, arrival)) => {
                     page.report.age =
                         page.report.age.map(|age| age.saturating_add(arrival.elapsed()));
-                    round.answers.push(Answer { endpoint, page });
+                    round.answers.push(MemberResponse { endpoint, page });
                 }
                 Err(why) => round.failures.push((endpoint, why)),
             }
@@ -106,8 +107,8 @@ impl<'a> Site<'a> {
         round
     }
 
-    fn urls_to_ask(&self, round: &Round) -> BTreeSet<String> {
-        let others = Member { client_urls: round.survey().urls_to_ask(), ..Member::default() };
+    fn urls_to_query(&self, round: &Round) -> BTreeSet<String> {
+        let others = Member { client_urls: round.survey().urls_to_query(), ..Member::default() };
         self.client.urls_of(&others).into_iter().collect()
     }
 
@@ -148,7 +149,7 @@ impl<'a> Site<'a> {
     ) -> Result<T, String> {
         body["login"] = self.login.clone();
         let body = body.to_string();
-        match self.client.http(endpoint, PAGE.path, Some(&body)).await {
+        match self.client.http(endpoint, DEBUG_ENDPOINT.path, Some(&body)).await {
             Ok(response) if response.status == 404 => {
                 Err("is not a standby: it runs without --standby, or this port has no KV API"
                     .to_owned())
@@ -158,9 +159,11 @@ impl<'a> Site<'a> {
             }
             Ok(response) if response.status == 503 => Err(BUSY.to_owned()),
             result @ Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) => {
-                PAGE.interpret(result, endpoint).map_err(|why| add_sentence(&why, IF_LOST))
+                DEBUG_ENDPOINT
+                    .interpret(result, endpoint)
+                    .map_err(|why| add_sentence(&why, IF_LOST))
             }
-            result => PAGE.interpret(result, endpoint),
+            result => DEBUG_ENDPOINT.interpret(result, endpoint),
         }
     }
 }
@@ -173,14 +176,14 @@ impl Round {
         Survey { reports, gaps: self.failures.len(), heard: self.heard.clone(), shortages }
     }
 
-    pub(super) fn answer_of(&self, id: u64) -> Option<&Answer<ReportPage>> {
+    pub(super) fn response_of(&self, id: u64) -> Option<&MemberResponse<ReportPage>> {
         self.answers.iter().find(|answer| answer.page.report.id == id)
     }
 
     /// Prints the endpoints that clients should use after this final round.
     pub(super) fn print_endpoints(&self) {
         let endpoints: Vec<&str> = self.answers.iter().map(|it| it.endpoint.as_str()).collect();
-        say(&format!("Give clients only these endpoints: {}", endpoints.join(",")));
+        print_line(&format!("Give clients only these endpoints: {}", endpoints.join(",")));
     }
 
     pub(super) fn print_failures(&self) {

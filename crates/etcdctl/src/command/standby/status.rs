@@ -6,9 +6,9 @@ use cluster::standby::{Concern, Report, ReportPage, Shortage};
 use cobra::Command;
 
 use super::site::Site;
-use super::{ENDPOINTS_VARIABLE, RETRY_PAUSE, add_sentence, age_text, lost, say};
+use super::{ENDPOINTS_VARIABLE, RETRY_PAUSE, add_sentence, age_text, lost, print_line};
 use crate::exit::{ERROR, Exit};
-use crate::member_pages::{Answer, Row, print};
+use crate::member_pages::{MemberResponse, Row, print};
 use crate::session::{Action, Session};
 use crate::{output, printable};
 
@@ -24,10 +24,10 @@ const HEADER: [&str; 6] =
 fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
     let session = site.session;
-    let mut round = site.ask_standbys();
+    let mut round = site.query_standbys();
     if round.survey().concerns().iter().any(Concern::may_pass) {
         thread::sleep(RETRY_PAUSE);
-        round = site.ask_standbys();
+        round = site.query_standbys();
     }
     let rows: Vec<Row<'_>> = round.answers.iter().map(row).collect();
     output::stdout(print(&round.answers, &HEADER, &rows, session.printer.format).as_bytes());
@@ -35,7 +35,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     if let Some(plan) = takeover
         && session.is_simple()
     {
-        say(&format!("This cluster comes from a takeover. {}", lost::advice(session, plan)));
+        print_line(&format!("This cluster comes from a takeover. {}", lost::advice(session, plan)));
     }
     round.print_failures();
     let concerns = round.survey().concerns();
@@ -49,7 +49,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     if round.failures.is_empty() && concerns.is_empty() { Ok(()) } else { Err(Exit::silent(ERROR)) }
 }
 
-pub(super) fn row(Answer { endpoint, page }: &Answer<ReportPage>) -> Row<'_> {
+pub(super) fn row(MemberResponse { endpoint, page }: &MemberResponse<ReportPage>) -> Row<'_> {
     let report = &page.report;
     let is_learner = report.seat(report.id).is_none_or(|seat| seat.is_learner);
     let role = if is_learner { "standby" } else { "voter" };

@@ -9,10 +9,12 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::site::{Round, Site};
-use super::{Progress, WAIT, WITHOUT, YES, age_text, failure, lost, names, say, status, unchanged};
+use super::{
+    Progress, WAIT, WITHOUT, YES, age_text, failure, lost, names, print_line, status, unchanged,
+};
 use crate::advice;
 use crate::exit::Exit;
-use crate::member_pages::Answer;
+use crate::member_pages::MemberResponse;
 use crate::session::{Action, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
@@ -30,15 +32,15 @@ const LONG: &str = "Bootstraps a new cluster from the standbys in --endpoints, u
 fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
     let seed = RandomState::new().hash_one(std::process::id());
-    say("Asking the standbys, and looking for the first site");
-    let mut round = site.ask_all(&Round::default());
-    round.answers.iter().for_each(|answer| say(&format!("  {}", status::row(answer).line)));
+    print_line("Asking the standbys, and looking for the first site");
+    let mut round = site.query_all(&Round::default());
+    round.answers.iter().for_each(|answer| print_line(&format!("  {}", status::row(answer).line)));
     round.print_failures();
     let without = site.session.input.list("without");
     let mut takeover = Takeover::begin(&round.survey(), without, seed).map_err(unchanged)?;
     if takeover.is_founded() {
         let source = takeover.plan().source_name();
-        say(&format!("A takeover with the data of {source} has begun already."));
+        print_line(&format!("A takeover with the data of {source} has begun already."));
     }
     let mut progress = Progress::new(site.session);
     loop {
@@ -48,7 +50,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
                 if !takeover.is_founded() {
                     print_plan(takeover.plan(), &survey);
                 }
-                losses.iter().for_each(|loss| say(&loss.to_string()));
+                losses.iter().for_each(|loss| print_line(&loss.to_string()));
                 if !progress.confirm(site.session)? {
                     continue;
                 }
@@ -66,18 +68,23 @@ fn run(session: &mut Session) -> Result<(), Exit> {
                 return Err(progress.failure(refusal));
             }
         }
-        round = site.ask_all(&round);
+        round = site.query_all(&round);
     }
 }
 
 fn print_plan(plan: &Plan, survey: &Survey) {
     let source = plan.source_name();
-    say(&format!("No answer from {}. They will never be members again.", names(&plan.left_behind)));
-    say(&format!("New cluster: {}, with the data of {source}.", names(&plan.members)));
+    print_line(&format!(
+        "No answer from {}. They will never be members again.",
+        names(&plan.left_behind)
+    ));
+    print_line(&format!("New cluster: {}, with the data of {source}.", names(&plan.members)));
     if plan.members.len() < 3 {
-        say("With fewer than three voters, any one failure stops the cluster. Add members soon.");
+        print_line(
+            "With fewer than three voters, any one failure stops the cluster. Add members soon.",
+        );
     }
-    say(&match survey.report(plan.source).and_then(|report| report.age) {
+    print_line(&match survey.report(plan.source).and_then(|report| report.age) {
         Some(age) => {
             let time = Timestamp::now().checked_sub(age).unwrap_or(Timestamp::MIN);
             let time = gotext::rfc3339(time, &TimeZone::UTC);
@@ -85,7 +92,7 @@ fn print_plan(plan: &Plan, survey: &Survey) {
         }
         None => format!("It is not known when {source} was last current. It may be far behind."),
     });
-    say(
+    print_line(
         "The history is compacted, so watchers list again. A lock that was released may be held again.",
     );
 }
@@ -97,7 +104,8 @@ fn offer(
     id: u64,
     progress: &mut Progress,
 ) -> Result<(), Exit> {
-    let Answer { endpoint, page } = round.answer_of(id).expect("steps name members that answer");
+    let MemberResponse { endpoint, page } =
+        round.response_of(id).expect("steps name members that answer");
     let plan = takeover.plan();
     progress.has_acted = true;
     match site.offer(endpoint, plan) {
@@ -127,14 +135,14 @@ fn reason_to_wait(round: &Round) -> String {
 
 fn print_ending(session: &Session, takeover: &Takeover, ending: &Ending, round: &Round) {
     let Plan { cluster_id, new_revision, .. } = takeover.plan();
-    say(&format!(
+    print_line(&format!(
         "The takeover is complete: cluster {cluster_id:x} serves from revision {new_revision} on."
     ));
     round.print_endpoints();
-    say(
+    print_line(
         "Name only these members in their --initial-cluster. One that loses its disk needs that once the first site is back.",
     );
-    let advise = |line: &str| say(&advice::complete(&session.input, line));
+    let advise = |line: &str| print_line(&advice::complete(&session.input, line));
     for seat in &ending.left_out {
         advise(&format!(
             "{seat} was left out, and still counts as a voter. Start it and run this command with its endpoint, too, or run `etcdctl member remove {:x}`.",
@@ -142,16 +150,16 @@ fn print_ending(session: &Session, takeover: &Takeover, ending: &Ending, round: 
         ));
     }
     if !ending.left_behind.is_empty() {
-        say(&format!(
+        print_line(&format!(
             "Keep clients away from {}. To bring one back, move its data directory away, and add it with `etcdctl member add`.",
             names(&ending.left_behind)
         ));
     }
-    ending.losses.iter().for_each(|loss| say(&loss.to_string()));
+    ending.losses.iter().for_each(|loss| print_line(&loss.to_string()));
     if round.answers.iter().any(|answer| answer.page.report.has_alarm) {
         advise(
             "An alarm of the old cluster is still raised, so writes fail. Run `etcdctl doctor`.",
         );
     }
-    say(&lost::advice(session, takeover.origin()));
+    print_line(&lost::advice(session, takeover.origin()));
 }

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Member;
 use super::choice::Sort;
-use super::feed::ask_all;
-use crate::debug_page::{self, DebugPage};
+use super::feed::query_all;
+use crate::debug_page::{self, DebugEndpoint};
 
-const PAGE: DebugPage = DebugPage {
+const DEBUG_ENDPOINT: DebugEndpoint = DebugEndpoint {
     path: "/debug/busy",
     bytes_max: 4 << 20,
     alternative: "only the overview works with it",
@@ -160,12 +160,12 @@ pub(super) struct Report {
 
 /// Queries all members.
 pub(super) async fn fetch(members: &[Member]) -> Report {
-    Report::merge(ask_all(members, ask).await)
+    Report::merge(query_all(members, query).await)
 }
 
-async fn ask(Member { endpoint, client, .. }: Member) -> (String, Result<Page, String>) {
+async fn query(Member { endpoint, client, .. }: Member) -> (String, Result<Page, String>) {
     let page = match client {
-        Ok(client) => PAGE.ask(&client, &endpoint, None).await,
+        Ok(client) => DEBUG_ENDPOINT.query(&client, &endpoint, None).await,
         Err(exit) => Err(debug_page::without_client(&exit)),
     };
     (endpoint, page)

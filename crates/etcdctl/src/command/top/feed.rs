@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use super::overview::Picture;
+use super::overview::ClusterView;
 use super::{Member, Sample, busy};
 
 /// A source of samples. The first one is taken immediately.
@@ -26,7 +26,7 @@ impl Feed {
         let members = members.to_vec();
         let mut ticks = ticks(pause);
         Self::start(|samples| async move {
-            let mut picture = Picture::default();
+            let mut picture = ClusterView::default();
             while let Ok(slot) = samples.reserve().await {
                 ticks.tick().await;
                 picture.update(&members).await;
@@ -76,16 +76,16 @@ fn ticks(pause: Duration) -> Interval {
 }
 
 /// Queries all members concurrently, and returns the responses in the order of the members.
-pub(super) async fn ask_all<F>(members: &[Member], ask: impl Fn(Member) -> F) -> Vec<F::Output>
+pub(super) async fn query_all<F>(members: &[Member], query: impl Fn(Member) -> F) -> Vec<F::Output>
 where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
     let mut asked = JoinSet::new();
     for (number, member) in members.iter().enumerate() {
-        let answer = ask(member.clone());
-        asked.spawn(async move { (number, answer.await) });
+        let response = query(member.clone());
+        asked.spawn(async move { (number, response.await) });
     }
     let mut answers = asked.join_all().await;
     answers.sort_unstable_by_key(|(number, _)| *number);
-    answers.into_iter().map(|(_, answer)| answer).collect()
+    answers.into_iter().map(|(_, response)| response).collect()
 }

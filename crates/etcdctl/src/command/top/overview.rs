@@ -1,5 +1,5 @@
-//! The data of the overview. A member's state comes from the call `Status`; rates and latencies are computed from two
-//! samples of `/metrics`.
+//! The data of the overview. A member's state comes from the `Status` RPC; rates and latencies are
+//! computed from two samples of `/metrics`.
 
 pub(super) mod view;
 
@@ -10,11 +10,11 @@ use metrics::Readings;
 use tokio::time::Instant;
 
 use super::Member;
-use super::feed::ask_all;
+use super::feed::query_all;
 
 /// A sample of a member's state.
 #[derive(Clone, Debug)]
-struct Look {
+struct MemberSample {
     endpoint: String,
     at: Instant,
     status: Result<StatusResponse, String>,
@@ -24,13 +24,13 @@ struct Look {
 
 /// The data to show: the last two samples of each member, and the members' names.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Picture {
-    before: Vec<Look>,
-    now: Vec<Look>,
+pub(super) struct ClusterView {
+    before: Vec<MemberSample>,
+    now: Vec<MemberSample>,
     names: BTreeMap<u64, String>,
 }
 
-impl Picture {
+impl ClusterView {
     /// Whether there are the two samples that rates need.
     pub(super) fn has_rates(&self) -> bool {
         !self.before.is_empty()
@@ -38,24 +38,24 @@ impl Picture {
 
     /// Samples all members. The current samples become the previous ones.
     pub(super) async fn update(&mut self, members: &[Member]) {
-        let now = ask_all(members, Look::take).await;
+        let now = query_all(members, MemberSample::take).await;
         self.before = std::mem::replace(&mut self.now, now);
-        let known = |look: &Look| look.id().is_none_or(|id| self.names.contains_key(&id));
+        let known = |look: &MemberSample| look.id().is_none_or(|id| self.names.contains_key(&id));
         if self.now.iter().all(known) {
             return;
         }
         for (member, look) in members.iter().zip(&self.now) {
             if let (Ok(client), Ok(_)) = (&member.client, &look.status)
-                && let Ok(answer) = client.member_list_serializable().await
+                && let Ok(response) = client.member_list_serializable().await
             {
-                self.names = answer.members.into_iter().map(|m| (m.id, m.name)).collect();
+                self.names = response.members.into_iter().map(|m| (m.id, m.name)).collect();
                 return;
             }
         }
     }
 }
 
-impl Look {
+impl MemberSample {
     async fn take(Member { endpoint, client, metrics_client }: Member) -> Self {
         let status = async {
             match client {

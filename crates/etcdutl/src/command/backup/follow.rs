@@ -116,7 +116,8 @@ fn endpoints(input: &Input) -> Vec<String> {
     input.list("endpoints").iter().map(|endpoint| endpoint.trim().to_owned()).collect()
 }
 
-/// Reads the flags for the connection, and asks for the password once. The result configures a client for any endpoints.
+/// Reads the flags for the connection, and prompts for the password once. The result configures a
+/// client for any endpoints.
 fn connection(input: &Input) -> Result<impl Fn(Vec<String>) -> Config> {
     let timeout = interval(input, "command-timeout")?;
     let ping_time = interval(input, "keepalive-time")?;

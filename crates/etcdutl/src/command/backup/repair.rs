@@ -43,27 +43,27 @@ struct Member {
 }
 
 /// A database that is made from the backup. It may be decrypted, so it does not outlast the command.
-struct Draft(PathBuf);
+struct TempDatabase(PathBuf);
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let member = Member::open(input)?;
     let session = Session::open(input)?;
     let Repaired { pages, is_rebuilt } =
-        if member.is_sound() { Repaired::default() } else { repair(&session, &member)? };
-    let folder = member.data_dir.display();
+        if member.is_intact() { Repaired::default() } else { repair(&session, &member)? };
+    let dir = member.data_dir.display();
     match (pages, is_rebuilt) {
         _ if session.is_json => {
             writeln!(out, "{}", json!({ "mended_pages": pages, "rebuilt": is_rebuilt }))
         }
         (0, false) => writeln!(
             out,
-            "Found no damage in {folder}. Nothing was changed, and the backup was not read."
+            "Found no damage in {dir}. Nothing was changed, and the backup was not read."
         ),
         (_, false) => writeln!(out, "Mended pages: {pages}. Start the member."),
         (_, true) => writeln!(
             out,
             "Rebuilt the database from the backup and the log. Start the member. The old file, if there was one, is now \
-             {folder}/{ASIDE}/db; delete it when you have checked the data."
+             {dir}/{ASIDE}/db; delete it when you have checked the data."
         ),
     }?;
     Ok(())
@@ -92,7 +92,7 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<Repaired> {
     }
     let mut stop = session.runtime.block_on(async { Stop::new() })?;
     let mut draft_of = |target: &Target<'_>| {
-        let draft = Draft::in_place_of_any(&member.data_dir)?;
+        let draft = TempDatabase::in_place_of_any(&member.data_dir)?;
         session.wait_or_stop(&mut stop, backup::rebuild(&session.store, target, &draft.0))?;
         let database = Database::open(&draft.0, LockTimeout::of(session.input))?;
         refuse_newer_release(&database.backend.reader())?;
@@ -102,7 +102,7 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<Repaired> {
     if let Some(file) = member.file.as_ref().filter(|file| file.is_sealed()) {
         let (mut donor, _draft) = draft_of(&target)?;
         pages = progress::step("mending pages", || repair_pages(file, &mut donor))?;
-        if member.is_sound() {
+        if member.is_intact() {
             return Ok(Repaired { pages, is_rebuilt: false });
         }
     }
@@ -147,7 +147,8 @@ impl Member {
             let failure = Failure::new(format!("there is no log in {}", wal_dir.display()));
             return Err(failure.with_advice(advice).with_advice(RESTORE));
         }
-        let file = database::open_to_mend(&database::db_path(&data_dir), LockTimeout::of(input))?;
+        let file =
+            database::open_for_repair(&database::db_path(&data_dir), LockTimeout::of(input))?;
         let read = wal::valid_snapshots(&OsDisk, &wal_dir).and_then(|mut snapshots| {
             let snapshot = snapshots.pop().unwrap_or_default();
             Ok((wal::open_for_read(&OsDisk, &wal_dir, &snapshot)?.metadata, snapshot.index))
@@ -158,7 +159,7 @@ impl Member {
         Ok(Self { data_dir, wal_dir, ids, snapshot_index, file })
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_intact(&self) -> bool {
         self.file.as_ref().is_some_and(|file| {
             let index = backend::ConsistentIndex::of_file(file).unwrap_or_default().index;
             let has_snapshot = || {
@@ -176,10 +177,10 @@ impl Member {
     }
 
     /// Replaces the database with the rebuilt one, and quarantines the old file.
-    fn install(&self, draft: &Draft) -> Result {
+    fn install(&self, draft: &TempDatabase) -> Result {
         let path = database::db_path(&self.data_dir);
-        let folder = database::snap_dir(&self.data_dir);
-        let owned = fs::metadata(&folder).map_err(Failure::disk("stat", &folder))?;
+        let dir = database::snap_dir(&self.data_dir);
+        let owned = fs::metadata(&dir).map_err(Failure::disk("stat", &dir))?;
         let keep_owner =
             |path: &Path| platform::keep_owner(path, &owned).map_err(Failure::disk("chown", path));
         keep_owner(&draft.0)?;
@@ -190,22 +191,22 @@ impl Member {
             fs::rename(&path, aside.join("db")).map_err(Failure::disk("rename", &path))?;
         }
         fs::rename(&draft.0, &path).map_err(Failure::disk("rename", &draft.0))?;
-        OsDisk.sync_dir(&folder).map_err(Failure::disk("sync", &folder))
+        OsDisk.sync_dir(&dir).map_err(Failure::disk("sync", &dir))
     }
 }
 
-impl Draft {
+impl TempDatabase {
     fn in_place_of_any(data_dir: &Path) -> Result<Self> {
-        let folder = database::snap_dir(data_dir);
-        OsDisk.create_dir_all(&folder, 0o700).map_err(Failure::disk("mkdir", &folder))?;
+        let dir = database::snap_dir(data_dir);
+        OsDisk.create_dir_all(&dir, 0o700).map_err(Failure::disk("mkdir", &dir))?;
         // A member also removes a file of this name at startup.
-        let draft = || Self(folder.join("db.tmp.repair"));
+        let draft = || Self(dir.join("db.tmp.repair"));
         drop(draft());
         Ok(draft())
     }
 }
 
-impl Drop for Draft {
+impl Drop for TempDatabase {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.0);
     }

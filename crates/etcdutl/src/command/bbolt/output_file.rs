@@ -83,8 +83,8 @@ impl<'a> OutputFile<'a> {
         progress::step("syncing the copy", || self.file.sync_all())
             .map_err(Failure::disk("sync", &self.partial))?;
         self.publish()?;
-        let folder = path.parent().unwrap_or(&path);
-        OsDisk.sync_dir(folder).map_err(Failure::disk("sync", folder))
+        let dir = path.parent().unwrap_or(&path);
+        OsDisk.sync_dir(dir).map_err(Failure::disk("sync", dir))
     }
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn clear_page(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
     // A page without a header may be the middle of a long value, unless the tree refers to it.
     if let Err(failure) = row_count(&file, id)
-        && !is_damaged_tree_page(input, id)
+        && !is_corrupted_tree_page(input, id)
     {
         return Err(Failure::context("clear-page command failed")(failure));
     }
@@ -61,7 +61,7 @@ pub(crate) fn clear_page(input: &Input, out: Out<'_>) -> Result {
     Ok(writeln!(out, "The page ({id}) was cleared")?)
 }
 
-fn is_damaged_tree_page(input: &Input, id: u64) -> bool {
+fn is_corrupted_tree_page(input: &Input, id: u64) -> bool {
     let Ok(tree) = open(input) else { return false };
     damage::find(&tree, Scope::Buckets).iter().any(|damage| damage.page == id)
 }

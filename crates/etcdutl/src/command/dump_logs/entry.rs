@@ -124,7 +124,7 @@ fn v2_request(data: &[u8]) -> Option<String> {
     Some(format!("method={} {details}", method.escape_ascii()))
 }
 
-/// Quotes a text, or only its ends if it is long.
+/// Quotes a string, or only its ends if it is long.
 fn excerpt(text: &[u8], head: usize, tail: usize) -> String {
     if text.len() < head + tail {
         return quote(text);

@@ -28,7 +28,7 @@ pub(super) fn write_entries(command: &str, entries: &[&Entry], out: Out<'_>) -> 
         scope.spawn(move || {
             entries.iter().try_for_each(|entry| writeln!(stdin, "{}", HEXLOWER.encode(&entry.data)))
         });
-        let result = write_answers(stdout, entries, out);
+        let result = write_responses(stdout, entries, out);
         if result.is_err() {
             child.kill()?;
         }
@@ -38,11 +38,11 @@ pub(super) fn write_entries(command: &str, entries: &[&Entry], out: Out<'_>) -> 
     })
 }
 
-fn write_answers(answers: ChildStdout, entries: &[&Entry], out: Out<'_>) -> Result {
-    let mut answers = BufReader::new(answers);
+fn write_responses(responses: ChildStdout, entries: &[&Entry], out: Out<'_>) -> Result {
+    let mut responses = BufReader::new(responses);
     for entry in entries {
         let mut line = Vec::new();
-        answers.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
+        responses.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
         if !line.ends_with(b"\n") {
             return Err(Failure::new(format!("no answer for entry {}", entry.index))
                 .with_advice("The program must write one line for each line that it reads."));
@@ -54,10 +54,10 @@ fn write_answers(answers: ChildStdout, entries: &[&Entry], out: Out<'_>) -> Resu
 }
 
 /// Turns `status|data` into two columns.
-fn columns(answer: &[u8]) -> Vec<u8> {
+fn columns(response: &[u8]) -> Vec<u8> {
     const NO_STATUS: &[u8] = b"decoder output format is not right, print output anyway\t";
     const AMBIGUOUS: &[u8] = b"(*WARNING: data might contain deliminator used by etcd-dump-logs)\t";
-    let mut parts: Vec<&[u8]> = answer.split(|byte| *byte == b'|').collect();
+    let mut parts: Vec<&[u8]> = response.split(|byte| *byte == b'|').collect();
     match parts.len() {
         1 => parts.insert(0, NO_STATUS),
         2 => parts.insert(1, b"\t"),

@@ -18,7 +18,7 @@ pub(super) const DIR_MODE: u32 = 0o700;
 /// only root can read it.
 const LOST_AND_FOUND: &str = "lost+found";
 /// The directories in which file systems and file servers show their snapshots.
-const SNAPSHOT_FOLDERS: [&str; 4] = [".snapshot", ".snapshots", ".zfs", "#snapshot"];
+const SNAPSHOT_DIRS: [&str; 4] = [".snapshot", ".snapshots", ".zfs", "#snapshot"];
 
 /// The data directory and the WAL directory. Unless [`Destination::keep`] is called, dropping it
 /// removes the files of the restore.
@@ -84,30 +84,27 @@ impl Destination {
     pub(super) fn create(&mut self) -> Result {
         let member = self.data_dir.join("member");
         // `member` exists if the WAL volume is mounted inside it.
-        let mut folders = Vec::from_iter((!member.is_dir()).then_some(member));
-        folders.push(database::snap_dir(&self.data_dir));
+        let mut dirs = Vec::from_iter((!member.is_dir()).then_some(member));
+        dirs.push(database::snap_dir(&self.data_dir));
         if self.wal_dir.is_dir() {
-            let folder = platform::open_folder(&self.wal_dir)
+            let dir = platform::open_folder(&self.wal_dir)
                 .map_err(Failure::disk("open", &self.wal_dir))?;
             // Windows and some network file systems cannot lock a directory. The check in
             // `begin_log` remains there.
-            if matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
+            if matches!(dir.try_lock(), Err(TryLockError::WouldBlock)) {
                 return Err(self.wal_dir_exists().with_advice("Another restore is writing to it."));
             }
-            self.existing_wal_dir = Some(folder);
+            self.existing_wal_dir = Some(dir);
         } else {
-            folders.push(self.wal_dir.clone());
+            dirs.push(self.wal_dir.clone());
         }
-        for folder in folders {
-            let folder = path::absolute(&folder).map_err(Failure::disk("mkdir", &folder))?;
-            let parent = folder.parent().unwrap_or(&folder);
-            let missing = folder.ancestors().take_while(|folder| !folder.exists()).count();
+        for dir in dirs {
+            let dir = path::absolute(&dir).map_err(Failure::disk("mkdir", &dir))?;
+            let parent = dir.parent().unwrap_or(&dir);
+            let missing = dir.ancestors().take_while(|dir| !dir.exists()).count();
             OsDisk.create_dir_all(parent, DIR_MODE).map_err(Failure::disk("mkdir", parent))?;
-            DirBuilder::new()
-                .mode(DIR_MODE)
-                .create(&folder)
-                .map_err(Failure::disk("mkdir", &folder))?;
-            self.created.push(folder.clone());
+            DirBuilder::new().mode(DIR_MODE).create(&dir).map_err(Failure::disk("mkdir", &dir))?;
+            self.created.push(dir.clone());
             for changed in parent.ancestors().take(missing) {
                 OsDisk.sync_dir(changed).map_err(Failure::disk("sync", changed))?;
             }
@@ -140,16 +137,16 @@ impl Drop for Destination {
                 }
             }
         }
-        for folder in self.created.iter().rev() {
-            let _ = fs::remove_dir_all(folder);
+        for dir in self.created.iter().rev() {
+            let _ = fs::remove_dir_all(dir);
         }
     }
 }
 
 /// Whether a directory may hold data. The reason goes to the log, so that the error keeps etcd's
-/// text.
-fn has_data(folder: &Path, wal_dir: &Path) -> bool {
-    find_data(folder, wal_dir).inspect(|reason| log::warn(reason, &[])).is_some()
+/// message.
+fn has_data(dir: &Path, wal_dir: &Path) -> bool {
+    find_data(dir, wal_dir).inspect(|reason| log::warn(reason, &[])).is_some()
 }
 
 /// Describes the first thing in a directory that may be data. The directories that lead to
@@ -157,13 +154,12 @@ fn has_data(folder: &Path, wal_dir: &Path) -> bool {
 ///
 /// DIFF(etcd): the upstream tool rejects any entry in the data directory, and any existing WAL
 /// directory. So it cannot restore to the root of a volume.
-fn find_data(folder: &Path, wal_dir: &Path) -> Option<String> {
-    let unreadable =
-        |error| format!("cannot read {}: {}", quoted(folder), gotext::os_error(&error));
-    let mut entries = match fs::read_dir(folder) {
+fn find_data(dir: &Path, wal_dir: &Path) -> Option<String> {
+    let unreadable = |error| format!("cannot read {}: {}", quoted(dir), gotext::os_error(&error));
+    let mut entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
         // Creating the directory reports a file that is in its way.
-        Err(_) if folder == wal_dir && !folder.exists() => return None,
+        Err(_) if dir == wal_dir && !dir.exists() => return None,
         Err(error) if error.kind() == ErrorKind::NotFound => return None,
         Err(error) => return Some(unreadable(error)),
     };
@@ -178,7 +174,7 @@ fn find_data(folder: &Path, wal_dir: &Path) -> Option<String> {
     })
 }
 
-fn is_folder(entry: &DirEntry) -> bool {
+fn is_directory(entry: &DirEntry) -> bool {
     entry.file_type().is_ok_and(|kind| kind.is_dir())
 }
 
@@ -186,12 +182,12 @@ fn is_folder(entry: &DirEntry) -> bool {
 fn belongs_to_volume(entry: &DirEntry) -> bool {
     let name = entry.file_name();
     let has_files = || fs::read_dir(entry.path()).is_ok_and(|mut files| files.next().is_some());
-    is_folder(entry)
-        && (SNAPSHOT_FOLDERS.iter().any(|known| name == *known)
+    is_directory(entry)
+        && (SNAPSHOT_DIRS.iter().any(|known| name == *known)
             || name == LOST_AND_FOUND && !has_files())
 }
 
 fn leads_to(entry: &DirEntry, wal_dir: &Path) -> bool {
     let paths = entry.path().canonicalize().ok().zip(wal_dir.canonicalize().ok());
-    is_folder(entry) && paths.is_some_and(|(entry, wal_dir)| wal_dir.starts_with(entry))
+    is_directory(entry) && paths.is_some_and(|(entry, wal_dir)| wal_dir.starts_with(entry))
 }

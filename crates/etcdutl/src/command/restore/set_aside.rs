@@ -27,7 +27,7 @@ pub(super) const SEPARATE_LOG: &str = "If the member runs with --wal-dir, move t
 #[derive(Debug)]
 pub(super) struct SetAside {
     data_dir: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
     /// Keeps a member from starting on the old data meanwhile.
     _lock: Option<RawFile>,
 }
@@ -51,37 +51,37 @@ impl SetAside {
     pub(super) fn begin(data_dir: &Path, timeout: LockTimeout) -> Result<Self> {
         let wal_dir = database::wal_dir(data_dir);
         if database::db_path(data_dir).exists() && !wal_dir.exists() {
-            let folder = quoted(&wal_dir);
+            let dir = quoted(&wal_dir);
             let problem = format!(
-                "{folder} does not exist, so the member may replay an old log over the restored data"
+                "{dir} does not exist, so the member may replay an old log over the restored data"
             );
             let advice =
-                format!("If its log is lost, create the empty folder {folder}, and try again.");
+                format!("If its log is lost, create the empty folder {dir}, and try again.");
             return Err(Failure::new(problem).with_advice(SEPARATE_LOG).with_advice(&advice));
         }
         let lock = database::lock(&database::db_path(data_dir), timeout)?;
         let mut number = 1_u64;
         loop {
-            let folder = data_dir.join(format!("{PREFIX}{number}"));
-            match DirBuilder::new().mode(DIR_MODE).create(&folder) {
-                Ok(()) => return Ok(Self { data_dir: data_dir.to_owned(), folder, _lock: lock }),
+            let dir = data_dir.join(format!("{PREFIX}{number}"));
+            match DirBuilder::new().mode(DIR_MODE).create(&dir) {
+                Ok(()) => return Ok(Self { data_dir: data_dir.to_owned(), dir, _lock: lock }),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
-                Err(error) => return Err(Failure::disk("mkdir", &folder)(error)),
+                Err(error) => return Err(Failure::disk("mkdir", &dir)(error)),
             }
         }
     }
 
     /// The data directory that the restore is written to.
     pub(super) fn new_dir(&self) -> PathBuf {
-        self.folder.join("new")
+        self.dir.join("new")
     }
 
     /// Moves the old data aside, and the restore to its place.
     pub(super) fn swap(self) -> Result {
         let place = self.data_dir.join(MEMBER);
         if place.symlink_metadata().is_ok() {
-            rename(&self.data_dir, &self.folder)?;
-            let fields = [("data-dir", self.folder.to_string_lossy().into())];
+            rename(&self.data_dir, &self.dir)?;
+            let fields = [("data-dir", self.dir.to_string_lossy().into())];
             log::info("set the old data aside; delete it when it is no longer needed", &fields);
         }
         rename(&self.new_dir(), &self.data_dir)
@@ -99,6 +99,6 @@ impl Drop for SetAside {
     fn drop(&mut self) {
         // These calls fail unless the directories are empty.
         let _ = fs::remove_dir(self.new_dir());
-        let _ = fs::remove_dir(&self.folder);
+        let _ = fs::remove_dir(&self.dir);
     }
 }

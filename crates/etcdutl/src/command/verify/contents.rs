@@ -64,7 +64,7 @@ pub(super) fn check(input: &Input, file: &bolt::ReadTx) -> Result<Contents> {
 }
 
 impl Contents {
-    pub(super) fn has_sound_rows(&self) -> bool {
+    pub(super) fn has_intact_records(&self) -> bool {
         self.in_rows.is_empty()
     }
 
@@ -79,7 +79,7 @@ impl Contents {
     }
 
     /// Fails with advice if there are any findings.
-    pub(super) fn judge(&self, input: &Input) -> Result {
+    pub(super) fn fail_on_findings(&self, input: &Input) -> Result {
         if self.in_rows.is_empty() && self.in_directory.is_empty() {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Stores that fail or lose pieces, and snapshots that arrive corrupted.
+//! Backup stores that fail or lose objects, and snapshots that arrive corrupted.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

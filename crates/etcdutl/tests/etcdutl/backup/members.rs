@@ -12,7 +12,7 @@ use testkit::{copy_dir, eventually};
 
 use super::support::{Follower, Setup, wait_for};
 
-/// Starts three members. The calls of the setup go to the last of them.
+/// Starts three members. The RPCs of the setup go to the last of them.
 fn start_cluster(setup: &mut Setup) -> Cluster {
     let cluster = Cluster::start("backup-members", 3, &embedded::config());
     setup.endpoint = cluster.address(2);
@@ -131,13 +131,13 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     follower.stop();
     damage(&mut cluster);
 
-    // With no other member to ask, the base is stored. The segments contradict it.
+    // With no other member to query, the base is stored. The segments contradict it.
     setup.follow(&format!("{} --base-interval 1ms", flag(&cluster, 1)), "stored a base").stop();
     setup.refuses("verify", "and the segments have different changes in revision 2");
     assert_eq!(setup.succeeds("get k"), good);
 
     setup.store = "spared";
-    let follower = follow_knowing_the_damage(&setup, &all);
+    let follower = follow_with_known_corruption(&setup, &all);
     setup.wait_stored(3);
     follower.stop();
     assert_eq!(setup.succeeds("get k"), good);
@@ -167,7 +167,7 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
 }
 
 /// Starts a follower that has compared all members. One that has left out a slow member is ended, and its writes are undone.
-fn follow_knowing_the_damage(setup: &Setup, flags: &str) -> Follower {
+fn follow_with_known_corruption(setup: &Setup, flags: &str) -> Follower {
     let store = setup.dir.join(setup.store);
     let copy = setup.dir.join("store-before");
     copy_dir(&store, &copy);

@@ -1,4 +1,5 @@
-//! Clusters that lose their data, stores that lose pieces under a follower, and mistakes of the operator.
+//! Clusters that lose their data, backup stores that lose objects while the backup process runs,
+//! and mistakes of the operator.
 
 use std::fs;
 use std::time::Duration;

@@ -16,7 +16,7 @@ pub(crate) enum Fault {
     Full,
     /// Refuses writes, and repeats the session token as S3 does.
     Expired,
-    /// Closes each connection without an answer.
+    /// Closes each connection without a response.
     Unreachable,
     /// Stores segments, but never confirms them.
     Slow,
@@ -26,7 +26,7 @@ pub(crate) enum Fault {
     IgnoresDeletes,
     /// Sends only half of each object with this in its name, and announces that length.
     CutShort(&'static str),
-    /// Never answers a read of a segment, and counts those in [`State::held_reads`].
+    /// Never responds to a read of a segment, and counts those in [`State::held_reads`].
     HoldsSegments,
     /// Delays the requests with this in their first line until [`MockS3::release`], and counts them in [`State::held`].
     Holds(&'static str),
@@ -39,7 +39,7 @@ pub(crate) struct State {
     pub(crate) held_reads: usize,
     /// As with Object Lock, writes need a checksum and make versions.
     pub(crate) is_locked: bool,
-    /// As with R2, only the answer to a write names a version.
+    /// As with R2, only the response to a write names a version.
     pub(crate) names_false_versions: bool,
     pub(crate) held: usize,
     /// The keys that were listed or requested.

@@ -134,7 +134,7 @@ fn a_restore_that_does_not_fit_names_the_quota_and_can_be_finished() {
     setup.refuses(&apply, "The alarm NOSPACE is raised");
 }
 
-/// Tells the test that the marked request has come, and takes its decision. It is used once.
+/// Notifies the test that the marked request has arrived, and takes its decision. It is used once.
 type Gate = Mutex<Option<(Sender<()>, Receiver<bool>)>>;
 
 fn relay(mut client: TcpStream, mut server: TcpStream, gate: &Gate) -> io::Result<()> {
@@ -162,8 +162,8 @@ fn relay(mut client: TcpStream, mut server: TcpStream, gate: &Gate) -> io::Resul
     Ok(())
 }
 
-/// Runs a command through a proxy, and calls `meanwhile` just before the request with the key 200 is passed on. If
-/// that returns true, the server's answer is lost with the connection.
+/// Runs a command through a proxy, and calls `meanwhile` just before the request with the key 200
+/// is passed on. If that returns true, the server's response is lost with the connection.
 fn intercepted(setup: &Setup, command: &str, meanwhile: impl FnOnce() -> bool) -> (bool, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use platform::OsDisk;
 
-use super::{DB, Folder, PAGE_BYTES, position};
+use super::{DB, PAGE_BYTES, TestDir, position};
 
 /// Each command, on the file `DB` and the page `ID`.
 const COMMANDS: [&str; 27] = [
@@ -43,8 +43,8 @@ fn commands(page: usize) -> [String; COMMANDS.len()] {
 }
 
 /// A directory whose database has no outdated pages, and the bytes of that database.
-fn folder_with_database(name: &str) -> (Folder, Vec<u8>) {
-    let folder = Folder::new(name);
+fn dir_with_database(name: &str) -> (TestDir, Vec<u8>) {
+    let folder = TestDir::new(name);
     let bytes = folder.read("backup.db");
     folder.write(DB, &bytes);
     (folder, bytes)
@@ -56,7 +56,7 @@ fn branch_page(bytes: &[u8]) -> usize {
 
 #[test]
 fn files_in_use_and_foreign_files_are_refused() {
-    let (folder, _) = folder_with_database("inspect-in-use");
+    let (folder, _) = dir_with_database("inspect-in-use");
     let member = folder.open(DB);
     for command in commands(4) {
         folder.refuses(&format!("{command} --timeout 1ns"), "the database is in use");
@@ -72,7 +72,7 @@ fn files_in_use_and_foreign_files_are_refused() {
 
 #[test]
 fn no_damage_makes_a_command_crash_or_change_its_input() {
-    let (folder, intact) = folder_with_database("inspect-noise");
+    let (folder, intact) = dir_with_database("inspect-noise");
     let mut random = fastrand::Rng::with_seed(2);
     for round in 0..30 {
         let mut bytes = intact.clone();
@@ -100,7 +100,7 @@ fn no_damage_makes_a_command_crash_or_change_its_input() {
 
 #[test]
 fn a_destroyed_page_is_cleared_and_the_other_keys_are_restored() {
-    let (folder, mut bytes) = folder_with_database("inspect-repair");
+    let (folder, mut bytes) = dir_with_database("inspect-repair");
     let page = position(&bytes, b"key 50") / PAGE_BYTES;
     let lost = bytes[page * PAGE_BYTES + 10];
     bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
@@ -119,7 +119,7 @@ fn a_destroyed_page_is_cleared_and_the_other_keys_are_restored() {
 
 #[test]
 fn a_cleared_branch_leaves_a_valid_database() {
-    let (folder, bytes) = folder_with_database("inspect-branch");
+    let (folder, bytes) = dir_with_database("inspect-branch");
     let page = branch_page(&bytes);
     let text =
         folder.succeeds(&format!("bbolt surgery clear-page {DB} --pageId {page} --output out"));
@@ -135,7 +135,7 @@ fn a_cleared_branch_leaves_a_valid_database() {
 
 #[test]
 fn keys_are_found_without_meta_pages_and_before_a_cut() {
-    let (folder, mut bytes) = folder_with_database("inspect-scan");
+    let (folder, mut bytes) = dir_with_database("inspect-scan");
     bytes[..2 * PAGE_BYTES].fill(0);
     bytes.truncate(position(&bytes, b"key 50").next_multiple_of(PAGE_BYTES) + 7);
     // The free leaf of the new database now claims the next pages as its overflow.
@@ -147,7 +147,7 @@ fn keys_are_found_without_meta_pages_and_before_a_cut() {
 
 #[test]
 fn a_damaged_meta_page_is_neither_used_nor_made_valid() {
-    let (folder, mut bytes) = folder_with_database("inspect-meta");
+    let (folder, mut bytes) = dir_with_database("inspect-meta");
     bytes[PAGE_BYTES + 32] ^= 1;
     folder.write(DB, &bytes);
     folder.refuses(&format!("bbolt surgery revert-meta-page {DB} --output out"), "is damaged");
@@ -157,7 +157,7 @@ fn a_damaged_meta_page_is_neither_used_nor_made_valid() {
 
 #[test]
 fn a_copy_replaces_no_file_and_is_as_private_as_its_source() {
-    let (folder, _) = folder_with_database("inspect-output");
+    let (folder, _) = dir_with_database("inspect-output");
     for command in commands(4).iter().filter_map(|line| line.strip_suffix(" out")) {
         folder.refuses(&format!("{command} {DB}"), "already exists");
         folder.succeeds(&format!("{command} out"));
@@ -169,7 +169,7 @@ fn a_copy_replaces_no_file_and_is_as_private_as_its_source() {
 
 #[test]
 fn a_full_disk_fails_a_dump() {
-    let (folder, _) = folder_with_database("inspect-full");
+    let (folder, _) = dir_with_database("inspect-full");
     let full = File::options().write(true).open("/dev/full").expect("a full device");
     let output = folder.command("dump-db list-bucket data").stdout(full).output().expect("etcdutl");
     assert_eq!(output.status.code(), Some(1));
@@ -177,7 +177,7 @@ fn a_full_disk_fails_a_dump() {
 
 #[test]
 fn nested_buckets_are_read_at_another_page_size() {
-    let folder = Folder::new("inspect-nested");
+    let folder = TestDir::new("inspect-nested");
     let options = bolt::Options { page_size: 1024, alloc_bytes: 0, ..bolt::Options::default() };
     let mut db = bolt::Db::open(OsDisk, &folder.0.join("nested"), options).expect("a database");
     let mut tx = db.begin_write().expect("begin");

@@ -8,13 +8,13 @@ use prost::Message as _;
 use raft::{Entry, HardState};
 use wal::Wal;
 
-use super::{Folder, position};
+use super::{TestDir, position};
 
 const DUMP: &str = "dump-logs nowhere --wal-dir log";
 const FIRST_SEGMENT: &str = "log/0000000000000000-0000000000000000.wal";
 
 /// Writes a WAL of small segments, and keeps it locked like a member.
-fn write_log(folder: &Folder, entries: impl IntoIterator<Item = Vec<u8>>) -> Wal<OsDisk> {
+fn write_log(folder: &TestDir, entries: impl IntoIterator<Item = Vec<u8>>) -> Wal<OsDisk> {
     let options = wal::Options { segment_bytes: 1024, unsafe_no_fsync: true };
     let metadata = wal::Metadata { node_id: 10, cluster_id: 11 };
     let mut log = Wal::create(OsDisk, &folder.0.join("log"), &metadata, options).expect("a log");
@@ -36,7 +36,7 @@ fn thirty_puts() -> impl Iterator<Item = Vec<u8>> {
 
 #[test]
 fn any_entry_of_a_running_member_is_one_line() {
-    let folder = Folder::new("log-format");
+    let folder = TestDir::new("log-format");
     let login = InternalAuthenticateRequest { password: "secret".to_owned(), ..Default::default() };
     let login = InternalRaftRequest { authenticate: Some(login), ..Default::default() };
     let wrap = |inner: Vec<u8>, field| {
@@ -65,7 +65,7 @@ fn any_entry_of_a_running_member_is_one_line() {
 
 #[test]
 fn the_start_index_is_inclusive_and_the_end_index_is_not() {
-    let folder = Folder::new("log-range");
+    let folder = TestDir::new("log-range");
     write_log(&folder, thirty_puts());
     for start in 1..=30 {
         let text =
@@ -76,7 +76,7 @@ fn the_start_index_is_inclusive_and_the_end_index_is_not() {
 
 #[test]
 fn entries_before_damage_are_printed_and_raw_prints_those_after_it() {
-    let folder = Folder::new("log-damage");
+    let folder = TestDir::new("log-damage");
     write_log(&folder, thirty_puts());
     assert!(folder.succeeds(&format!("{DUMP} -raw")).contains("Snapshot: index:0 term:0\n"));
     let intact = folder.read(FIRST_SEGMENT);
@@ -94,7 +94,7 @@ fn entries_before_damage_are_printed_and_raw_prints_those_after_it() {
 
 #[test]
 fn no_damage_makes_the_dump_crash_or_change_the_log() {
-    let folder = Folder::new("log-noise");
+    let folder = TestDir::new("log-noise");
     write_log(&folder, thirty_puts().take(10));
     let intact = folder.read(FIRST_SEGMENT);
     let mut random = fastrand::Rng::with_seed(3);
@@ -117,7 +117,7 @@ fn no_damage_makes_the_dump_crash_or_change_the_log() {
 
 #[test]
 fn a_damaged_snapshot_file_is_skipped_and_keeps_its_name() {
-    let folder = Folder::new("log-snap");
+    let folder = TestDir::new("log-snap");
     folder.write("data/member/snap/ffff.snap", b"damaged");
     assert!(folder.succeeds("dump-logs data").contains("Snapshot:\nterm=1 index=1 "));
     folder.refuses("dump-logs data -start-snap ffff.snap", "cannot parse");
@@ -127,7 +127,7 @@ fn a_damaged_snapshot_file_is_skipped_and_keeps_its_name() {
 
 #[test]
 fn a_decoder_may_answer_early_late_or_not_at_all() {
-    let folder = Folder::new("log-decoder");
+    let folder = TestDir::new("log-decoder");
     write_log(&folder, [put(vec![b'k'; 200_000])]);
     let dump = |program| format!("{DUMP} -stream-decoder {program}");
     for program in ["cat", "sort"] {

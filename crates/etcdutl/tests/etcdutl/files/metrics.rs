@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::{env, fs, thread};
 
-use super::Folder;
+use super::TestDir;
 
 const PAGE: &str = r#"# HELP grpc_server_handled_total All "calls".
 # TYPE grpc_server_handled_total counter
@@ -32,7 +32,7 @@ etcd_network_active_peers{Local="LOCAL_NODE_ID",Remote="REMOTE_PEER_NODE_ID"}
 grpc_server_handled_total{grpc_code="CODE",grpc_method="Put"}
 "#;
 
-/// Starts a server for one request, and returns the command that asks it.
+/// Starts a server for one request, and returns the command that queries it.
 fn command_for(status: &'static str, body: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -46,7 +46,7 @@ fn command_for(status: &'static str, body: &'static str) -> String {
 
 #[test]
 fn a_page_becomes_a_catalog_and_other_answers_are_refused() {
-    let folder = Folder::new("metrics");
+    let folder = TestDir::new("metrics");
     assert_eq!(folder.succeeds(&command_for("200 OK", PAGE)), CATALOG.replace("codes:", "codes: "));
     folder.refuses(&command_for("200 OK", "<html>"), "no metrics");
     folder.refuses(&command_for("404 Not Found", ""), "404");
@@ -54,7 +54,7 @@ fn a_page_becomes_a_catalog_and_other_answers_are_refused() {
 
 #[test]
 fn a_downloaded_server_that_fails_is_reported_and_removed() {
-    let folder = Folder::new("download");
+    let folder = TestDir::new("download");
     // This curl makes an archive whose server ends at once, and shows whether it has got a member's variables.
     let curl = r#"#!/bin/sh
         mkdir release && printf '#!/bin/sh\nexit ${ETCD_WAL_DIR:-7}\n' > release/etcd

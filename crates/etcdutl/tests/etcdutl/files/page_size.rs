@@ -2,12 +2,12 @@
 
 use platform::OsDisk;
 
-use super::Folder;
+use super::TestDir;
 
 #[test]
 fn every_copy_keeps_the_page_size() {
     const RESTORED: &str = "new/member/snap/db";
-    let folder = Folder::new("page-size");
+    let folder = TestDir::new("page-size");
     let options = bolt::Options { page_size: 64 << 10, alloc_bytes: 0, ..bolt::Options::default() };
     let source = bolt::open_read_only(&OsDisk, &folder.0.join("backup.db")).expect("a database");
     let mut large = bolt::Db::open(OsDisk, &folder.0.join("large"), options).expect("a database");

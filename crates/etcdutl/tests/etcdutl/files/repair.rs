@@ -13,10 +13,11 @@ use platform::OsDisk;
 use prost::Message as _;
 
 use super::verify::sealed;
-use super::{DB, Folder, PAGE_BYTES, position};
+use super::{DB, PAGE_BYTES, TestDir, position};
 
-impl Folder {
-    /// Types the commands that `verify` prints into a shell. Returns the text of `verify`, and that of the commands.
+impl TestDir {
+    /// Types the commands that `verify` prints into a shell. Returns the output of `verify`, and
+    /// that of the commands.
     fn follow_advice(&self, argument: &str) -> (String, String) {
         let verified = self.command("verify").arg(argument).output().expect("etcdutl");
         let advice = String::from_utf8_lossy(&verified.stderr);
@@ -102,7 +103,7 @@ fn with_checksums_a_flipped_bit_in_any_page_loses_nothing() {
 
 #[test]
 fn without_checksums_a_wrong_revision_or_name_of_a_bucket_loses_no_row() {
-    let folder = Folder::new("repair-unsealed");
+    let folder = TestDir::new("repair-unsealed");
     let intact = folder.pages("backup.db");
     let rows = folder.rows("backup.db");
     let row = position(&intact, b"key 50") - 19;
@@ -161,7 +162,7 @@ fn a_destroyed_branch_or_list_of_buckets_loses_no_key() {
 
 #[test]
 fn no_copy_leaves_an_unfinished_state_in_its_older_meta_page() {
-    let folder = Folder::new("repair-metas");
+    let folder = TestDir::new("repair-metas");
     folder.succeeds("snapshot restore backup.db --data-dir new --bump-revision 9 --mark-compacted");
     folder.succeeds("defrag --data-dir data");
     folder.succeeds("bbolt compact backup.db --tx-max-size 1000 -o packed");
@@ -179,7 +180,7 @@ fn no_copy_leaves_an_unfinished_state_in_its_older_meta_page() {
 
 #[test]
 fn the_unfinished_state_of_another_tools_copy_is_not_taken_for_the_previous_one() {
-    let folder = Folder::new("repair-half");
+    let folder = TestDir::new("repair-half");
     let rows = folder.rows(DB);
     let options = bolt::Options { alloc_bytes: 0, ..bolt::Options::default() };
     let mut copy = bolt::Db::open(OsDisk, &folder.0.join("copy"), options).expect("a database");
@@ -206,7 +207,7 @@ fn the_unfinished_state_of_another_tools_copy_is_not_taken_for_the_previous_one(
 
 #[test]
 fn a_state_that_the_log_cannot_continue_is_restored_instead() {
-    let folder = Folder::new("repair-log");
+    let folder = TestDir::new("repair-log");
     folder.change(DB, |backend| backend.set_consistent_index(7, 1));
     folder.change(DB, |backend| backend.set_consistent_index(1, 1));
     let mut bytes = folder.pages(DB);
@@ -218,7 +219,7 @@ fn a_state_that_the_log_cannot_continue_is_restored_instead() {
 
 #[test]
 fn authentication_is_turned_off_only_on_request_and_if_root_is_lost() {
-    let folder = Folder::new("repair-root");
+    let folder = TestDir::new("repair-root");
     folder.change(DB, |backend| {
         backend.put(Bucket::Auth, b"authEnabled", vec![1].into());
         let user =
@@ -246,7 +247,7 @@ fn authentication_is_turned_off_only_on_request_and_if_root_is_lost() {
 
 #[test]
 fn compacted_keys_that_may_come_back_are_listed() {
-    let folder = Folder::new("repair-back");
+    let folder = TestDir::new("repair-back");
     let rows = folder.rows(DB);
     folder.change(DB, |backend| {
         rows[..40].iter().for_each(|(key, _)| backend.delete(Bucket::Key, key));
@@ -269,7 +270,7 @@ fn compacted_keys_that_may_come_back_are_listed() {
 
 #[test]
 fn clearing_the_list_of_buckets_names_all_rows_and_leaves_nothing_to_salvage() {
-    let folder = Folder::new("repair-empty");
+    let folder = TestDir::new("repair-empty");
     let list = folder.list_of_buckets("backup.db");
     let text = folder
         .succeeds(&format!("bbolt surgery clear-page backup.db --pageId {list} --output out"));
@@ -288,7 +289,7 @@ fn clearing_the_list_of_buckets_names_all_rows_and_leaves_nothing_to_salvage() {
 
 #[test]
 fn compact_passes_a_wrong_key_in_a_branch() {
-    let folder = Folder::new("repair-compact");
+    let folder = TestDir::new("repair-compact");
     let mut bytes = folder.pages("backup.db");
     let branch = first_branch(&folder.raw("backup.db")) as usize * PAGE_BYTES;
     let key = branch + position(&bytes[branch..], b"_") - 6;
@@ -300,7 +301,7 @@ fn compact_passes_a_wrong_key_in_a_branch() {
 
 #[test]
 fn the_version_of_a_later_release_is_not_repaired_away() {
-    let folder = Folder::new("repair-newer");
+    let folder = TestDir::new("repair-newer");
     folder
         .change(DB, |backend| cluster::save_storage_version(Some(Version::new(3, 99, 0)), backend));
     assert!(!folder.refuses("verify data", "storageVersion").contains("salvage"));
@@ -315,7 +316,7 @@ fn first_branch(file: &RawFile) -> u64 {
 
 #[test]
 fn misshapen_pages_are_reported_and_no_command_passes_them_on() {
-    let folder = Folder::new("repair-shape");
+    let folder = TestDir::new("repair-shape");
     let branch = first_branch(&folder.raw(DB));
     let cut = format!("--pageId {branch} --from-index 1 --to-index -1");
     folder.succeeds(&format!("bbolt surgery clear-page-elements {DB} {cut} --output narrow"));

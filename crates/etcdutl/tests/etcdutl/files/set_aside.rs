@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use super::{DB, Folder};
+use super::{DB, TestDir};
 
 const RESTORE: &str = "snapshot restore backup.db --set-aside --data-dir data";
 
-fn names(folder: &Folder, path: &str) -> Vec<String> {
+fn names(folder: &TestDir, path: &str) -> Vec<String> {
     let entries = folder.0.join(path).read_dir().expect("a folder").flatten();
     let mut names = Vec::from_iter(entries.map(|it| it.file_name().to_string_lossy().into_owned()));
     names.sort();
@@ -15,7 +15,7 @@ fn names(folder: &Folder, path: &str) -> Vec<String> {
 
 #[test]
 fn each_restore_keeps_the_data_before_it() {
-    let folder = Folder::new("set-aside");
+    let folder = TestDir::new("set-aside");
     let first = folder.read(DB);
     // The database that is set aside may be the source.
     folder.succeeds(&format!(
@@ -40,7 +40,7 @@ fn each_restore_keeps_the_data_before_it() {
 
 #[test]
 fn nothing_is_set_aside_without_old_data() {
-    let folder = Folder::new("set-aside-nothing");
+    let folder = TestDir::new("set-aside-nothing");
     fs::create_dir(folder.0.join("empty")).expect("a folder");
     for data_dir in ["empty", "missing"] {
         folder.succeeds(&format!("snapshot restore backup.db --set-aside --data-dir {data_dir}"));
@@ -56,7 +56,7 @@ fn nothing_is_set_aside_without_old_data() {
 
 #[test]
 fn a_failure_leaves_the_old_data_in_its_place() {
-    let folder = Folder::new("set-aside-failure");
+    let folder = TestDir::new("set-aside-failure");
     let refuses = |line: &str, reason| {
         folder.refuses(line, reason);
         assert_eq!(names(&folder, "data"), ["member"], "{line}");
@@ -76,7 +76,7 @@ fn a_failure_leaves_the_old_data_in_its_place() {
 
 #[test]
 fn a_member_whose_log_may_be_elsewhere_is_not_set_aside() {
-    let folder = Folder::new("set-aside-log");
+    let folder = TestDir::new("set-aside-log");
     let log = folder.0.join("data/member/wal");
     fs::rename(&log, folder.0.join("log")).expect("moved");
     folder.refuses(RESTORE, "may replay an old log");

@@ -2,10 +2,10 @@
 
 use backend::Bucket;
 
-use super::{COMMANDS, DB, Folder, PAGE_BYTES, position};
+use super::{COMMANDS, DB, PAGE_BYTES, TestDir, position};
 
-pub(crate) fn sealed(name: &str) -> Folder {
-    let folder = Folder::new(name);
+pub(crate) fn sealed(name: &str) -> TestDir {
+    let folder = TestDir::new(name);
     assert!(folder.succeeds("verify data").contains("have no checksums"));
     let (mut backend, mut committer) = folder.open(DB);
     committer.seal(&mut backend, |_| ()).expect("seal");

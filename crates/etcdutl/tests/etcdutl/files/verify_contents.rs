@@ -1,14 +1,14 @@
-//! Tests of `verify` on files whose pages are sound, but on which etcd would stop.
+//! Tests of `verify` on files whose pages are intact, but on which etcd would stop.
 
 use std::fs;
 
 use backend::Bucket;
 
-use super::{DB, Folder};
+use super::{DB, TestDir};
 
 #[test]
 fn a_row_that_etcd_cannot_load_is_named() {
-    let folder = Folder::new("wrong-row");
+    let folder = TestDir::new("wrong-row");
     folder.change(DB, |backend| backend.put(Bucket::AuthUsers, b"ann", vec![0x0a].into()));
     for argument in ["data", DB] {
         let row =
@@ -25,7 +25,7 @@ fn a_row_that_etcd_cannot_load_is_named() {
 
 #[test]
 fn a_database_ahead_of_its_log_is_reported_and_the_advice_helps() {
-    let folder = Folder::new("ahead");
+    let folder = TestDir::new("ahead");
     folder.change(DB, |backend| backend.set_consistent_index(7, 1));
     let text = folder.refuses("verify data", "has applied entry 7, but the log ends at entry 1");
     assert!(text.contains("it can serve as that backup, with --skip-hash-check"), "{text}");
@@ -36,7 +36,7 @@ fn a_database_ahead_of_its_log_is_reported_and_the_advice_helps() {
 
 #[test]
 fn a_log_elsewhere_is_checked_only_if_it_is_named() {
-    let folder = Folder::new("log-elsewhere");
+    let folder = TestDir::new("log-elsewhere");
     assert!(!folder.succeeds("verify backup.db").contains("The log"));
     assert!(folder.succeeds(&format!("verify {DB}")).contains("The log was not checked"));
     fs::rename(folder.0.join("data/member/wal"), folder.0.join("log")).expect("rename");

@@ -13,11 +13,11 @@ use crate::command::migrate::POLL_PAUSE;
 use crate::command::migrate::hashes::Replica as _;
 use crate::command::migrate::survey::{Node, explain};
 
-/// How often the members are asked before changes are reported as the obstacle.
+/// How many times the members are queried before changes are reported as the obstacle.
 const ROUNDS_MAX: usize = 4;
 
 /// What each member knows, with its name.
-type Answers = Vec<(String, BTreeSet<String>)>;
+type Responses = Vec<(String, BTreeSet<String>)>;
 
 /// Compares the voters. Learners do not serve `MemberList`.
 pub(super) async fn lists(nodes: &[Node], max_wait: Duration) -> Check {
@@ -46,15 +46,15 @@ async fn check(
     read: impl AsyncFn(&Node) -> Result<BTreeSet<String>, String>,
     max_wait: Duration,
 ) -> Check {
-    let ask = async || {
-        let mut answers = Answers::new();
+    let query = async || {
+        let mut responses = Responses::new();
         for node in nodes {
             let name = node.name();
-            let answer = read(node).await.map_err(|why| format!("cannot ask {name}: {why}"))?;
-            answers.push((name, answer));
+            let response = read(node).await.map_err(|why| format!("cannot ask {name}: {why}"))?;
+            responses.push((name, response));
         }
-        answers.sort_unstable();
-        Ok(answers)
+        responses.sort_unstable();
+        Ok(responses)
     };
     let catch_up = async || {
         let mut applied = 0;
@@ -67,7 +67,7 @@ async fn check(
         sleep(POLL_PAUSE).await;
         behind.into_iter().next().map_or(Ok(()), |why| Err(format!("not compared, because {why}")))
     };
-    match compare(ask, catch_up).await {
+    match compare(query, catch_up).await {
         Ok(differences) => Check::of_differences(name, differences),
         Err(why) => Check::new(name, [why]),
     }
@@ -75,31 +75,31 @@ async fn check(
 
 /// Returns the lasting differences, or why they are not known.
 async fn compare(
-    mut ask: impl AsyncFnMut() -> Result<Answers, String>,
+    mut query: impl AsyncFnMut() -> Result<Responses, String>,
     catch_up: impl AsyncFn() -> Result<(), String>,
 ) -> Result<Vec<String>, String> {
     let mut earlier = None;
     for _ in 0..ROUNDS_MAX {
-        let answers = ask().await?;
-        let found = differences(&answers);
-        if found.is_empty() || earlier.as_ref() == Some(&answers) {
+        let responses = query().await?;
+        let found = differences(&responses);
+        if found.is_empty() || earlier.as_ref() == Some(&responses) {
             return Ok(found);
         }
-        earlier = Some(answers);
+        earlier = Some(responses);
         catch_up().await?;
     }
     Err("changes overtook the comparison; run this command again".to_owned())
 }
 
 /// A line for each fact that only some members know.
-fn differences(answers: &Answers) -> Vec<String> {
+fn differences(responses: &Responses) -> Vec<String> {
     let mut holders: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (name, facts) in answers {
+    for (name, facts) in responses {
         for fact in facts {
             holders.entry(fact).or_default().push(name);
         }
     }
-    let partial = holders.into_iter().filter(|(_, names)| names.len() < answers.len());
+    let partial = holders.into_iter().filter(|(_, names)| names.len() < responses.len());
     partial.map(|(fact, names)| format!("only on {}: {fact}", names.join(", "))).collect()
 }
 
@@ -110,11 +110,11 @@ mod tests {
     /// Each round has the responses of a and b, with one letter for each fact.
     async fn outcome(rounds: &[[&str; 2]], catches_up: bool) -> Option<Vec<String>> {
         let mut rounds = rounds.iter();
-        let ask = async || {
+        let query = async || {
             let facts = rounds.next().expect("a round").map(|it| it.chars().map(String::from));
             Ok(["a", "b"].map(String::from).into_iter().zip(facts.map(Iterator::collect)).collect())
         };
-        compare(ask, async || catches_up.then_some(()).ok_or_else(String::new)).await.ok()
+        compare(query, async || catches_up.then_some(()).ok_or_else(String::new)).await.ok()
     }
 
     #[tokio::test]

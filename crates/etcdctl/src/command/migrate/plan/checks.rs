@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::steps::{Goal, NEWEST, Server, Step};
 use crate::command::migrate::POLL_PAUSE;
-use crate::command::migrate::hashes::{self, Replica as _, Verdict};
+use crate::command::migrate::hashes::{self, HashResult, Replica as _};
 use crate::command::migrate::survey::{Node, too_large_to_hash};
 use crate::session::Session;
 
@@ -67,7 +67,8 @@ pub(super) fn leader(nodes: &[Node], leader: Option<&Node>) -> Check {
     )
 }
 
-/// `None` if no member is known to have such keys. Only a member that serves that API can be asked.
+/// `None` if no member is known to have such keys. Only a member that serves that API can be
+/// queried.
 pub(super) async fn v2_keys(nodes: &[Node], may_be_lost: bool) -> Option<Check> {
     const NAME: &str = "no keys of the API v2 are lost";
     const REMEDY: &str = "quorate does not keep keys of the API v2, and they do not return with etcd. Save them, and bring their clients to the API v3. Then delete them and their folders, or add --drop-v2-keys.";
@@ -144,9 +145,9 @@ pub(super) async fn hashes(session: &Session, nodes: &[Node]) -> Check {
             let verdicts = others.iter().zip(&comparison.verdicts);
             let problems =
                 verdicts.clone().filter_map(|(node, verdict)| verdict.complaint(&node.name()));
-            match comparison.verdicts.iter().any(|it| matches!(it, Verdict::Differs(_))) {
+            match comparison.verdicts.iter().any(|it| matches!(it, HashResult::Differs(_))) {
                 true => {
-                    let equal = verdicts.filter(|(_, verdict)| **verdict == Verdict::Equal);
+                    let equal = verdicts.filter(|(_, verdict)| **verdict == HashResult::Equal);
                     let equal = equal.map(|(node, _)| {
                         format!("{} has the same hash as {}", node.name(), reference.name())
                     });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::cluster::Member;
 
 use super::options::Options;
-use super::{failure, say};
+use super::{failure, print_line};
 use crate::command::migrate::survey::label;
 use crate::exit::Exit;
 
@@ -36,7 +36,9 @@ pub(super) async fn flag(
     }
     let has = |start: &str| options.server_flags.iter().any(|flag| flag.starts_with(start));
     if !has("--peer-trusted-ca-file") && !has("--peer-client-cert-auth") {
-        say("Warning: without --peer-trusted-ca-file, the shadow's peer port admits everyone.");
+        print_line(
+            "Warning: without --peer-trusted-ca-file, the shadow's peer port admits everyone.",
+        );
         return Ok(None);
     }
     if has("--peer-cert-allowed-") {
@@ -52,7 +54,7 @@ pub(super) async fn flag(
         })?);
     }
     let names = Vec::from_iter(names).join(",");
-    say(&format!("The shadow admits peers with the common names {names}."));
+    print_line(&format!("The shadow admits peers with the common names {names}."));
     Ok(Some(format!("{ALLOWED_NAMES}={names}")))
 }
 

@@ -29,12 +29,12 @@ pub(super) struct Record {
 
 /// A directory that this process has locked.
 #[derive(Debug)]
-pub(super) struct Folder {
+pub(super) struct ShadowDir {
     path: PathBuf,
     _lock: File,
 }
 
-impl Folder {
+impl ShadowDir {
     /// Makes a new directory that only this user can enter.
     pub(super) fn create(path: &Path, record: &Record) -> Result<Self, Exit> {
         match DirBuilder::new().mode(0o700).create(path) {
@@ -71,7 +71,8 @@ impl Folder {
         }
     }
 
-    /// The record; `None` if the shadow ended before it wrote one, and so before it asked for a learner.
+    /// The record; `None` if the shadow exited before it wrote one, and so before it tried to add a
+    /// learner.
     pub(super) fn read(&self) -> Result<Option<Record>, Exit> {
         let path = self.file(RECORD);
         match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {

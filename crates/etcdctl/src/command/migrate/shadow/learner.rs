@@ -9,8 +9,8 @@ use client::cluster::Member;
 use client::{Client, EtcdError};
 use tokio::time::{Instant, sleep};
 
-use super::folder::{Folder, Record};
-use super::{failure, left_behind, say};
+use super::folder::{Record, ShadowDir};
+use super::{failure, left_behind, print_line};
 use crate::command::migrate::survey::{Node, Roster, SHADOW_NAME, explain, label};
 use crate::exit::Exit;
 
@@ -34,11 +34,11 @@ pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Mem
     let deadline = Instant::now() + ADD_TIMEOUT;
     let error = loop {
         match client.member_add_as_learner([peer_url]).await {
-            Ok(answer) => {
+            Ok(response) => {
                 let nameless = || NotAdded::InDoubt("the cluster did not name the learner".into());
-                return Ok((answer.member.ok_or_else(nameless)?.id, answer.members));
+                return Ok((response.member.ok_or_else(nameless)?.id, response.members));
             }
-            Err(error) if is_passing(&error) && Instant::now() < deadline => {
+            Err(error) if is_transient(&error) && Instant::now() < deadline => {
                 sleep(RETRY_PAUSE).await;
             }
             Err(error) => break error,
@@ -63,12 +63,12 @@ pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Mem
 /// A member's ID is made of its URL and the current second. So within the second in which an
 /// earlier shadow was added, the ID is that of a removed member, which the cluster reports as not
 /// found.
-fn is_passing(error: &client::Error) -> bool {
+fn is_transient(error: &client::Error) -> bool {
     error.is(EtcdError::Unhealthy) || error.is(EtcdError::MemberNotFound)
 }
 
-/// Waits until each voter has applied the addition. The server asks any of them for the members, and does not start if
-/// it is not among those.
+/// Waits until each voter has applied the addition. The server fetches the member list from any of
+/// them, and does not start if it is not listed.
 pub(super) async fn wait_until_known(voters: &[Node]) {
     for voter in voters {
         // The read is linearizable. A voter that fails it will most likely not respond to the
@@ -93,7 +93,7 @@ pub(super) async fn remove(clients: &[&Client], id: u64) -> Result<(), String> {
             break;
         }
         if attempt == 0 {
-            say(&format!("Trying again for {} s: {why}", REMOVE_TIMEOUT.as_secs()));
+            print_line(&format!("Trying again for {} s: {why}", REMOVE_TIMEOUT.as_secs()));
         }
         sleep(RETRY_PAUSE).await;
     }
@@ -103,7 +103,7 @@ pub(super) async fn remove(clients: &[&Client], id: u64) -> Result<(), String> {
 /// Removes the learner and the directory of a shadow that was killed. Returns whether there was
 /// one.
 pub(super) async fn remove_leftover(client: &Client, path: &Path) -> Result<bool, Exit> {
-    let Some(folder) = Folder::open_leftover(path)? else { return Ok(false) };
+    let Some(folder) = ShadowDir::open_leftover(path)? else { return Ok(false) };
     if let Some(record) = folder.read()? {
         let roster = Roster::read(client).await?;
         let found = find_leftover(&record, &roster).map_err(|why| {
@@ -112,11 +112,13 @@ pub(super) async fn remove_leftover(client: &Client, path: &Path) -> Result<bool
         if let Some(id) = found {
             remove(&[client], id).await.map_err(|why| left_behind(&why))?;
             let url = &record.peer_url;
-            say(&format!("Removed the learner {id:x} at {url}, which an earlier shadow had left."));
+            print_line(&format!(
+                "Removed the learner {id:x} at {url}, which an earlier shadow had left."
+            ));
         }
     }
     folder.remove()?;
-    say(&format!("Removed {}, which an earlier shadow had left.", path.display()));
+    print_line(&format!("Removed {}, which an earlier shadow had left.", path.display()));
     Ok(true)
 }
 

@@ -1,4 +1,4 @@
-//! Reads and checks the command line of a shadow, before anything is asked of the cluster.
+//! Reads and checks the command line of a shadow, before any request is sent to the cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -38,7 +38,7 @@ const SERVER_FLAGS: [&str; 7] = [
     "tls-min-version",
 ];
 /// The longest path of the shadow's directory. That of a socket in it may have 103 bytes on macOS.
-const FOLDER_BYTES_MAX: usize = 90;
+const DIR_PATH_BYTES_MAX: usize = 90;
 
 pub(super) struct Options {
     pub(super) peer_url: Url,
@@ -90,9 +90,9 @@ pub(super) fn folder(session: &Session) -> Result<PathBuf, Exit> {
     // The paths of the server's sockets are given to it in lists of URLs.
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-+@".contains(byte);
     let bytes = path.as_os_str().as_encoded_bytes();
-    if bytes.len() > FOLDER_BYTES_MAX || !bytes.iter().all(is_plain) {
+    if bytes.len() > DIR_PATH_BYTES_MAX || !bytes.iter().all(is_plain) {
         return Err(Exit::arguments(format!(
-            "{} cannot hold the shadow's sockets: the path must have at most {FOLDER_BYTES_MAX} letters, digits and characters of /._-+@. Choose another --work-dir",
+            "{} cannot hold the shadow's sockets: the path must have at most {DIR_PATH_BYTES_MAX} letters, digits and characters of /._-+@. Choose another --work-dir",
             path.display()
         )));
     }

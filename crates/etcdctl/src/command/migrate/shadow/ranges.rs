@@ -7,7 +7,7 @@ use client::{Client, Config, GetResponse};
 use gotext::quote;
 
 use super::failure;
-use crate::access::{Access, Credentials};
+use crate::access::{Credentials, SecurityConfig};
 use crate::command::migrate::hashes::Replica as _;
 use crate::command::migrate::survey::{Node, explain};
 use crate::exit::Exit;
@@ -34,7 +34,7 @@ pub(super) enum Login {
 
 impl Login {
     /// Also rejects a user without the root role, who could not add a learner.
-    pub(super) async fn choose(cluster: &Client, access: &Access) -> Result<Self, Exit> {
+    pub(super) async fn choose(cluster: &Client, access: &SecurityConfig) -> Result<Self, Exit> {
         let status = cluster.auth_status().await.map_err(|error| {
             failure(format!("cannot read whether authentication is on: {}", explain(&error)))
         })?;

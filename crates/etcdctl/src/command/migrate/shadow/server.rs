@@ -17,7 +17,7 @@ use metrics::Readings;
 use tokio::time::{sleep, timeout};
 
 use super::failure;
-use super::folder::Folder;
+use super::folder::ShadowDir;
 use super::options::Options;
 use super::ranges::Login;
 use crate::command::migrate::POLL_PAUSE;
@@ -32,7 +32,7 @@ pub(super) const APPLIED_INDEX: &str = "etcd_server_proposals_applied_total";
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of the end of the log is searched for the last warning or error.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
-const COMPLAINTS_MAX: usize = 5;
+const ERROR_LINES_MAX: usize = 5;
 
 /// A running server. It is killed when this is dropped; its data is not needed afterwards.
 pub(super) struct Server {
@@ -48,7 +48,7 @@ impl Server {
     pub(super) fn start(
         options: &Options,
         callers_flag: Option<String>,
-        folder: &Folder,
+        folder: &ShadowDir,
         login: &Login,
         id: u64,
         members: &[Member],
@@ -129,7 +129,7 @@ impl Server {
             file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES)))?;
             file.take(LOG_TAIL_BYTES).read_to_end(&mut tail)
         });
-        match last_complaints(&String::from_utf8_lossy(&tail)) {
+        match last_errors(&String::from_utf8_lossy(&tail)) {
             complaints if complaints.is_empty() => "; its log says nothing unusual".to_owned(),
             complaints => format!("; its log says: {}", complaints.join("; then: ")),
         }
@@ -158,7 +158,7 @@ impl Replica for Server {
     }
 }
 
-/// Asks for a hash as a peer does.
+/// Requests a hash as a peer does.
 #[cfg(unix)]
 async fn hash_for_peers(url: &str, revision: i64) -> Result<Hash, String> {
     use transport::{Call, HashKv, PeerUrl};
@@ -198,7 +198,7 @@ impl Drop for Server {
 
 /// The last distinct warnings and errors in a log. Those of a failed startup lack the cause, which
 /// an earlier one has.
-fn last_complaints(log: &str) -> Vec<String> {
+fn last_errors(log: &str) -> Vec<String> {
     let summary = |line: &str| {
         let entry: serde_json::Value = serde_json::from_str(line).ok()?;
         let parts = [&entry["msg"], &entry["error"]].map(serde_json::Value::as_str);
@@ -211,7 +211,7 @@ fn last_complaints(log: &str) -> Vec<String> {
     }
     let mut seen = BTreeSet::new();
     let new = complaints.into_iter().rev().filter(|complaint| seen.insert(complaint.clone()));
-    let mut last: Vec<String> = new.take(COMPLAINTS_MAX).collect();
+    let mut last: Vec<String> = new.take(ERROR_LINES_MAX).collect();
     last.reverse();
     last
 }
@@ -237,8 +237,8 @@ mod tests {
         let cause = "{\"msg\":\"no response\",\"error\":\"bad certificate\"}\n";
         let log =
             format!("{cause}{cause}{{\"msg\":\"no members\"}}\n{{\"msg\":\"failed\"}}\n").repeat(9);
-        assert_eq!(last_complaints(&log), ["no response: bad certificate", "no members", "failed"]);
-        assert_eq!(last_complaints("invalid value\nUsage:\n"), ["invalid value"]);
-        assert!(last_complaints("").is_empty());
+        assert_eq!(last_errors(&log), ["no response: bad certificate", "no members", "failed"]);
+        assert_eq!(last_errors("invalid value\nUsage:\n"), ["invalid value"]);
+        assert!(last_errors("").is_empty());
     }
 }

@@ -11,9 +11,9 @@ use super::options::Options;
 use super::ranges::{self, Login, Sample};
 use super::report::{Report, Round, Usage};
 use super::server::Server;
-use super::{failure, say};
+use super::{failure, print_line};
 use crate::command::migrate::POLL_PAUSE;
-use crate::command::migrate::hashes::{self, Replica as _, Verdict};
+use crate::command::migrate::hashes::{self, HashResult, Replica as _};
 use crate::command::migrate::survey::{Node, SHADOW_NAME};
 use crate::exit::Exit;
 
@@ -27,7 +27,7 @@ pub(super) struct Trial<'a> {
     pub(super) login: &'a Login,
     /// Why only ranges are compared, if so.
     pub(super) without_hashes: Option<String>,
-    /// The IDs of the voters that did not respond when they were last asked.
+    /// The IDs of the voters that did not respond to the last request.
     pub(super) silent: RefCell<BTreeSet<u64>>,
 }
 
@@ -40,8 +40,8 @@ struct Progress {
 }
 
 impl Trial<'_> {
-    /// Runs until the time is over or a difference is found. The report is up to date whenever this waits, so that the
-    /// future can be dropped. `timeout` is that of one call.
+    /// Runs until the time is over or a difference is found. The report is up to date whenever this
+    /// waits, so that the future can be dropped. `timeout` applies to each RPC.
     pub(super) async fn run(&self, timeout: Duration, report: &mut Report) -> Result<(), Exit> {
         let begun = Instant::now();
         self.catch_up(self.options.catch_up_timeout).await.map_err(|why| {
@@ -52,14 +52,14 @@ impl Trial<'_> {
             ))
         })?;
         report.catch_up_seconds = begun.elapsed().as_secs_f64();
-        say(&format!("The shadow has caught up after {:.1} s.", report.catch_up_seconds));
+        print_line(&format!("The shadow has caught up after {:.1} s.", report.catch_up_seconds));
         let voters = self.voters.iter().map(|it| Usage::new(&it.name(), &it.status.version));
         report.members = voters.chain([Usage::new(SHADOW_NAME, "")]).collect();
 
         let mut end = None;
         for number in 0.. {
             let round = Box::pin(self.compare(number, timeout)).await.unwrap_or_else(Round::failed);
-            say(&round.to_line());
+            print_line(&round.to_line());
             report.add(round);
             if let Ok(readings) = self.server.readings().await {
                 report.noticed = doctor::noticed_conditions(&readings);
@@ -83,10 +83,12 @@ impl Trial<'_> {
             let name = voter.name();
             match &status {
                 Ok(_) if self.silent.borrow_mut().remove(&id) => {
-                    say(&format!("{name} answers again."))
+                    print_line(&format!("{name} answers again."))
                 }
                 Err(why) if self.silent.borrow_mut().insert(id) => {
-                    say(&format!("{name} does not answer: {why}. The shadow goes on without it."));
+                    print_line(&format!(
+                        "{name} does not answer: {why}. The shadow goes on without it."
+                    ));
                 }
                 _ => {}
             }
@@ -98,7 +100,7 @@ impl Trial<'_> {
         Ok(Progress { committed, revision })
     }
 
-    fn answers(&self, voter: &Node) -> bool {
+    fn is_responsive(&self, voter: &Node) -> bool {
         !self.silent.borrow().contains(&voter.member.id)
     }
 
@@ -119,7 +121,7 @@ impl Trial<'_> {
             }
             if Instant::now() >= next_line {
                 next_line += READING_INTERVAL;
-                say(&format!("Waiting for the shadow, which {state}."));
+                print_line(&format!("Waiting for the shadow, which {state}."));
             }
             sleep(POLL_PAUSE).await;
         }
@@ -130,7 +132,7 @@ impl Trial<'_> {
         let progress = self.catch_up(self.options.interval.max(timeout)).await?;
         let mut round = Round { revision: progress.revision, ..Round::default() };
         let (voters, silent): (Vec<_>, Vec<_>) =
-            self.voters.iter().partition(|it| self.answers(it));
+            self.voters.iter().partition(|it| self.is_responsive(it));
         round
             .obstacles
             .extend(silent.iter().map(|voter| format!("{} does not answer", voter.name())));
@@ -185,8 +187,8 @@ impl Trial<'_> {
         let mut differing = Vec::new();
         for (voter, verdict) in voters.into_iter().zip(comparison.verdicts) {
             match verdict {
-                Verdict::Equal => equal.push(voter),
-                Verdict::Differs(text) => {
+                HashResult::Equal => equal.push(voter),
+                HashResult::Differs(text) => {
                     round.differences.push(text);
                     differing.push(voter);
                 }
@@ -215,7 +217,7 @@ impl Trial<'_> {
                 shadow.add(&readings, committed, is_continued);
                 for (voter, usage) in self.voters.iter().zip(&mut *voters) {
                     let readings =
-                        if self.answers(voter) { voter.readings().await.ok() } else { None };
+                        if self.is_responsive(voter) { voter.readings().await.ok() } else { None };
                     usage.add(&readings.unwrap_or_default(), committed, is_continued);
                 }
                 is_continued = true;

@@ -118,7 +118,7 @@ fn json_has_the_rows_of_the_screen_and_the_errors() {
     assert_eq!(slowest["client"], "10.0.0.9:5555");
 }
 
-/// Two members that have this text in every field that is shown.
+/// Two members that have this string in every field that is shown.
 fn filled_with(text: &str) -> Report {
     let page = |id: &str| {
         let mut page = page(id, text, 12.0);

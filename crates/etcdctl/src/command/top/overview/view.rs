@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::etcdserverpb::StatusResponse;
 use gotext::size;
 
-use super::{Look, Picture};
+use super::{ClusterView, MemberSample};
 use crate::command::top::layout::{Canvas, Cell, UNKNOWN, drop_columns, duration, lay_out};
 use crate::gojson::{self, Object, array};
 use crate::printable::escape;
@@ -36,12 +36,12 @@ const LATENCIES: [(&str, &str, &str); 3] = [
 
 /// The metrics of one member over the interval.
 struct Rates<'p> {
-    before: Option<&'p Look>,
-    now: &'p Look,
+    before: Option<&'p MemberSample>,
+    now: &'p MemberSample,
 }
 
 impl<'p> Rates<'p> {
-    fn of(picture: &'p Picture, now: &'p Look) -> Self {
+    fn of(picture: &'p ClusterView, now: &'p MemberSample) -> Self {
         let before = picture.before.iter().find(|look| look.endpoint == now.endpoint);
         Self { before: before.filter(|look| look.metrics.is_some()), now }
     }
@@ -65,7 +65,7 @@ impl<'p> Rates<'p> {
 
 /// Three tables below a summary line. In a narrow terminal, they lose their least important columns.
 pub(crate) fn text(
-    picture: &Picture,
+    picture: &ClusterView,
     pause: Duration,
     Canvas { columns, paint }: Canvas,
 ) -> String {
@@ -99,7 +99,7 @@ pub(crate) fn text(
 }
 
 /// The errors that the member reports, or why it does not respond.
-fn trouble_of(picture: &Picture, look: &Look) -> Vec<String> {
+fn trouble_of(picture: &ClusterView, look: &MemberSample) -> Vec<String> {
     let as_alarm = |error: &str| {
         let (alarm, id) = doctor::parse_alarm(error)?;
         if id == 0 {
@@ -128,7 +128,7 @@ fn titles(words: &[&str], numbers: &[&str]) -> Vec<Cell> {
     words.chain(numbers).map(|cell| cell.styled(Style::Bold)).collect()
 }
 
-fn summary(picture: &Picture, pause: Duration, paint: Paint) -> String {
+fn summary(picture: &ClusterView, pause: Duration, paint: Paint) -> String {
     let statuses = || picture.now.iter().filter_map(|look| look.status.as_ref().ok());
     let newest = statuses().max_by_key(|status| status.raft_term);
     let leader = newest.map(|status| status.leader).filter(|leader| *leader != 0);
@@ -146,15 +146,15 @@ fn summary(picture: &Picture, pause: Duration, paint: Paint) -> String {
 }
 
 /// The name of a member, or its ID if it has none.
-fn name(picture: &Picture, id: u64) -> String {
+fn name(picture: &ClusterView, id: u64) -> String {
     let name = picture.names.get(&id).filter(|name| !name.is_empty());
     name.cloned().unwrap_or_else(|| format!("{id:x}"))
 }
 
-fn name_of(picture: &Picture, look: &Look) -> String {
+fn name_of(picture: &ClusterView, look: &MemberSample) -> String {
     // If the member does not respond now, its ID is known from an earlier response.
     let before = picture.before.iter().find(|old| old.endpoint == look.endpoint);
-    let id = look.id().or_else(|| before.and_then(Look::id));
+    let id = look.id().or_else(|| before.and_then(MemberSample::id));
     id.map_or(UNKNOWN.to_owned(), |id| name(picture, id))
 }
 
@@ -168,7 +168,7 @@ fn role(status: &StatusResponse) -> (&'static str, Style) {
     }
 }
 
-fn state_row(picture: &Picture, look: &Look) -> Vec<Cell> {
+fn state_row(picture: &ClusterView, look: &MemberSample) -> Vec<Cell> {
     let mut row = vec![Cell::word(name_of(picture, look)), Cell::word(look.endpoint.as_str())];
     let Ok(status) = &look.status else {
         row.push(Cell::word(UNKNOWN));
@@ -192,7 +192,7 @@ fn state_row(picture: &Picture, look: &Look) -> Vec<Cell> {
     row
 }
 
-fn load_row(picture: &Picture, look: &Look) -> Vec<Cell> {
+fn load_row(picture: &ClusterView, look: &MemberSample) -> Vec<Cell> {
     let rates = Rates::of(picture, look);
     let mut row = vec![Cell::word(name_of(picture, look))];
     let show = |value: Option<f64>| Cell::number(value.map_or(UNKNOWN.to_owned(), short));
@@ -205,7 +205,7 @@ fn load_row(picture: &Picture, look: &Look) -> Vec<Cell> {
     row
 }
 
-fn latency_row(picture: &Picture, look: &Look) -> Vec<Cell> {
+fn latency_row(picture: &ClusterView, look: &MemberSample) -> Vec<Cell> {
     let rates = Rates::of(picture, look);
     let mut row = vec![Cell::word(name_of(picture, look))];
     for (_, _, metric) in LATENCIES {
@@ -227,11 +227,11 @@ fn short(value: f64) -> String {
 }
 
 /// An array with an object for each member. Unknown values are null.
-pub(crate) fn json(picture: &Picture) -> String {
+pub(crate) fn json(picture: &ClusterView) -> String {
     array(&picture.now, |look| member_json(picture, look))
 }
 
-fn member_json(picture: &Picture, look: &Look) -> String {
+fn member_json(picture: &ClusterView, look: &MemberSample) -> String {
     let number = |value: Option<f64>| value.map_or("null".to_owned(), |value| value.to_string());
     let mut object = Object::new().text("endpoint", &look.endpoint);
     object = match &look.status {

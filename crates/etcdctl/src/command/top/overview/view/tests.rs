@@ -4,7 +4,7 @@ use api::etcdserverpb::{ResponseHeader, StatusResponse};
 use metrics::Readings;
 use tokio::time::Instant;
 
-use super::{Canvas, Look, Picture, duration, json, short, text};
+use super::{Canvas, ClusterView, MemberSample, duration, json, short, text};
 use crate::printable::tests::{HOSTILE, assert_harmless};
 use crate::terminal::Paint;
 
@@ -33,10 +33,10 @@ fn page(puts: u32, fast: u32) -> Readings {
     ))
 }
 
-/// A leader, a follower without metrics, and a member that does not answer.
-fn picture() -> Picture {
+/// A leader, a follower without metrics, and a member that does not respond.
+fn picture() -> ClusterView {
     let begun = Instant::now();
-    let look = |endpoint: &str, at, status, metrics| Look {
+    let look = |endpoint: &str, at, status, metrics| MemberSample {
         endpoint: endpoint.to_owned(),
         at,
         status,
@@ -46,7 +46,7 @@ fn picture() -> Picture {
     let down = || Err("context deadline exceeded".to_owned());
     let full =
         StatusResponse { errors: vec!["memberID:2 alarm:NOSPACE ".to_owned()], ..status(2, 90) };
-    Picture {
+    ClusterView {
         before: vec![look("a:1", begun, Ok(status(1, 90)), Some(page(10, 0)))],
         now: vec![
             look("a:1", later, Ok(status(1, 100)), Some(page(15, 8))),
