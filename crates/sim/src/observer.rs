@@ -228,7 +228,7 @@ impl Observer {
     /// How many of `entries` to apply before the next call of [`Observer::on_applied`].
     pub fn until_check(&self, entries: &[Entry]) -> usize {
         if !self.users.is_empty() {
-            // Each entry is checked by the permissions of its user.
+            // Each entry is checked against the permissions of its user.
             return entries.len().min(1);
         }
         let at = entries.iter().position(|entry| self.is_checked(entry.index));
